@@ -117,7 +117,7 @@ async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
 
 /// Explains after `snapshot restore` what will wait for an operator. `held` is the part that is
 /// known before any agent has reported.
-pub fn describe_hold(mut held: Vec<Item>, is_enabled: bool) -> String {
+pub fn describe_quarantine(mut held: Vec<Item>, is_enabled: bool) -> String {
     if !is_enabled {
         return "nothing is held (--no-hold): the unfinished jobs of the snapshot run again, and \
                 the tasks of newer jobs are killed"

@@ -27,7 +27,7 @@ pub struct Booked {
 impl Booked {
     /// Returns the part of an agent's free resources that the job needs. A job uses the
     /// reservations of its role first.
-    pub(crate) fn part_of(&self, free: &Resources) -> Resources {
+    pub(crate) fn needed_from(&self, free: &Resources) -> Resources {
         let is_usable = |entry: &&Resource| {
             entry.is_available_to(&self.role)
                 && !entry.is_indivisible()
@@ -86,6 +86,6 @@ mod tests {
         };
         let free = resources("cpus:4;cpus(a):2;cpus(b):8;mem:100;disk:9;ports:[10-19]");
         let expected = resources("cpus:1;cpus(a):2;mem:100;ports:[10-11,15-15]");
-        assert_eq!(booked.part_of(&free), expected);
+        assert_eq!(booked.needed_from(&free), expected);
     }
 }

@@ -350,7 +350,7 @@ impl<'a> Cycle<'a> {
         for booked in bookings {
             let is_owed = !booked.precedes_guarantees && self.book.is_owed(role, &booked.amounts);
             if !is_owed && !booked.exempt.contains(role) {
-                rest -= booked.part_of(&rest);
+                rest -= booked.needed_from(&rest);
             }
         }
         Some(rest.available_to(role))

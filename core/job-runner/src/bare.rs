@@ -1,5 +1,5 @@
 //! The job runner without a leader or agents, for benchmarks and simulations of the queue. Claims
-//! are granted on a private supply, as in a plan.
+//! are granted on a private supply, as in a dry run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

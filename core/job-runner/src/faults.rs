@@ -8,7 +8,7 @@ caprock_model::declare_faults! {
     /// Launches are resent, and the agent does not detect the duplicates.
     LaunchAgain,
     /// An instance of a service does not return to the agent that has its volumes.
-    ForgetClaims,
+    ForgetVolumeBindings,
     /// The record of an accepted job is not written.
     ForgetJobs,
     /// A repeated submission is accepted as a new one.

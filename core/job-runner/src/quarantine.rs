@@ -1,12 +1,13 @@
-//! What waits for an operator after a restore or a recovery: how the hold begins, and its list.
+//! What waits for an operator after a restore or a recovery: how the quarantine begins, and its
+//! list.
 //!
-//! The registry holds the actions of the leader ([`caprock_registry::hold`]). The runner's part is
-//! in its records under `held/`, and `runner/recovery` acts on them. The list is a function of the
-//! registry alone.
+//! The registry holds the actions of the leader ([`caprock_registry::quarantine`]). The runner's
+//! part is in its records under `held/`, and `runner/recovery` acts on them. The list is a function
+//! of the registry alone.
 
 use std::collections::BTreeMap;
 
-use caprock_jobs::record::quarantine::{Decision, HELD_PREFIX, Held, Subject};
+use caprock_jobs::record::quarantine::{Decision, QUARANTINE_PREFIX, Quarantined, Subject};
 use caprock_jobs::record::{Key, Stored};
 use caprock_jobs::view::quarantine::{Item, Kind};
 use caprock_jobs::{JobId, job_of_task};
@@ -14,7 +15,7 @@ use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{HeldAction, JobRecord};
 use caprock_registry::Registry;
-use caprock_registry::hold::{AGENT_ITEM, FRAMEWORK_ITEM, Restart};
+use caprock_registry::quarantine::{AGENT_ITEM, FRAMEWORK_ITEM, Restart};
 
 use crate::job::{Job, Phase, Run};
 
@@ -24,8 +25,8 @@ const SKIPPED_NUMBERS: u32 = 1_000;
 
 /// Turns a restored or recovered state into the first state of its epoch.
 pub fn begin(registry: &mut Registry, restart: Restart) {
-    let (mut jobs, mut numbers, mut held) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-    // The runner does not start with a corrupt record, so its job needs no hold.
+    let (mut jobs, mut numbers, mut quarantined) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    // The runner does not start with a corrupt record, so its job needs no quarantine.
     for (key, value) in registry.job_records() {
         match Key::parse(key) {
             Some(Key::Job(_)) => jobs.extend(Job::decode(value).ok()),
@@ -33,14 +34,19 @@ pub fn begin(registry: &mut Registry, restart: Restart) {
                 let highest: &mut u32 = numbers.entry(id).or_default();
                 *highest = Run::decode(value).map_or(*highest, |run| run.ended.max(*highest));
             }
-            Some(Key::Held(subject, id)) => {
-                held.extend(Held::decode(value).ok().map(|it| ((subject, id), Some(it))));
+            Some(Key::Quarantined(subject, id)) => {
+                quarantined.extend(
+                    Quarantined::decode(value)
+                        .ok()
+                        .map(|it| ((subject, id), Some(it))),
+                );
             }
             _ => {}
         }
     }
-    for ((subject, _), record) in &mut held {
-        let is_released = restart == Restart::RestoreWithoutHold && *subject != Subject::Service;
+    for ((subject, _), record) in &mut quarantined {
+        let is_released =
+            restart == Restart::RestoreWithoutQuarantine && *subject != Subject::Service;
         // A decision about unknown tasks does not cover those that this restore has lost.
         record.take_if(|_| is_released || *subject == Subject::Tasks);
     }
@@ -52,34 +58,38 @@ pub fn begin(registry: &mut Registry, restart: Restart) {
             (_, true) => Subject::Schedule,
             _ => Subject::Job,
         };
-        let record = held.entry((subject, job.id)).or_default();
-        let record = record.get_or_insert_with(|| Held::named(job.spec.qualified_name()));
+        let record = quarantined.entry((subject, job.id)).or_default();
+        let record = record.get_or_insert_with(|| Quarantined::named(job.spec.qualified_name()));
         if subject == Subject::Service {
             let used = numbers.get(&job.id).copied().unwrap_or(0);
-            let used = used.max(job.number_floor).max(record.first_number);
-            record.first_number = used.saturating_add(SKIPPED_NUMBERS + 1);
+            let used = used.max(job.number_floor).max(record.lowest_task_number);
+            record.lowest_task_number = used.saturating_add(SKIPPED_NUMBERS + 1);
             (record.versions, record.decision) = (job.versions.max(job.version), Decision::Open);
         }
     }
-    let record = |((subject, id), held): ((Subject, JobId), Option<Held>)| JobRecord {
-        key: Key::Held(subject, id).text(),
-        value: held.map(|it| it.encode()).unwrap_or_default().into(),
-    };
-    registry.begin_hold(restart, &Vec::from_iter(held.into_iter().map(record)));
+    let record =
+        |((subject, id), quarantined): ((Subject, JobId), Option<Quarantined>)| JobRecord {
+            key: Key::Quarantined(subject, id).text(),
+            value: quarantined.map(|it| it.encode()).unwrap_or_default().into(),
+        };
+    registry.begin_quarantine(
+        restart,
+        &Vec::from_iter(quarantined.into_iter().map(record)),
+    );
 }
 
 /// Returns everything that waits for an operator.
 pub fn list(registry: &Registry) -> Vec<Item> {
-    let Some(hold) = registry.hold() else {
+    let Some(quarantine) = registry.quarantine() else {
         return Vec::new();
     };
     let mut items = of_jobs(registry);
-    for agent in registry.awaited_agents().filter(|_| hold.is_enabled) {
+    for agent in registry.awaited_agents().filter(|_| quarantine.is_enabled) {
         let detail = "has not reported its tasks and volumes; no service gets a new volume";
         let (item, name) = (format!("{AGENT_ITEM}{}", agent.id), &agent.info.hostname);
         items.push(Item::new(Kind::Agent, item, name, detail.to_owned()));
     }
-    for framework in registry.held_frameworks() {
+    for framework in registry.quarantined_frameworks() {
         let tasks = tasks(framework.tasks.size() + framework.unreachable_tasks.size());
         let detail = format!("its scheduler has not subscribed again; it has {tasks}");
         let item = format!("{FRAMEWORK_ITEM}{}", framework.id);
@@ -90,8 +100,8 @@ pub fn list(registry: &Registry) -> Vec<Item> {
             detail,
         ));
     }
-    let actions = registry.held_actions();
-    items.extend(actions.filter_map(|held| of_action(registry, held)));
+    let actions = registry.quarantined_actions();
+    items.extend(actions.filter_map(|quarantined| of_action(registry, quarantined)));
     items.sort_by_key(|item| (item.kind, item.job()));
     items
 }
@@ -106,11 +116,13 @@ fn tasks(count: usize) -> String {
 fn of_jobs(registry: &Registry) -> Vec<Item> {
     let mut running: Option<BTreeMap<JobId, usize>> = None;
     let describe = |(key, value): (&str, &[u8])| {
-        let (Key::Held(subject, id), held) = (Key::parse(key)?, Held::decode(value).ok()?) else {
+        let (Key::Quarantined(subject, id), quarantined) =
+            (Key::parse(key)?, Quarantined::decode(value).ok()?)
+        else {
             return None;
         };
         let (kind, detail) = match subject {
-            _ if held.decision != Decision::Open => return None,
+            _ if quarantined.decision != Decision::Open => return None,
             Subject::Service => return None,
             Subject::Job => {
                 let running = running.get_or_insert_with(|| running_tasks(registry));
@@ -120,22 +132,22 @@ fn of_jobs(registry: &Registry) -> Vec<Item> {
                 };
                 (Kind::Job, detail)
             }
-            Subject::Schedule => (Kind::Schedule, missed_run(Millis(held.missed_at?))),
-            Subject::Tasks if held.is_job_known => {
-                let tasks = tasks(held.tasks);
+            Subject::Schedule => (Kind::Schedule, missed_run(Millis(quarantined.missed_at?))),
+            Subject::Tasks if quarantined.is_job_known => {
+                let tasks = tasks(quarantined.tasks);
                 let detail = format!("{tasks} from a later change of the job");
                 (Kind::Tasks, detail)
             }
             Subject::Tasks => {
-                let tasks = tasks(held.tasks);
+                let tasks = tasks(quarantined.tasks);
                 let detail = format!("{tasks} of a job whose submission was lost");
                 (Kind::Tasks, detail)
             }
         };
         let item = format!("{}/{id}", subject.name());
-        Some(Item::new(kind, item, &held.name, detail))
+        Some(Item::new(kind, item, &quarantined.name, detail))
     };
-    let records = registry.job_records_under(HELD_PREFIX);
+    let records = registry.job_records_under(QUARANTINE_PREFIX);
     records.filter_map(describe).collect()
 }
 
@@ -157,9 +169,9 @@ fn running_tasks(registry: &Registry) -> BTreeMap<JobId, usize> {
     counts
 }
 
-fn of_action(registry: &Registry, held: &HeldAction) -> Option<Item> {
+fn of_action(registry: &Registry, quarantined: &HeldAction) -> Option<Item> {
     let host = |id: &str| Some(&registry.agent(&AgentId::from(id))?.info.hostname);
-    let (kind, name, detail) = match held.action.as_ref()? {
+    let (kind, name, detail) = match quarantined.action.as_ref()? {
         Action::Kill(kill) => {
             let framework = registry.framework(&kill.framework_id.as_str().into())?;
             let detail = format!("its kill was pending; framework {}", framework.info.name);
@@ -185,5 +197,5 @@ fn of_action(registry: &Registry, held: &HeldAction) -> Option<Item> {
             (Kind::Volume, disk.persistence.as_ref()?.id.as_str(), detail)
         }
     };
-    Some(Item::new(kind, held.item.clone(), name, detail))
+    Some(Item::new(kind, quarantined.item.clone(), name, detail))
 }

@@ -59,14 +59,14 @@ pub use dry_run::drain::{Availability, Displaced, Fate};
 pub use lifecycle::reconcile::KnownTask;
 pub use limits::sizes::split_write;
 use outbox::Outbox;
-pub use queue::backfill::Booking;
+pub use queue::backfill_memory::Booking;
 pub(crate) use queue::estimates::Learnt;
 pub(crate) use queue::fairness::Average;
 pub use queue::outlook::{Obstacle, Outlook};
 pub use recovery::load::RestoreError;
 pub use requests::actions::Action;
 pub use requests::submit::{Refusal, Submission};
-pub(crate) use services::{Claim, FormerVolumes};
+pub(crate) use services::{FormerVolumes, VolumeBinding};
 pub(crate) use table::JobTable;
 pub(crate) use view::explain::Explainer;
 
@@ -112,7 +112,7 @@ pub struct Jobs {
     schedules: schedules::Schedules,
     history: history::History,
     evictions: lifecycle::eviction::Evictions,
-    pub(crate) hold: recovery::quarantine::Hold,
+    pub(crate) quarantine: recovery::quarantine::Quarantine,
     pub(crate) roles: roles::Roles,
     pub(crate) sizes: limits::sizes::Sizes,
     limits: QueueLimits,
@@ -131,7 +131,7 @@ pub struct Jobs {
     changed: Changed,
     outbox: Outbox,
     /// Whether this is a copy in which a `dry_run::Simulation` runs.
-    planning: bool,
+    is_dry_run: bool,
 }
 
 impl Jobs {
@@ -197,7 +197,7 @@ impl Jobs {
             let has_moved = volumes.rename_moved(&self.hosts, &mut self.outbox, &mut self.changed);
             self.queue.wake_if(has_moved);
             self.place_queue(now);
-            self.hold
+            self.quarantine
                 .replace_strays(&self.jobs, &self.queue, &mut self.changed);
         }
     }
@@ -215,7 +215,7 @@ impl Jobs {
             self.make_ready(id, index);
             self.wake_service(id);
         }
-        self.review_hold(now);
+        self.review_quarantine(now);
         self.start_scheduled(now);
         let is_lost = self.hosts.next_lost.is_some_and(|at| at <= now);
         if self.hosts.are_known && (self.hosts.have_changed || is_lost) {
@@ -285,10 +285,16 @@ impl Jobs {
             Key::Learnt(name) => self.queue.estimates.get(name).map(Stored::encode),
             Key::Usage(owner) => self.fairness.averages.get(owner).map(Stored::encode),
             Key::Totals(slot) => self.ledger.get(slot).map(Stored::encode),
-            Key::Claim(name, index) => self.services.volumes.get(name, *index).map(Stored::encode),
-            Key::Held(subject, id) => self.hold.records.get(&(*subject, *id)).map(Stored::encode),
+            Key::VolumeBinding(name, index) => {
+                self.services.volumes.get(name, *index).map(Stored::encode)
+            }
+            Key::Quarantined(subject, id) => self
+                .quarantine
+                .records
+                .get(&(*subject, *id))
+                .map(Stored::encode),
             Key::Zone(name) => self.schedules.zones.get(name).map(ZoneRules::encode),
-            Key::ClaimedVolumes => Some(self.hold.claimed_volumes.to_string().into_bytes()),
+            Key::BoundVolumes => Some(self.quarantine.bound_volumes.to_string().into_bytes()),
         };
         Record {
             key: key.text(),

@@ -165,7 +165,7 @@ impl Session {
         } else {
             self.jobs.set_common_revision(cluster.common_revision());
             self.jobs.set_supply(Arc::clone(&cluster.view().supply));
-            self.jobs.follow_hold(&cluster.registry());
+            self.jobs.follow_quarantine(&cluster.registry());
         }
         let mut results = Vec::new();
         for request in requests {
@@ -185,7 +185,7 @@ impl Session {
             true => self.jobs.tick(now),
             false => self.jobs.tick_without_launches(now),
         }
-        if self.jobs.hold.take_reconciliation_request() {
+        if self.jobs.quarantine.take_reconciliation_request() {
             self.reconcile_at = now;
         }
         results
@@ -293,15 +293,15 @@ impl Session {
     /// runner has not seen. It would kill that task as one that it has replaced.
     fn mention_lost_launch(&self, cluster: &impl Cluster, events: &[Arc<Event>]) -> bool {
         let registry = cluster.registry();
-        let Some(hold) = registry.hold() else {
+        let Some(quarantine) = registry.quarantine() else {
             return false;
         };
         let framework = FrameworkId::from(self.jobs.framework_id());
         let updates = events.iter().filter_map(|event| event.update.as_ref());
         let ids = updates.map(|update| &update.status.task_id);
-        ids.filter(|id| !self.jobs.hold.knows_task(&self.jobs.jobs, &id.value))
+        ids.filter(|id| !self.jobs.quarantine.knows_task(&self.jobs.jobs, &id.value))
             .filter_map(|id| registry.task(&framework, &TaskId::from(id)))
-            .any(|task| hold.has_lost_launch(task) && task.kill.is_none())
+            .any(|task| quarantine.has_lost_launch(task) && task.kill.is_none())
     }
 
     /// Notifies the jobs of the supply, the silent agents, and the releases of the other masters.
@@ -310,7 +310,7 @@ impl Session {
         self.jobs.set_common_revision(cluster.common_revision());
         let (view, registry) = (cluster.view(), cluster.registry());
         self.agents.refresh(&mut self.jobs, (&registry, &view), now);
-        self.jobs.follow_hold(&registry);
+        self.jobs.follow_quarantine(&registry);
         self.pings = self.watch.round(&mut self.jobs, &view, now);
     }
 
@@ -319,9 +319,11 @@ impl Session {
         self.refresh(now, cluster);
         let registry = cluster.registry();
         let framework = FrameworkId::from(self.jobs.framework_id());
-        self.jobs.follow_hold(&registry);
+        self.jobs.follow_quarantine(&registry);
         if let Some(known) = registry.framework(&framework) {
-            self.jobs.roles.set_held(known.info.roles.iter().cloned());
+            self.jobs
+                .roles
+                .set_subscribed(known.info.roles.iter().cloned());
         }
         let tasks = registry::tasks_of(&registry, &framework);
         self.jobs.reconcile(now, tasks);

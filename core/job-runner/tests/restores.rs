@@ -65,7 +65,7 @@ fn resolve(rig: &mut ClusterRig, name: &str, discard: bool) {
     items.retain(|it| it.name == name);
     assert!(!items.is_empty(), "{name} is not held");
     for _ in 0..2 {
-        rig.request(|jobs, now| jobs.resolve_held(now, &items, discard).unwrap());
+        rig.request(|jobs, now| jobs.resolve_quarantined(now, &items, discard).unwrap());
     }
     rig.run(30.0);
 }
@@ -188,7 +188,7 @@ fn restore_without_a_hold_repeats_and_kills() {
     let snapshot = rig.snapshot();
     submit(&mut rig, "web", FOREVER, service());
     rig.run(30.0);
-    rig.restore(&snapshot, Restart::RestoreWithoutHold);
+    rig.restore(&snapshot, Restart::RestoreWithoutQuarantine);
     rig.run(60.0);
     assert_eq!((starts(&rig, "old"), rig.running().count()), (2, 0));
     assert_eq!(held(&rig), [""; 0]);
@@ -207,7 +207,7 @@ fn recovery_continues_the_jobs() {
 
 #[test]
 fn resubmitted_database_waits_for_a_late_agent_and_gets_its_volume() {
-    for restart in [Restart::Restore, Restart::RestoreWithoutHold] {
+    for restart in [Restart::Restore, Restart::RestoreWithoutQuarantine] {
         let mut rig = cluster();
         let snapshot = rig.snapshot();
         submit(&mut rig, "db", FOREVER, database(&["hostname == host2"]));
@@ -432,7 +432,7 @@ proptest! {
         prop_assert_eq!(std::collections::BTreeSet::from_iter(ids).len(), volumes(&rig));
 
         let items = rig.held();
-        rig.request(|jobs, now| jobs.resolve_held(now, &items, false).unwrap());
+        rig.request(|jobs, now| jobs.resolve_quarantined(now, &items, false).unwrap());
         rig.run(400.0);
         let known = rig.runner.jobs.list(false).iter().map(|it| it.tasks.running).sum::<usize>();
         prop_assert_eq!((rig.running().count(), held(&rig).len()), (known, 0));

@@ -152,13 +152,13 @@ fn role_takes_back_its_guarantee_and_no_more() {
     rig.guarantee("a", "cpus:8");
     rig.guarantee("b", "cpus:8");
     let victim = start(&mut rig, spot("b", 30, 1.0));
-    let plan = rig
+    let dry_run = rig
         .runner
         .jobs
         .clone()
-        .plan(rig.now(), vec![spot("a", 30, 1.0)])
+        .dry_run(rig.now(), vec![spot("a", 30, 1.0)])
         .unwrap();
-    assert_eq!((plan[0].evicts[0].tasks, plan[0].unplaced), (8, 22));
+    assert_eq!((dry_run[0].evicts[0].tasks, dry_run[0].unplaced), (8, 22));
     start(&mut rig, spot("a", 30, 1.0));
     assert_eq!((cpus(&rig, "a"), cpus(&rig, "b")), (8.0, 8.0));
     rig.fail_over();
@@ -320,12 +320,12 @@ fn plan_applies_the_limit_of_a_role_without_jobs() {
     let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
     rig.set_quota("b", "", "cpus:2");
     start(&mut rig, firm("a", 1, 1.0));
-    let plan = rig
+    let dry_run = rig
         .runner
         .jobs
         .clone()
-        .plan(rig.now(), vec![firm("b", 3, 1.0)]);
-    assert_eq!(plan.unwrap()[0].unplaced, 1);
+        .dry_run(rig.now(), vec![firm("b", 3, 1.0)]);
+    assert_eq!(dry_run.unwrap()[0].unplaced, 1);
 }
 
 #[test]
@@ -422,9 +422,13 @@ fn gang_that_fits_its_quota_or_guarantee_starts_as_planned() {
             one_per_agent: true,
             ..gang("a", count, each)
         };
-        let plan = rig.runner.jobs.clone().plan(rig.now(), vec![job.clone()]);
+        let dry_run = rig
+            .runner
+            .jobs
+            .clone()
+            .dry_run(rig.now(), vec![job.clone()]);
         start(&mut rig, job);
-        assert_eq!(plan.unwrap()[0].unplaced, 0);
+        assert_eq!(dry_run.unwrap()[0].unplaced, 0);
         assert_eq!(cpus(&rig, "a"), f64::from(count) * each);
     }
 }

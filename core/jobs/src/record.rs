@@ -30,7 +30,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{Index, JobId};
 use crate::usage::{Payer, Slot};
 use deployments::DeploymentRecord;
-use quarantine::{HELD_PREFIX, Subject};
+use quarantine::{QUARANTINE_PREFIX, Subject};
 use spec::SpecRecord;
 pub(crate) use timeline::CauseRecord;
 use timeline::{EndedRecord, TimelineRecord};
@@ -46,13 +46,13 @@ pub enum Key {
     Run(JobId, Index),
     Version(JobId, u32),
     Learnt(String),
-    Claim(String, Index),
+    VolumeBinding(String, Index),
     Routes(JobId),
     Usage(String),
     Silent(String),
     Totals(Slot),
-    Held(Subject, JobId),
-    ClaimedVolumes,
+    Quarantined(Subject, JobId),
+    BoundVolumes,
     Zone(String),
 }
 
@@ -68,10 +68,10 @@ impl Key {
             Self::Learnt(name) => format!("learnt/{name}"),
             Self::Usage(owner) => format!("usage/{owner}"),
             Self::Totals((day, Payer { team, user })) => format!("totals/{day}/{team}/{user}"),
-            Self::Claim(name, index) => format!("claim/{name}/{index}"),
-            Self::Held(subject, id) => format!("{HELD_PREFIX}{}/{id}", subject.name()),
+            Self::VolumeBinding(name, index) => format!("claim/{name}/{index}"),
+            Self::Quarantined(subject, id) => format!("{QUARANTINE_PREFIX}{}/{id}", subject.name()),
             Self::Zone(name) => format!("zone/{name}"),
-            Self::ClaimedVolumes => "claimed-volumes".to_owned(),
+            Self::BoundVolumes => "claimed-volumes".to_owned(),
         }
     }
 
@@ -91,10 +91,10 @@ impl Key {
                 let (team, user) = (team.to_owned(), user.to_owned());
                 Self::Totals((day.parse().ok()?, Payer { team, user }))
             }
-            ["claim", name, index] => Self::Claim(name.to_owned(), index.parse().ok()?),
-            ["held", subject, id] => Self::Held(Subject::parse(subject)?, id.parse().ok()?),
+            ["claim", name, index] => Self::VolumeBinding(name.to_owned(), index.parse().ok()?),
+            ["held", subject, id] => Self::Quarantined(Subject::parse(subject)?, id.parse().ok()?),
             ["zone", _, ..] => Self::Zone(text.split_once('/')?.1.to_owned()),
-            ["claimed-volumes"] => Self::ClaimedVolumes,
+            ["claimed-volumes"] => Self::BoundVolumes,
             _ => return None,
         })
     }
@@ -181,7 +181,7 @@ pub struct UsageRecord {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct ClaimRecord {
+pub struct VolumeBindingRecord {
     pub agent: String,
     pub hostname: String,
     pub user: String,

@@ -65,9 +65,9 @@ impl Totals {
 
 /// What tasks hold: thousandths of CPUs, megabytes, and thousandths of GPUs.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Held([u64; 3]);
+pub struct Allocated([u64; 3]);
 
-impl Held {
+impl Allocated {
     pub fn of(resources: &Resources) -> Self {
         let all = resources.quantities();
         let thousandths = |name| u64::try_from(all.get(name).0).unwrap_or_default();
@@ -161,7 +161,13 @@ impl Ledger {
     }
 
     /// Enters a finished attempt. Only the sum of its use is known, so each day gets an even part.
-    pub fn add_attempt(&mut self, payer: &Payer, held: Held, period: Period, used: Consumption) {
+    pub fn add_attempt(
+        &mut self,
+        payer: &Payer,
+        allocated: Allocated,
+        period: Period,
+        used: Consumption,
+    ) {
         let used = [
             used.cpu_ms.map(|ms| ms.saturating_mul(1000)),
             used.mem_mb_ms,
@@ -169,7 +175,7 @@ impl Ledger {
         ];
         let last = Day::of(period.end);
         for day in Day::of(period.start).through(last) {
-            let mut totals = held.for_ms(period.on(day));
+            let mut totals = allocated.for_ms(period.on(day));
             totals.attempts = u64::from(day == last);
             for (amounts, used) in totals.amounts.iter_mut().zip(used) {
                 if let Some(used) = used {
@@ -189,7 +195,7 @@ impl Ledger {
         &self,
         days: &RangeInclusive<Day>,
         now: Millis,
-        running: BTreeMap<Payer, Vec<(Millis, Held)>>,
+        running: BTreeMap<Payer, Vec<(Millis, Allocated)>>,
     ) -> Self {
         let rows = self.rows.range((*days.start(), Payer::default())..);
         let rows = rows.take_while(|((day, _), _)| days.contains(day));
@@ -204,12 +210,14 @@ impl Ledger {
             let Some((longest, _)) = starts.first().copied() else {
                 continue;
             };
-            let (mut starts, mut earlier) = (starts.into_iter().peekable(), Held::default());
+            let (mut starts, mut earlier) = (starts.into_iter().peekable(), Allocated::default());
             for day in Day::of(longest.start).through(Day::of(now).min(*days.end())) {
                 let mut totals = earlier.for_ms(longest.on(day));
-                while let Some((period, held)) = starts.next_if(|it| Day::of(it.0.start) == day) {
-                    totals.add(&held.for_ms(period.on(day)));
-                    earlier.add(held);
+                while let Some((period, allocated)) =
+                    starts.next_if(|it| Day::of(it.0.start) == day)
+                {
+                    totals.add(&allocated.for_ms(period.on(day)));
+                    earlier.add(allocated);
                 }
                 if days.contains(&day) {
                     rows.entry((day, payer.clone())).or_default().add(&totals);

@@ -20,8 +20,13 @@ impl Registry {
         let cluster = |registry: &Registry| {
             let migration = text("migration", &registry.migration);
             let history = text("history limits", &registry.history_limits);
-            let hold = text("hold", &registry.hold().map(|it| it.to_record()));
-            vec![text("id", &registry.cluster_id), migration, history, hold]
+            let quarantine = text("hold", &registry.quarantine().map(|it| it.to_record()));
+            vec![
+                text("id", &registry.cluster_id),
+                migration,
+                history,
+                quarantine,
+            ]
         };
         compare_fields("cluster", &cluster(self), &cluster(other), &mut lines);
         let maintenance = |registry: &Registry| {

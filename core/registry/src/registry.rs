@@ -10,13 +10,13 @@ use caprock_proto::caprock::registry::{Entry, HistoryLimits, MigrationRecord};
 use crate::Maintenance;
 use crate::audit::AuditTrail;
 use crate::faults::{self, Fault};
-use crate::hold::Hold;
 use crate::idempotency::{Idempotency, Remembered};
 use crate::jobs::JobRecords;
 use crate::journal::Journal;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Rejection};
 use crate::pki::PkiState;
+use crate::quarantine::Quarantine;
 use crate::quota::Quota;
 use crate::removed::{RemovedAgent, RemovedAgents};
 use crate::revoked_users::RevokedUsers;
@@ -39,7 +39,7 @@ pub struct Registry {
     pub(crate) removed_agents: RemovedAgents,
     pub(crate) maintenance: Maintenance,
     pub(crate) migration: Arc<MigrationRecord>,
-    pub(crate) hold: Option<Arc<Hold>>,
+    pub(crate) quarantine: Option<Arc<Quarantine>>,
     pub(crate) frameworks: Map<FrameworkId, Arc<Framework>>,
     pub(crate) completed_frameworks: History<Arc<Framework>>,
     pub(crate) idempotency: Idempotency,
@@ -79,7 +79,7 @@ impl Registry {
             removed_agents: RemovedAgents::new(),
             maintenance: Maintenance::default(),
             migration: Arc::default(),
-            hold: None,
+            quarantine: None,
             frameworks: Map::new_sync(),
             completed_frameworks: History::default(),
             idempotency: Idempotency::new(),
@@ -108,7 +108,7 @@ impl Registry {
             audit_by_team: entry.audit_by_team,
         };
         self.applied = at;
-        self.review_hold(at);
+        self.review_quarantine(at);
         if faults::every(37, Fault::SkipEntries) {
             return Ok(Outcome::Applied);
         }

@@ -60,7 +60,8 @@ impl Registry {
             self.history_limits.map(Chunk::HistoryLimits).map(encode),
             (self.maintenance.to_record().map(Chunk::Maintenance)).map(encode),
             self.migration_record().map(Chunk::Migration).map(encode),
-            self.hold().map(|it| encode(Chunk::Hold(it.to_record()))),
+            self.quarantine()
+                .map(|it| encode(Chunk::Hold(it.to_record()))),
         ];
         let removed_agents = self
             .removed_agents

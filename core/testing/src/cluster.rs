@@ -86,7 +86,7 @@ impl session::Cluster for LeaderRig {
     }
 
     fn is_restored(&self) -> bool {
-        self.registry.hold().is_some()
+        self.registry.quarantine().is_some()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::view::dry_run::{AgentTasks, Change, Plan, PlannedAction};
+use caprock_jobs::view::dry_run::{AgentTasks, Change, DryRun, DryRunAction};
 use caprock_model::team;
 use http::Method;
 
@@ -23,7 +23,7 @@ pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
     let current = block_on(client.team())??;
     block_on(owner::complete_users(&client, &mut specs, current))??;
     let json = serde_json::to_string(&specs)?;
-    let mut plans: Vec<Plan> = block_on(client.send(Method::POST, "/job-plan", json))??;
+    let mut plans: Vec<DryRun> = block_on(client.send(Method::POST, "/job-plan", json))??;
     for (plan, spec) in plans.iter_mut().zip(&specs) {
         let note = |previous| count_note(previous, spec.count, &flags.definition);
         plan.notes.extend(plan.previous_count.map(note));
@@ -51,11 +51,11 @@ pub fn count_note(previous: u32, count: u32, flags: &DefinitionFlags) -> String 
     format!("the count changes from {previous} to {count}{advice}")
 }
 
-fn describe(plan: &Plan) -> Vec<String> {
+fn describe(plan: &DryRun) -> Vec<String> {
     let action = match plan.action {
-        PlannedAction::Create => "create",
-        PlannedAction::Update => "update",
-        PlannedAction::Unchanged => "unchanged",
+        DryRunAction::Create => "create",
+        DryRunAction::Update => "update",
+        DryRunAction::Unchanged => "unchanged",
     };
     let name = team::qualify(&plan.name, plan.team.as_deref());
     let mut lines = vec![format!("{name}: {action}")];
@@ -76,7 +76,7 @@ fn describe(plan: &Plan) -> Vec<String> {
             tasks(plan.unplaced),
             plan.reason
         ));
-    } else if plan.action == PlannedAction::Update && plan.starts.len() + plan.stops.len() == 0 {
+    } else if plan.action == DryRunAction::Update && plan.starts.len() + plan.stops.len() == 0 {
         lines.push("  starts and stops no task".to_owned());
     }
     lines.extend(plan.notes.iter().map(|note| format!("  note: {note}")));

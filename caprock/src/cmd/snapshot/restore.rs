@@ -11,7 +11,7 @@ use caprock_pki::UnlockKey;
 
 use crate::cli::{KeyFlags, RestoreFlags};
 use crate::cmd::recovery;
-use crate::cmd::restore::describe_hold;
+use crate::cmd::restore::describe_quarantine;
 use crate::output::{self, Format};
 
 /// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
@@ -57,7 +57,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     };
     let (cluster_id, snapshot_index) = (file.info.cluster_id.clone(), file.info.index.0);
     let restart = match flags.no_hold {
-        true => Restart::RestoreWithoutHold,
+        true => Restart::RestoreWithoutQuarantine,
         false => Restart::Restore,
     };
     let (index, ca, held) = offline::restore(file, &target, &keys, restart)
@@ -89,7 +89,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     if target.members.len() == 1 {
         println!("then add members with `caprock quorum add ID=HOST:PORT`");
     }
-    println!("{}", describe_hold(held, !flags.no_hold));
+    println!("{}", describe_quarantine(held, !flags.no_hold));
     Ok(())
 }
 

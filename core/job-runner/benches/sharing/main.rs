@@ -1,6 +1,6 @@
 //! Replays a recorded workload through the real job runner, leader and agents, for two tenants who
-//! each have a guarantee of half the cluster: `cargo bench -p caprock-job-runner --bench sharing`. A
-//! number as an argument limits the jobs, and the names of variants select them. `seed=N` changes
+//! each have a guarantee of half the cluster: `cargo bench -p caprock-job-runner --bench sharing`.
+//! A number as an argument limits the jobs, and the names of variants select them. `seed=N` changes
 //! each run time by up to 1 %, which shows how much of a figure is chance.
 
 mod bound;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use caprock_access::Rights;
 use caprock_allocator::Holder;
 use caprock_jobs::spec::Spec;
-use caprock_jobs::view::dry_run::{AgentTasks, JobTasks, Plan, PlannedAction, diff};
+use caprock_jobs::view::dry_run::{AgentTasks, DryRun, DryRunAction, JobTasks, diff};
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, Stock};
 use caprock_model::Millis;
@@ -22,8 +22,8 @@ use crate::job::{Phase, Run};
 use crate::runner::view::reason::Reader;
 use crate::task::task_ids;
 
-/// Limits the cost of a plan, measured as the number of simulated rollout steps multiplied by the
-/// number of agents and tasks.
+/// Limits the cost of a dry run, measured as the number of simulated rollout steps multiplied by
+/// the number of agents and tasks.
 pub(crate) const WORK_MAX: usize = 500_000;
 pub(crate) const STEPS_MIN: usize = 4;
 
@@ -35,8 +35,8 @@ impl Jobs {
     ///
     /// # Errors
     /// The submission would be rejected.
-    pub fn plan(self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
-        Simulation::new(self, now).plan(now, &Rights::default(), specs)
+    pub fn dry_run(self, now: Millis, specs: Vec<Spec>) -> Result<Vec<DryRun>, Refusal> {
+        Simulation::new(self, now).dry_run(now, &Rights::default(), specs)
     }
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Simulation {
 
 impl Simulation {
     pub(crate) fn new(mut runner: Jobs, now: Millis) -> Self {
-        (runner.planning, runner.hosts.are_known) = (true, true);
+        (runner.is_dry_run, runner.hosts.are_known) = (true, true);
         runner.queue.open();
         runner.evictions.since.get_or_insert(now);
         runner.outbox = Outbox::default();
@@ -70,23 +70,25 @@ impl Simulation {
         Self { runner }
     }
 
-    /// Works like [`Jobs::plan`] for the submission of a caller, whose share then applies. The
-    /// plan names only the jobs and roles that the caller may see.
+    /// Works like [`Jobs::dry_run`] for the submission of a caller, whose share then applies. The
+    /// dry run names only the jobs and roles that the caller may see.
     ///
     /// # Errors
     /// The submission would be rejected.
-    pub(crate) fn plan(
+    pub(crate) fn dry_run(
         mut self,
         now: Millis,
         rights: &Rights,
         specs: Vec<Spec>,
-    ) -> Result<Vec<Plan>, Refusal> {
-        let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
-        for (plan, warnings) in plans
+    ) -> Result<Vec<DryRun>, Refusal> {
+        let mut dry_runs: Vec<DryRun> = specs.iter().map(|spec| self.compare(spec)).collect();
+        for (dry_run, warnings) in dry_runs
             .iter_mut()
             .zip(self.runner.jobs.warnings(&specs, &self.runner.teams))
         {
-            plan.notes.extend(warnings.iter().map(ToString::to_string));
+            dry_run
+                .notes
+                .extend(warnings.iter().map(ToString::to_string));
         }
         let submission = Submission {
             specs,
@@ -94,10 +96,10 @@ impl Simulation {
             ..Submission::default()
         };
         let ids = self.runner.submit(now, submission)?;
-        for (id, plan) in ids.iter().zip(&mut plans) {
-            plan.notes.extend(self.skip_waiting(now, *id));
+        for (id, dry_run) in ids.iter().zip(&mut dry_runs) {
+            dry_run.notes.extend(self.skip_waiting(now, *id));
         }
-        // Only the evictions of this simulation belong in the plan.
+        // Only the evictions of this simulation belong in the dry run.
         let runs = self.runner.jobs.values_mut().flat_map(|job| &mut job.runs);
         for eviction in runs.filter_map(|run| run.eviction.as_mut()) {
             eviction.for_job = None;
@@ -109,32 +111,35 @@ impl Simulation {
         let mut evicted = self.evicted_by_job();
         let reader = Reader::Caller(rights);
         let explainer = Explainer::new(&self.runner).for_reader(reader);
-        for (id, plan) in ids.iter().zip(&mut plans) {
-            plan.starts = self.by_agent(starts.remove(id));
-            plan.stops = self.by_agent(stops.remove(id));
-            plan.evicts = evicted.remove(id).unwrap_or_default();
-            let hidden = plan
+        for (id, dry_run) in ids.iter().zip(&mut dry_runs) {
+            dry_run.starts = self.by_agent(starts.remove(id));
+            dry_run.stops = self.by_agent(stops.remove(id));
+            dry_run.evicts = evicted.remove(id).unwrap_or_default();
+            let hidden = dry_run
                 .evicts
                 .extract_if(.., |it| !reader.sees_job(&self.runner, it.job));
             if let tasks @ 1.. = hidden.map(|it| it.tasks).sum::<usize>() {
-                plan.notes
+                dry_run
+                    .notes
                     .push(format!("it would evict tasks of other owners ({tasks})"));
             }
             let job = &self.runner.jobs[id];
             if !is_complete && job.fallback.is_some() {
-                plan.notes
+                dry_run
+                    .notes
                     .push("only the first steps of the update were simulated".to_owned());
             } else if self.runner.live.free_slots(job) > 0 {
-                plan.unplaced = self.runner.queue.ready.range(runs_of(*id)).count();
-                plan.reason = explainer.why_waiting(job).unwrap_or_default();
-                if plan.unplaced == 0 && job.fallback.is_some() {
-                    plan.notes
+                dry_run.unplaced = self.runner.queue.ready.range(runs_of(*id)).count();
+                dry_run.reason = explainer.why_waiting(job).unwrap_or_default();
+                if dry_run.unplaced == 0 && job.fallback.is_some() {
+                    dry_run
+                        .notes
                         .push("the update waits for instances that are not healthy".to_owned());
                 }
             }
             let borrowers = job.live().filter(|task| task.borrows()).count();
             if borrowers > 0 {
-                plan.notes.push(format!(
+                dry_run.notes.push(format!(
                     "{borrowers} of its tasks would use revocable resources"
                 ));
             }
@@ -146,11 +151,12 @@ impl Simulation {
             let unused = volumes.filter(|it| !is_used(it.index, &it.name));
             let note =
                 unused.map(|it| format!("the volume {} on {} is kept unused", it.id, it.hostname));
-            plan.notes.extend(note);
-            plan.notes
+            dry_run.notes.extend(note);
+            dry_run
+                .notes
                 .extend(self.runner.secrets.notes(job, &self.runner.clock));
         }
-        Ok(plans)
+        Ok(dry_runs)
     }
 
     /// Counts the runs that were evicted for each job.
@@ -175,7 +181,7 @@ impl Simulation {
         evicted
     }
 
-    fn compare(&self, spec: &Spec) -> Plan {
+    fn compare(&self, spec: &Spec) -> DryRun {
         let job = self.runner.jobs.updatable_named(&spec.qualified_name());
         let update = self.runner.jobs.as_update(spec.clone());
         let changes = job.map(|job| diff(&job.spec, &update));
@@ -187,14 +193,14 @@ impl Simulation {
                 names.join(", ")
             )
         });
-        Plan {
+        DryRun {
             name: spec.name.clone(),
             team: spec.team().map(str::to_owned),
             id: job.map(|job| job.id),
             action: match &changes {
-                None => PlannedAction::Create,
-                Some(changes) if changes.is_empty() => PlannedAction::Unchanged,
-                Some(_) => PlannedAction::Update,
+                None => DryRunAction::Create,
+                Some(changes) if changes.is_empty() => DryRunAction::Unchanged,
+                Some(_) => DryRunAction::Update,
             },
             changes: changes.unwrap_or_default(),
             previous_count: self
@@ -212,7 +218,7 @@ impl Simulation {
     }
 
     /// Assumes that a job's dependencies succeed and that its canaries are promoted, and notes
-    /// these assumptions in the plan.
+    /// these assumptions in the dry run.
     fn skip_waiting(&mut self, now: Millis, id: JobId) -> Vec<String> {
         let mut notes = Vec::new();
         self.runner.dependents.unlink(&mut self.runner.jobs, id);

@@ -31,7 +31,7 @@ impl Jobs {
                 let text = || format!("run {index} of job {id} is queued but not open");
                 expect(!is_queued || (is_open && !job.phase.is_finished()), &text);
                 let must_wait = is_open && job.phase == Phase::Active && !job.is_service();
-                let must_wait = must_wait && !self.hold.holds(job);
+                let must_wait = must_wait && !self.quarantine.blocks(job);
                 let text = || format!("run {index} of job {id} is open but not queued");
                 expect(!must_wait || is_queued, &text);
             }

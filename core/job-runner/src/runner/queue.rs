@@ -1,7 +1,7 @@
 //! The queue: the runs that wait, the indexes that let a round stop long before its end, the
-//! estimates by which it is ordered, and the memory of its plan.
+//! estimates by which it is ordered, and the memory of its backfill plan.
 
-pub(super) mod backfill;
+pub(super) mod backfill_memory;
 mod classes;
 pub(super) mod estimates;
 pub(super) mod fairness;
@@ -24,7 +24,7 @@ use super::{Changed, JobTable, Jobs, runs_of};
 use crate::faults::{self, Fault};
 use crate::job::{Job, Live};
 use crate::task;
-use backfill::Agenda;
+use backfill_memory::BackfillMemory;
 use classes::{Class, Classes};
 use estimates::Estimates;
 use lanes::Lanes;
@@ -43,7 +43,7 @@ pub(crate) struct Queue {
     /// The batch jobs with runs in `ready`, by the role that they name.
     pub(crate) batch: BTreeMap<Option<String>, BatchJobs>,
     pub(crate) estimates: Estimates,
-    pub(crate) agenda: Agenda,
+    pub(crate) backfill_memory: BackfillMemory,
     /// Whether the runner is subscribed and knows its tasks.
     is_open: bool,
     /// Whether the next tick has to place the queue.
@@ -148,7 +148,7 @@ impl Queue {
         if !self.ready.remove(&(id, index)) {
             return;
         }
-        self.agenda.forget(id, index);
+        self.backfill_memory.forget(id, index);
         if self.has_ready(id) {
             return;
         }
@@ -267,7 +267,7 @@ impl Jobs {
             .jobs
             .run(id, index)
             .is_some_and(|run| run.live.is_none())
-            && !self.hold.holds(&self.jobs[&id])
+            && !self.quarantine.blocks(&self.jobs[&id])
         {
             self.queue.insert(&self.jobs[&id], index);
         }
@@ -288,11 +288,11 @@ impl Jobs {
     ) -> impl Iterator<Item = Index> + 'a {
         let ready = self.queue.ready.range(runs_of(job.id)).map(|it| it.1);
         let ready = ready.filter(move |index| self.roles.role_of(job.target(*index).0) == role);
-        let is_held = self.jobs.waits_for_exits(job);
-        let ready = ready.filter(move |index| !is_held && !job.waits_for_exit(*index));
+        let awaits_exits = self.jobs.waits_for_exits(job);
+        let ready = ready.filter(move |index| !awaits_exits && !job.waits_for_exit(*index));
         let why = move |index| {
-            self.hold
-                .why_instance_is_held((job, index), &self.services, &self.hosts)
+            self.quarantine
+                .why_instance_is_quarantined((job, index), &self.services, &self.hosts)
         };
         let ready = ready.filter(move |index| why(*index).is_none());
         let lack = self.sizes.lack_of_space(job);

@@ -2,11 +2,11 @@
 
 use caprock_jobs::queue::{Order, Rules};
 use caprock_jobs::record::{
-    ClaimRecord, CommonRecord, LearntRecord, OrderRecord, RulesRecord, Stored, UsageRecord,
+    CommonRecord, LearntRecord, OrderRecord, RulesRecord, Stored, UsageRecord, VolumeBindingRecord,
 };
 use caprock_model::{DurationMs, Millis};
 
-use crate::runner::{Average, Claim, Common, FormerVolumes, Learnt};
+use crate::runner::{Average, Common, FormerVolumes, Learnt, VolumeBinding};
 
 impl Stored for Common {
     type Record = CommonRecord;
@@ -87,11 +87,11 @@ impl Stored for Average {
     }
 }
 
-impl Stored for Claim {
-    type Record = ClaimRecord;
+impl Stored for VolumeBinding {
+    type Record = VolumeBindingRecord;
 
-    fn to_record(&self) -> ClaimRecord {
-        ClaimRecord {
+    fn to_record(&self) -> VolumeBindingRecord {
+        VolumeBindingRecord {
             agent: self.agent.clone(),
             hostname: self.hostname.clone(),
             user: self.user.clone(),
@@ -101,7 +101,7 @@ impl Stored for Claim {
         }
     }
 
-    fn from_record(record: ClaimRecord) -> Self {
+    fn from_record(record: VolumeBindingRecord) -> Self {
         Self {
             agent: record.agent,
             hostname: record.hostname,

@@ -82,7 +82,9 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
                 .map(Millis::from_seconds_f64),
             running_since: since.map(Millis::from_seconds_f64),
             healthy: last.and_then(|last| last.healthy),
-            has_lost_launch: registry.hold().is_some_and(|it| it.has_lost_launch(task)),
+            has_lost_launch: registry
+                .quarantine()
+                .is_some_and(|it| it.has_lost_launch(task)),
         }
     };
     let live = framework.tasks.values().map(|task| {

@@ -26,7 +26,7 @@ pub(crate) struct Roles {
     /// A set that includes at least every role that an unfinished job names.
     named: BTreeSet<String>,
     /// The roles of the framework.
-    held: BTreeSet<String>,
+    subscribed: BTreeSet<String>,
 }
 
 impl Roles {
@@ -65,14 +65,14 @@ impl Roles {
     /// Updates the runner's roles, and returns the `FrameworkInfo` with which it subscribes.
     pub fn subscription(&mut self, jobs: &JobTable, framework_id: &str) -> FrameworkInfo {
         self.named = named_roles(jobs);
-        self.held = self.known().map(str::to_owned).collect();
-        let roles = self.held.iter().cloned().collect();
+        self.subscribed = self.known().map(str::to_owned).collect();
+        let roles = self.subscribed.iter().cloned().collect();
         framework_info(framework_id, &self.user, roles)
     }
 
     /// Records the roles that the registry has for the framework, in case an update was lost.
-    pub fn set_held(&mut self, roles: impl IntoIterator<Item = String>) {
-        self.held = roles.into_iter().collect();
+    pub fn set_subscribed(&mut self, roles: impl IntoIterator<Item = String>) {
+        self.subscribed = roles.into_iter().collect();
     }
 
     /// Returns why the tasks of a job cannot start in their role.
@@ -121,8 +121,8 @@ impl Roles {
         Ok(())
     }
 
-    pub(crate) fn is_held(&self, role: &str) -> bool {
-        role == self.default_role() || self.held.contains(role)
+    pub(crate) fn is_subscribed(&self, role: &str) -> bool {
+        role == self.default_role() || self.subscribed.contains(role)
     }
 }
 
@@ -150,7 +150,7 @@ impl Jobs {
         if self
             .waiting_roles()
             .iter()
-            .all(|role| self.roles.is_held(role))
+            .all(|role| self.roles.is_subscribed(role))
         {
             return false;
         }

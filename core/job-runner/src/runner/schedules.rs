@@ -40,9 +40,9 @@ pub(crate) struct Schedules {
 
 impl Schedules {
     /// Computes the next start of a job, which has none unless it is a schedule.
-    pub fn plan(&mut self, job: &mut Job) {
-        if let Some(planned) = job.next_start.take() {
-            self.starts.remove(&(planned, job.id));
+    pub fn update_next_start(&mut self, job: &mut Job) {
+        if let Some(previous) = job.next_start.take() {
+            self.starts.remove(&(previous, job.id));
         }
         job.zone_rules = None;
         if job.phase == Phase::Active && !job.schedule.paused {
@@ -77,7 +77,7 @@ impl Schedules {
         for (_, id) in self.starts.clone() {
             let job = &mut jobs[&id];
             let old = timetable(job);
-            self.plan(job);
+            self.update_next_start(job);
             let Some(((old, new), handled)) = old.zip(timetable(job)).zip(job.scheduled_to) else {
                 continue;
             };
@@ -87,7 +87,7 @@ impl Schedules {
             if has_started && moved != handled {
                 job.scheduled_to = Some(moved);
                 changed.insert(Key::Job(id));
-                self.plan(job);
+                self.update_next_start(job);
             }
         }
     }
@@ -101,7 +101,7 @@ impl Schedules {
         if job.schedule.paused != paused {
             job.schedule.paused = paused;
             job.scheduled_to = job.scheduled_to.max(Some(wall));
-            self.plan(job);
+            self.update_next_start(job);
         }
     }
 
@@ -117,7 +117,7 @@ impl Schedules {
             if job.scheduled_to > Some(wall + tolerance) {
                 job.scheduled_to = Some(wall);
                 changed.insert(Key::Job(id));
-                self.plan(job);
+                self.update_next_start(job);
             }
         }
     }
@@ -182,7 +182,7 @@ impl Jobs {
             job.scheduled_to = Some(due.unwrap_or(at).max(at));
             job.note_start(&started);
             self.changed.insert(Key::Job(id));
-            self.schedules.plan(job);
+            self.schedules.update_next_start(job);
         }
     }
 

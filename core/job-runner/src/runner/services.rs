@@ -36,7 +36,7 @@ use super::{Changed, JobTable};
 use crate::job::Job;
 pub(crate) use deployments::{Goals, Origin};
 pub(crate) use versions::Versions;
-pub(crate) use volume_bindings::{Claim, FormerVolumes};
+pub(crate) use volume_bindings::{FormerVolumes, VolumeBinding};
 
 /// A time earlier than any clock reading, so it is always due.
 const IMMEDIATELY: Millis = Millis(i64::MIN);
@@ -46,7 +46,7 @@ pub(crate) struct Services {
     unfinished: BTreeSet<JobId>,
     /// When each service has to be evaluated again. It may have been deleted by then.
     wakeups: BTreeSet<(Millis, JobId)>,
-    pub volumes: volume_bindings::VolumeClaims,
+    pub volumes: volume_bindings::VolumeBindings,
     /// The routes of the active services, as they are stored.
     routes: BTreeMap<JobId, Published>,
     /// The agents whose instances are withdrawn from service discovery, as they are stored.
@@ -79,10 +79,10 @@ impl Services {
 
     /// Has a service evaluated at this time or earlier.
     pub fn wake_at(&mut self, job: &mut Job, at: Millis) {
-        let planned = job.progress.wake_at;
-        if job.is_service() && planned.is_none_or(|planned| at < planned) {
-            if let Some(planned) = planned {
-                self.wakeups.remove(&(planned, job.id));
+        let due = job.progress.wake_at;
+        if job.is_service() && due.is_none_or(|due| at < due) {
+            if let Some(due) = due {
+                self.wakeups.remove(&(due, job.id));
             }
             job.progress.wake_at = Some(at);
             self.wakeups.insert((at, job.id));

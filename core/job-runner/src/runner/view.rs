@@ -194,7 +194,10 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     if job.phase.is_finished() {
         return job.reason.clone();
     }
-    if let Some(trouble) = explainer.trouble().or_else(|| explainer.why_held(job)) {
+    if let Some(trouble) = explainer
+        .trouble()
+        .or_else(|| explainer.why_quarantined(job))
+    {
         return trouble;
     }
     if job.is_on_hold && job.phase != Phase::Cancelling {

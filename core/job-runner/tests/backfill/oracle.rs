@@ -32,8 +32,14 @@ impl Moment<'_> {
     }
 
     /// Returns the CPUs that stay free from now until a task ends, of those that `counts` selects.
-    fn free(&self, total: i64, work: &Work, plan: &[&Use], counts: impl Fn(&Use) -> bool) -> i64 {
-        let uses = || self.tasks.iter().chain(plan).filter(|it| counts(it));
+    fn free(
+        &self,
+        total: i64,
+        work: &Work,
+        backfill: &[&Use],
+        counts: impl Fn(&Use) -> bool,
+    ) -> i64 {
+        let uses = || self.tasks.iter().chain(backfill).filter(|it| counts(it));
         let used_at = |time: i64| -> i64 {
             let is_active = |it: &&&Use| it.from <= time && it.until.is_none_or(|end| time < end);
             uses().filter(is_active).map(|it| it.cpus).sum()
@@ -44,21 +50,23 @@ impl Moment<'_> {
     }
 
     /// Returns whether a job could start without delaying any booking of another job.
-    pub fn could_start(&self, job: usize, plan: &[Use]) -> bool {
+    pub fn could_start(&self, job: usize, backfill: &[Use]) -> bool {
         let (case, work) = (self.case, &self.case.jobs[job]);
-        let plan: Vec<&Use> = plan.iter().filter(|it| it.job != job).collect();
+        let backfill: Vec<&Use> = backfill.iter().filter(|it| it.job != job).collect();
         let slots = case.agents.iter().enumerate().map(|(at, agent)| {
             if work.rack.is_some_and(|rack| rack != agent.rack)
                 || self.runs_into_maintenance(work, at)
             {
                 return 0;
             }
-            let free = self.free(agent.cpus, work, &plan, |it| it.agent == Some(at));
+            let free = self.free(agent.cpus, work, &backfill, |it| it.agent == Some(at));
             (free.max(0) / work.cpus).min(if work.is_apart { 1 } else { i64::MAX })
         });
         let is_limited = |it: &Use| case.jobs[it.job].role == 0;
         let limit = case.limit.filter(|_| work.role == 0);
-        let allowed = limit.map_or(i64::MAX, |limit| self.free(limit, work, &plan, is_limited));
+        let allowed = limit.map_or(i64::MAX, |limit| {
+            self.free(limit, work, &backfill, is_limited)
+        });
         slots.sum::<i64>() >= work.tasks() && allowed >= work.tasks() * work.cpus
     }
 

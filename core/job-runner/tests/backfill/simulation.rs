@@ -168,8 +168,8 @@ impl Simulation<'_> {
         }
     }
 
-    fn plan(&self) -> Vec<Use> {
-        let mut plan = Vec::new();
+    fn backfill(&self) -> Vec<Use> {
+        let mut backfill = Vec::new();
         for booking in self.queue.jobs.bookings() {
             let (job, from) = (position(booking.job), booking.from.map(|it| it.0 / 1000));
             let work = &self.case.jobs[job];
@@ -181,18 +181,18 @@ impl Simulation<'_> {
                 until: from.zip(work.span()).map(|(from, span)| from + span),
             };
             let agents = booking.agents.iter();
-            plan.extend(agents.map(|(id, tasks)| part(Some(number(id)), *tasks as i64)));
-            plan.extend(booking.agents.is_empty().then(|| part(None, work.tasks())));
+            backfill.extend(agents.map(|(id, tasks)| part(Some(number(id)), *tasks as i64)));
+            backfill.extend(booking.agents.is_empty().then(|| part(None, work.tasks())));
         }
-        plan
+        backfill
     }
 
     fn check_that_none_waits_in_vain(&self) -> TestCaseResult {
-        let (moment, plan) = (self.moment(), self.plan());
+        let (moment, backfill) = (self.moment(), self.backfill());
         for job in self.waiting_jobs().filter(|_| self.case.rules.backfill) {
             prop_assert!(
-                !moment.could_start(job, &plan),
-                "at {}, job {} could start without delaying {plan:?}",
+                !moment.could_start(job, &backfill),
+                "at {}, job {} could start without delaying {backfill:?}",
                 self.now,
                 job + 1
             );

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
 
-pub const HELD_PREFIX: &str = "held/";
+pub const QUARANTINE_PREFIX: &str = "held/";
 
 /// What a record says about its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ pub enum Decision {
 /// One record. Each subject uses only some of the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Held {
+pub struct Quarantined {
     /// The qualified name of the job.
     pub name: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -62,8 +62,8 @@ pub struct Held {
     #[serde(skip_serializing_if = "is_default")]
     pub versions: u32,
     /// The lowest number of a service's new tasks.
-    #[serde(skip_serializing_if = "is_default")]
-    pub first_number: u32,
+    #[serde(skip_serializing_if = "is_default", rename = "first_number")]
+    pub lowest_task_number: u32,
     /// The number of tasks that are not adopted, and whether the runner has their job.
     #[serde(skip_serializing_if = "is_default")]
     pub tasks: usize,
@@ -71,7 +71,7 @@ pub struct Held {
     pub is_job_known: bool,
 }
 
-impl Held {
+impl Quarantined {
     pub fn named(name: String) -> Self {
         Self {
             name,
@@ -80,7 +80,7 @@ impl Held {
     }
 }
 
-impl Stored for Held {
+impl Stored for Quarantined {
     type Record = Self;
 
     fn to_record(&self) -> Self {

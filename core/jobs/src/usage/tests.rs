@@ -4,7 +4,7 @@ use super::*;
 
 const HOUR: i64 = 3_600_000;
 /// Two CPUs, one GiB and one GPU.
-const HELD: Held = Held([2000, 1024, 1000]);
+const ALLOCATED: Allocated = Allocated([2000, 1024, 1000]);
 
 fn payer(team: &str, user: &str) -> Payer {
     let (team, user) = (team.to_owned(), user.to_owned());
@@ -30,7 +30,7 @@ fn attempt_counts_on_each_day_on_which_it_ran() {
         cpu_ms: Some(18 * HOUR as u64),
         ..Consumption::default()
     };
-    ledger.add_attempt(&payer("shop", "ann"), HELD, hours(18, 54), used);
+    ledger.add_attempt(&payer("shop", "ann"), ALLOCATED, hours(18, 54), used);
     let rows = ledger.report(&query("day"), |_, _| true).rows;
     let cpus = |it: &Row| (it.attempts, it.cpu_hours_allocated, it.cpu_hours_used);
     assert_eq!(
@@ -59,9 +59,13 @@ fn running_tasks_count_as_if_they_ended_now() {
     let (who, mut ended) = (payer("shop", "ann"), Ledger::default());
     let starts = [70, 5, 30, 31, 500];
     for start in starts {
-        ended.add_attempt(&who, HELD, hours(start, 75), Consumption::default());
+        ended.add_attempt(&who, ALLOCATED, hours(start, 75), Consumption::default());
     }
-    let running = [(who, starts.map(|it| (Millis(it * HOUR), HELD)).to_vec())].into();
+    let running = [(
+        who,
+        starts.map(|it| (Millis(it * HOUR), ALLOCATED)).to_vec(),
+    )]
+    .into();
     let days = Day::of(Millis(24 * HOUR))..=Day::of(Millis(999 * HOUR));
     let running = Ledger::default().with_running(&days, Millis(75 * HOUR), running);
     let amounts = |ledger: &Ledger| Vec::from_iter(ledger.rows.values().map(|it| it.amounts));
@@ -72,12 +76,12 @@ fn running_tasks_count_as_if_they_ended_now() {
 fn team_with_many_users_loses_only_its_own_details() {
     let (mut ledger, unknown) = (Ledger::default(), Consumption::default());
     for user in ["ann", "bob"] {
-        ledger.add_attempt(&payer("small", user), HELD, hours(0, 1), unknown);
+        ledger.add_attempt(&payer("small", user), ALLOCATED, hours(0, 1), unknown);
     }
     for user in 0..300 {
         ledger.add_attempt(
             &payer("big", &user.to_string()),
-            HELD,
+            ALLOCATED,
             hours(0, 2400),
             unknown,
         );
@@ -97,7 +101,7 @@ fn oldest_days_are_deleted_whole_when_nothing_is_left_to_merge() {
     for team in ["a", "b", "c"] {
         ledger.add_attempt(
             &payer(team, "ann"),
-            HELD,
+            ALLOCATED,
             hours(0, 95),
             Consumption::default(),
         );
@@ -112,9 +116,9 @@ fn oldest_days_are_deleted_whole_when_nothing_is_left_to_merge() {
 #[test]
 fn wrong_clock_of_another_leader_adds_a_bounded_number_of_rows() {
     let (who, mut ledger) = (payer("shop", "ann"), Ledger::default());
-    ledger.add_attempt(&who, HELD, hours(500_000, 9), Consumption::default());
+    ledger.add_attempt(&who, ALLOCATED, hours(500_000, 9), Consumption::default());
     assert_eq!(ledger.rows.len(), 1);
-    ledger.add_attempt(&who, HELD, hours(0, 500_000), Consumption::default());
+    ledger.add_attempt(&who, ALLOCATED, hours(0, 500_000), Consumption::default());
     assert_eq!(ledger.rows.len(), 1 + DAYS_MAX as usize);
 }
 

@@ -13,7 +13,8 @@ use crate::spec::Spec;
 
 /// What would happen to one job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Plan {
+#[schemars(rename = "Plan")]
+pub struct DryRun {
     pub name: String,
     /// Absent for the default team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -21,7 +22,7 @@ pub struct Plan {
     /// The ID of the service or schedule that would be updated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<JobId>,
-    pub action: PlannedAction,
+    pub action: DryRunAction,
     pub changes: Vec<Change>,
     /// The current count of the service, if the submission would change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -45,7 +46,8 @@ pub struct Plan {
 /// Whether a submission creates a job or changes one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub enum PlannedAction {
+#[schemars(rename = "PlannedAction")]
+pub enum DryRunAction {
     Create,
     Update,
     Unchanged,

@@ -1,6 +1,6 @@
 //! The list of what waits for an operator after a restore, and the request that resolves it.
 
-pub use caprock_registry::hold::Restart;
+pub use caprock_registry::quarantine::Restart;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +48,7 @@ impl Kind {
     }
 
     /// Returns what happens instead if the action is discarded.
-    pub fn alternative(self) -> &'static str {
+    pub fn action_if_discarded(self) -> &'static str {
         match self {
             Self::Agent => "stop waiting",
             Self::Job => "cancel",
@@ -94,7 +94,7 @@ impl Item {
             kind,
             name: name.to_owned(),
             action: kind.action().to_owned(),
-            alternative: kind.alternative().to_owned(),
+            alternative: kind.action_if_discarded().to_owned(),
             detail,
         }
     }

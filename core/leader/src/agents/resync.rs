@@ -91,7 +91,10 @@ impl LeaderState {
         LaunchLimit {
             election: self.proposals.log_age.election(),
             oldest: cx.timestamp() - cx.config.relaunch_limit,
-            restored_index: cx.registry.hold().map_or(0, |hold| hold.restored_index),
+            restored_index: cx
+                .registry
+                .quarantine()
+                .map_or(0, |quarantine| quarantine.restored_index),
         }
     }
 

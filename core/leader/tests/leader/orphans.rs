@@ -99,13 +99,13 @@ fn tasks_of_an_unknown_framework_are_killed_after_a_grace() {
 fn tasks_of_an_unknown_framework_are_kept_after_a_restore() {
     let mut harness = Harness::new();
     harness.answers_pings = true;
-    let restart = caprock_registry::hold::Restart::Restore;
-    harness.registry.begin_hold(restart, &[]);
+    let restart = caprock_registry::quarantine::Restart::Restore;
+    harness.registry.begin_quarantine(restart, &[]);
     let attach = report(&harness, "m0-S0", &named("lost", 0.0));
     let agent = harness.connect(attach);
     harness.pass(11 * MINUTE);
     assert_eq!(kills(&harness, agent), 0);
-    assert_eq!(harness.registry.held_frameworks().count(), 1);
+    assert_eq!(harness.registry.quarantined_frameworks().count(), 1);
 }
 
 #[test]

@@ -106,7 +106,8 @@ impl Restorer {
             }
             Chunk::Migration(record) => self.registry.migration = Arc::new(record.clone()),
             Chunk::Hold(record) => {
-                self.registry.hold = Some(Arc::new(crate::hold::Hold::from_record(record)));
+                self.registry.quarantine =
+                    Some(Arc::new(crate::quarantine::Quarantine::from_record(record)));
             }
             Chunk::RemovedAgent(record) => self.add_removed_agent(record)?,
             Chunk::Agent(record) => self.registry.add_agent(Agent::from_record(record)?),

@@ -21,7 +21,7 @@ use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{AuditRecord, DiscardHeld};
 use caprock_proto::mesos::v1::master::call;
-use caprock_registry::hold::FRAMEWORK_ITEM;
+use caprock_registry::quarantine::FRAMEWORK_ITEM;
 use http::StatusCode;
 
 use super::JobContext;
@@ -117,7 +117,9 @@ async fn call_leader(
 ) -> Result<(), Failure> {
     let action = {
         let registry = master.published.registry_to_keep();
-        let held = registry.held_actions().find(|it| it.item == item.item);
+        let held = registry
+            .quarantined_actions()
+            .find(|it| it.item == item.item);
         held.and_then(|held| held.action.clone())
     };
     let denied = |denied: Denied| Failure::Refused(denied.to_string());
@@ -210,7 +212,7 @@ async fn resolve_jobs(
         .collect();
     let resolved = master.jobs.ask_as(
         caller,
-        move |jobs, now| jobs.resolve_held(now, &items, discard),
+        move |jobs, now| jobs.resolve_quarantined(now, &items, discard),
         |result| {
             let receipt = None;
             result.is_ok().then_some(Trace { audit, receipt })

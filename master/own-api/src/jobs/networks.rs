@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_jobs::view::dry_run::Plan;
+use caprock_jobs::view::dry_run::DryRun;
 use caprock_master_access::Caller;
 use caprock_model::AgentId;
 use futures::future::join_all;
@@ -19,7 +19,7 @@ const AGENTS_MAX: usize = 100;
 /// to `plans`, and has `None` for the host network.
 pub(super) async fn check(
     (master, caller, parts): (&JobContext, &Caller, &Parts),
-    plans: &mut [Plan],
+    plans: &mut [DryRun],
     networks: &[Option<String>],
 ) {
     let mut agents = BTreeSet::new();
@@ -44,7 +44,7 @@ pub(super) async fn check(
     }
 }
 
-fn correct(plan: &mut Plan, network: &String, known: &BTreeMap<String, Vec<String>>) {
+fn correct(plan: &mut DryRun, network: &String, known: &BTreeMap<String, Vec<String>>) {
     if plan
         .starts
         .iter()

@@ -43,7 +43,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    fn adds(spec: &'a Spec) -> Self {
+    fn new_job(spec: &'a Spec) -> Self {
         Self::between(None, Some(Cow::Borrowed(spec)))
     }
 
@@ -90,17 +90,17 @@ impl JobTable {
         match request {
             Request::Submit(specs) => {
                 let grown = specs.iter().flat_map(|it| self.growth_by_update(it));
-                specs.iter().map(Change::adds).chain(grown).collect()
+                specs.iter().map(Change::new_job).chain(grown).collect()
             }
             Request::Cancel(id) => of_job(id, &|job| vec![Change::stops(&job.spec)]),
             Request::Retry(id) => of_job(id, &|job| match job.phase {
                 // The retry is refused, and the job's environment may have been deleted.
                 Phase::Succeeded => vec![Change::stops(&job.spec)],
-                _ => vec![Change::stops(&job.spec), Change::adds(&job.spec)],
+                _ => vec![Change::stops(&job.spec), Change::new_job(&job.spec)],
             }),
             Request::Act(id, action) => of_job(id, &|job| changes_of_action(job, action)),
             Request::Move(id, moved) => of_job(id, &|job| {
-                vec![Change::stops(&job.spec), Change::adds(moved)]
+                vec![Change::stops(&job.spec), Change::new_job(moved)]
             }),
             Request::Administer(_) => Vec::new(),
         }
@@ -147,7 +147,7 @@ fn changes_of_action(job: &Job, action: Action) -> Vec<Change<'_>> {
         Action::Restart | Action::Promote | Action::Detach(_) | Action::Resume => {
             vec![Change::keeps(spec)]
         }
-        Action::Run => vec![Change::stops(spec), Change::adds(spec)],
+        Action::Run => vec![Change::stops(spec), Change::new_job(spec)],
         Action::Scale(count) => {
             let fallback = job.fallback.iter();
             let previous = fallback.map(|it| Change::resizes_previous(&it.spec, count));

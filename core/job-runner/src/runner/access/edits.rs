@@ -233,13 +233,13 @@ impl Guarded<'_> {
     }
 
     /// Carries out or discards what a restore holds back.
-    pub fn resolve_held(
+    pub fn resolve_quarantined(
         &mut self,
         now: Millis,
         items: &[Item],
         discard: bool,
     ) -> Result<(), Rejection> {
         let mut jobs = self.permit(Request::Administer(AclAction::ManageMembers))?;
-        Ok(jobs.resolve_held(now, items, discard)?)
+        Ok(jobs.resolve_quarantined(now, items, discard)?)
     }
 }

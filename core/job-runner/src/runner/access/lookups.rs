@@ -10,7 +10,7 @@ use caprock_jobs::JobId;
 use caprock_jobs::api::Precondition;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::usage::{Day, Ledger, Query, Report};
-use caprock_jobs::view::dry_run::Plan;
+use caprock_jobs::view::dry_run::DryRun;
 use caprock_jobs::view::{Detail, Filter, LogName, LogSource, NoLog, Queue, Summary};
 use caprock_leader::LeaderView;
 use caprock_model::{Millis, account, team};
@@ -297,12 +297,12 @@ impl Forecast {
     ///
     /// # Errors
     /// The submission would be rejected.
-    pub fn plan(
+    pub fn dry_run(
         mut self,
         cluster: (&Registry, &LeaderView),
         specs: Vec<Spec>,
         precondition: &Precondition,
-    ) -> Result<Vec<Plan>, Rejection> {
+    ) -> Result<Vec<DryRun>, Rejection> {
         self.refresh(cluster);
         let Self {
             jobs,
@@ -323,13 +323,18 @@ impl Forecast {
             users.any(|user| !rights.sees_job(Owner { team, user }))
         };
         let hidden: Vec<bool> = specs.iter().map(replaces_hidden).collect();
-        let mut plans = Simulation::new(jobs, now).plan(now, &rights, specs)?;
-        for (plan, _) in plans.iter_mut().zip(hidden).filter(|(_, hidden)| *hidden) {
-            plan.changes.clear();
-            plan.notes
+        let mut dry_runs = Simulation::new(jobs, now).dry_run(now, &rights, specs)?;
+        for (dry_run, _) in dry_runs
+            .iter_mut()
+            .zip(hidden)
+            .filter(|(_, hidden)| *hidden)
+        {
+            dry_run.changes.clear();
+            dry_run
+                .notes
                 .push("the changes are hidden by the ACL action 'view_tasks'".to_owned());
         }
-        Ok(plans)
+        Ok(dry_runs)
     }
 
     /// Describes what emptying an agent would do to the jobs that the caller may see.
@@ -337,7 +342,7 @@ impl Forecast {
         self.refresh(cluster);
         let reader = Reader::Caller(&self.rights);
         let mut displaced =
-            Simulation::new(self.jobs, self.now).plan_drain(reader, self.now, agent);
+            Simulation::new(self.jobs, self.now).dry_run_drain(reader, self.now, agent);
         displaced.retain(|job| {
             let (team, user) = (job.team.as_deref(), job.user.as_str());
             self.rights.sees_job(Owner { team, user })

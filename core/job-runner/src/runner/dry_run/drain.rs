@@ -1,4 +1,4 @@
-//! Predicts what the drain of an agent does to the jobs on it, with the simulation of a plan.
+//! Predicts what the drain of an agent does to the jobs on it, with the simulation of a dry run.
 
 use std::collections::BTreeMap;
 
@@ -89,13 +89,13 @@ fn progress(run: &Run) -> Option<u32> {
 impl Jobs {
     /// Describes what draining an agent would do, the worst first. It consumes a clone of the
     /// runner.
-    pub fn plan_drain(self, now: Millis, agent: &str) -> Vec<Displaced> {
-        Simulation::new(self, now).plan_drain(Reader::Cluster, now, agent)
+    pub fn dry_run_drain(self, now: Millis, agent: &str) -> Vec<Displaced> {
+        Simulation::new(self, now).dry_run_drain(Reader::Cluster, now, agent)
     }
 }
 
 impl Simulation {
-    pub(crate) fn plan_drain(
+    pub(crate) fn dry_run_drain(
         mut self,
         reader: Reader<'_>,
         now: Millis,

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use caprock_jobs::record::Key;
-use caprock_jobs::usage::{Day, Held, Ledger, Payer, Period};
+use caprock_jobs::usage::{Allocated, Day, Ledger, Payer, Period};
 use caprock_jobs::{Index, JobId};
 use caprock_model::exit::Consumption;
 use caprock_model::sizes::truncated;
@@ -105,14 +105,14 @@ impl Jobs {
             .live
             .batch_tasks(&self.jobs)
             .map(|(job, index, _)| (job.id, index));
-        let mut by_job: BTreeMap<_, Vec<(Millis, Held)>> = BTreeMap::new();
+        let mut by_job: BTreeMap<_, Vec<(Millis, Allocated)>> = BTreeMap::new();
         for (id, index) in instances.chain(batch) {
             let run = &self.jobs[(id, index)];
             for task in run.tasks().filter(|task| !run.has_counted(task.number)) {
                 let tasks = by_job.entry((id, task.payer.as_deref())).or_default();
                 tasks.push((
                     self.clock.wall_time(task.launched_at),
-                    Held::of(&task.resources),
+                    Allocated::of(&task.resources),
                 ));
             }
         }
@@ -143,7 +143,7 @@ impl Jobs {
         if let Some(run) = run.filter(|run| !run.has_counted(task.number)) {
             run.mark_counted(task.number);
             self.ledger
-                .add_attempt(&payer, Held::of(&task.resources), period, used);
+                .add_attempt(&payer, Allocated::of(&task.resources), period, used);
             self.changed.insert(Key::Run(id, index));
         }
     }

@@ -94,7 +94,7 @@ impl Jobs {
 
     fn review_run(&mut self, now: Millis, id: JobId, index: Index) {
         // Nothing could replace the task, and after a restore its agent may only be late.
-        let is_kept = self.hold.awaits_operator(id);
+        let is_kept = self.quarantine.awaits_operator(id);
         let job = &self.jobs[&id];
         let run = job.runs.get(index.position()).filter(|_| job.spec.gang);
         let timeout = match run.and_then(|run| run.eviction_of(run.live.as_ref()?)) {
@@ -142,7 +142,7 @@ impl Jobs {
             let task = run.stopping.remove(at);
             run.ended = run.ended.max(task.number);
             self.changed.insert(Key::Run(id, index));
-            let until = self.downtime.held_until(now, &task, None);
+            let until = self.downtime.charged_until(now, &task, None);
             self.count_attempt(until, (id, index), &task, Consumption::default());
             self.jobs[&id].note_lost_kill(now, index, &task);
         }

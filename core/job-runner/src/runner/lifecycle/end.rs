@@ -218,7 +218,7 @@ impl Jobs {
     ) {
         let until = self
             .downtime
-            .held_until(now, task, end.exited_at(now, task));
+            .charged_until(now, task, end.exited_at(now, task));
         if self.common.rules.order == Order::Fair {
             self.fairness
                 .charge(now, &self.jobs[&id], task, until, &mut self.changed);

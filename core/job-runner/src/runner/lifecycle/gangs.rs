@@ -140,7 +140,7 @@ impl Jobs {
             .iter()
             .any(|run| run.outcome == Some(Outcome::Failed));
         // After a restore, the missing tasks may have succeeded, or be on an agent that is late.
-        if self.hold.is_held_after_restore(id) && !has_failed && !eviction.is_preemption() {
+        if self.quarantine.is_quarantined(id) && !has_failed && !eviction.is_preemption() {
             return;
         }
         // If the remaining tasks finish before their signal, the attempt has succeeded after all.

@@ -111,7 +111,7 @@ impl Jobs {
     }
 
     fn mark_finished(&mut self, now: Millis, id: JobId, phase: Phase) {
-        self.hold.forget(id, &mut self.changed);
+        self.quarantine.forget(id, &mut self.changed);
         self.dependents.unlink(&mut self.jobs, id);
         let job = &mut self.jobs[&id];
         (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
@@ -224,7 +224,7 @@ impl Jobs {
         if job.is_scheduled() {
             job.spec = pending.unwrap_or_else(|| Arc::clone(&job.spec));
             job.scheduled_to = Some(self.clock.wall_time(now));
-            self.schedules.plan(job);
+            self.schedules.update_next_start(job);
             self.replace_waiting_runs(now, id);
         } else if let Some(spec) = pending {
             self.apply_submission(now, id, spec);

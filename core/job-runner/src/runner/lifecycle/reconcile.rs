@@ -153,7 +153,7 @@ impl Jobs {
         self.queue.open();
         self.hosts.are_known = true;
         self.outbox.kill_stray_sidecars(&tasks);
-        self.hold.clear_strays();
+        self.quarantine.clear_strays();
         let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
         let missed = self.jobs.missed_attempts(now, &tasks);
         let mut seen = BTreeSet::new();
@@ -180,7 +180,7 @@ impl Jobs {
                 }
             }
         }
-        self.hold.record_strays(&self.jobs, &mut self.changed);
+        self.quarantine.record_strays(&self.jobs, &mut self.changed);
         for task in checked {
             self.note_check(&task.info.task_id.value, task.healthy, &task.message);
         }
@@ -196,7 +196,7 @@ impl Jobs {
         }
         for (run, live, task) in missed {
             let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
-            let ended_at = self.downtime.held_until(now, &live, ended_at).min(now);
+            let ended_at = self.downtime.charged_until(now, &live, ended_at).min(now);
             self.count_attempt(ended_at, run, &live, task.exit.used);
             self.jobs[&run.0].note_other_end(ended_at, run.1, &live, &task.end());
         }
@@ -220,7 +220,8 @@ impl Jobs {
         let running = self.clock.running_time(now);
         self.add_surplus_run(id, index);
         let mut live = task.live(place, sidecars, running);
-        let is_lost_version = task.has_lost_launch && self.hold.is_lost_version(id, live.version);
+        let is_lost_version =
+            task.has_lost_launch && self.quarantine.is_lost_version(id, live.version);
         let Some(job) = self
             .jobs
             .get_mut(&id)
@@ -246,8 +247,8 @@ impl Jobs {
             live.version = 0;
         }
         self.evictions.note_task(id, &live);
-        let claim = self.services.volumes.get(&spec.qualified_name(), index);
-        let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
+        let binding = self.services.volumes.get(&spec.qualified_name(), index);
+        let is_detached = live.has_volumes && binding.is_none_or(|it| it.agent != task.agent.id);
         // A service may have an old instance that keeps running after newer attempts have ended.
         let is_abandoned =
             place.number <= run.ended && (!is_service || live.unreachable_since.is_some());

@@ -25,7 +25,8 @@ pub(crate) struct Learnt {
     pub at: Millis,
 }
 
-/// For how long the plan expects a task to hold its resources, from the best source that it has.
+/// For how long the backfill plan expects a task to hold its resources, from the best source that
+/// it has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Length {
     /// Its time limit and its grace period, which it cannot exceed.

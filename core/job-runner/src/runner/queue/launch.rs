@@ -53,7 +53,7 @@ impl Jobs {
         }
         let decisions = round::run(self, now);
         let mut is_complete = !decisions.is_cut;
-        (self.queue.agenda).adopt(now, decisions.notes, decisions.is_cut);
+        (self.queue.backfill_memory).adopt(now, decisions.backfill_update, decisions.is_cut);
         let mut claims = Claims::default();
         for start in decisions.starts {
             let first = self.jobs.get(&start.job).zip(start.tasks.first());
@@ -135,7 +135,9 @@ impl Jobs {
         let place = Place {
             job: id,
             index,
-            number: run.next_number().max(self.hold.first_number(id)),
+            number: run
+                .next_number()
+                .max(self.quarantine.lowest_task_number(id)),
         };
         let at = Agent {
             id: agent.to_string(),
@@ -176,7 +178,7 @@ impl Jobs {
         share.operations.push(operation);
         if spec.is_stateful() {
             let instance = (&*spec, index, self.roles.role_of(&spec));
-            (self.services.volumes).claim_agent(&self.hosts, instance, agent, &mut self.changed);
+            (self.services.volumes).bind(&self.hosts, instance, agent, &mut self.changed);
         }
         self.dequeue(id, index);
         self.live.insert((id, index));

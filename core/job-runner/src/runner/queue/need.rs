@@ -1,4 +1,4 @@
-//! What the task of a run needs, and whether an agent has it. Rounds, plans and explanations all
+//! What the task of a run needs, and whether an agent has it. Rounds, dry runs and explanations all
 //! decide that here.
 
 use std::borrow::Cow;
@@ -139,9 +139,9 @@ impl<'a> Need<'a> {
                     jobs.services.volumes.binding(&jobs.hosts, spec, index),
                 ) {
                     (Some(live), _) => &live.agent.id,
-                    (None, Some(claim)) => {
-                        need.siblings.awaited.insert(&claim.agent);
-                        &claim.agent
+                    (None, Some(binding)) => {
+                        need.siblings.awaited.insert(&binding.agent);
+                        &binding.agent
                     }
                     (None, None) => continue,
                 };
@@ -196,8 +196,8 @@ impl<'a> Need<'a> {
         self.only = jobs.pin(job, index).map(String::as_str);
         if self.spec.is_stateful() {
             self.demand = jobs.services.volumes.demand(&jobs.hosts, self.spec, index);
-            let claim = jobs.services.volumes.binding(&jobs.hosts, self.spec, index);
-            self.awaits_volumes = claim.is_some_and(|it| it.former.is_some());
+            let binding = jobs.services.volumes.binding(&jobs.hosts, self.spec, index);
+            self.awaits_volumes = binding.is_some_and(|it| it.former.is_some());
         }
         // A single crash does not justify violating the spread of a service.
         let run = job.runs.get(index.position());
@@ -422,11 +422,13 @@ impl Services {
 impl Jobs {
     /// Returns the only agent on which a run can start, if it is tied to one.
     pub(crate) fn pin<'a>(&'a self, job: &'a Job, index: Index) -> Option<&'a String> {
-        let claim = self
+        let binding = self
             .services
             .volumes
             .binding(&self.hosts, job.target(index).0, index);
-        job.pins.get(index.position()).or(claim.map(|it| &it.agent))
+        job.pins
+            .get(index.position())
+            .or(binding.map(|it| &it.agent))
     }
 }
 

@@ -21,7 +21,8 @@ pub struct Outlook {
     /// When its next task is expected to start, on the steady clock. It is `None` if that depends
     /// on a task whose end is unknown, or if the job is too far back.
     pub expected_start: Option<Millis>,
-    /// Whether it is the first job of the plan, which only work that outranks it can delay.
+    /// Whether it is the first job of the backfill plan, which only work that outranks it can
+    /// delay.
     pub is_first: bool,
     pub obstacle: Option<Obstacle>,
 }
@@ -96,7 +97,7 @@ impl<'a> Outlooks<'a> {
             Some((forecast, (start, obstacle))) => {
                 (outlook.expected_start, outlook.obstacle) = (*start, obstacle.clone());
                 // Behind runs that wait for a limit, rounds may have put another job first.
-                let senior = jobs.queue.agenda.senior();
+                let senior = jobs.queue.backfill_memory.senior();
                 outlook.is_first = forecast.senior == Some(id) && senior.is_none_or(|it| it == id);
             }
             None => outlook.obstacle = self.first_booked(order, own).map(Obstacle::Ahead),
@@ -104,10 +105,11 @@ impl<'a> Outlooks<'a> {
         Some(outlook)
     }
 
-    /// Returns the job that the forecast's end is behind: the first of the plan, or of the role.
+    /// Returns the job that the forecast's end is behind: the first of the backfill plan, or of the
+    /// role.
     fn first_booked(&self, order: &[Key], own: Key) -> Option<JobId> {
         let (queue, first) = (&self.jobs.queue, order.first().filter(|key| **key < own)?);
-        let senior = queue.agenda.senior();
+        let senior = queue.backfill_memory.senior();
         let senior = senior.filter(|id| *id != own.job && queue.has_ready(*id));
         Some(senior.unwrap_or(first.job))
     }
@@ -122,8 +124,8 @@ impl Jobs {
             .collect()
     }
 
-    /// Returns the plan of the last round.
+    /// Returns the backfill plan of the last round.
     pub fn bookings(&self) -> impl Iterator<Item = &Booking> {
-        self.queue.agenda.bookings()
+        self.queue.backfill_memory.bookings()
     }
 }

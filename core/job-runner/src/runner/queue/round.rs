@@ -7,10 +7,11 @@
 //! 2. It is *promised* the room of tasks that are exiting, or that are evicted for it (`victims`).
 //! 3. It *books* the earliest room that it gets when tasks end (`booking`, `profile`, `ends`).
 //!
-//! Later runs of all roles respect this plan (`timetable`), and so do frameworks (`frameworks`,
+//! Later runs of all roles respect this plan (`backfill`), and so do frameworks (`frameworks`,
 //! `guarantees`). It is not stored: each round derives it again, so a booking ends with its cause.
 
 mod amounts;
+mod backfill;
 mod booking;
 mod ends;
 mod frameworks;
@@ -21,7 +22,6 @@ mod lines;
 mod nodes;
 mod profile;
 mod search;
-mod timetable;
 mod victims;
 
 use std::cell::{Cell, OnceCell};
@@ -31,12 +31,13 @@ use caprock_allocator::{Accounts, Booked};
 use caprock_jobs::{Index, JobId};
 use caprock_model::{AgentId, DurationMs, Millis, Quantities, Resources, Role};
 
-use super::backfill::Notes;
+use super::backfill_memory::BackfillUpdate;
 use super::need::{Allotment, Form, Need};
 use super::outlook::Obstacle;
 use crate::job::{Eviction, Job};
 use crate::runner::Jobs;
 use amounts::Amounts;
+use backfill::{BackfillPlan, Party, UNKNOWN};
 use booking::{Prospects, Purpose};
 use ends::Ends;
 use guarantees::Owed;
@@ -45,7 +46,6 @@ use lines::{Line, Lines};
 use nodes::Nodes;
 use profile::KnownPools;
 use search::{Reach, Search};
-use timetable::{Party, Timetable, UNKNOWN};
 use victims::Future;
 
 /// Maximum number of tasks that one round starts. The next round follows at once.
@@ -74,7 +74,7 @@ pub(crate) struct Decisions {
     pub booked: BTreeMap<AgentId, Vec<Booked>>,
     /// The jobs that wait for evicted tasks, or for their own next attempt.
     pub claimants: BTreeSet<JobId>,
-    pub notes: Notes,
+    pub backfill_update: BackfillUpdate,
     /// Whether the round stopped although more runs might start.
     pub is_cut: bool,
     /// The number of runs for which it has looked for free room.
@@ -120,12 +120,12 @@ struct Round<'a> {
     /// Whether jobs wait in more than one role.
     has_rival_roles: bool,
     /// The accounts with the booked amounts in the shares, by which those roles take turns.
-    planned: Option<Accounts>,
+    with_bookings: Option<Accounts>,
     /// The revocable amounts that this round has given to each top-level role.
     borrowed: BTreeMap<Role, Quantities>,
     /// The cluster after the exits that are expected. It is built when a run first needs it.
     future: Option<Future<'a>>,
-    timetable: Timetable<'a>,
+    backfill: BackfillPlan<'a>,
     ends: Ends<'a>,
     prospects: Prospects<'a>,
     known_pools: KnownPools,
@@ -148,7 +148,7 @@ struct Round<'a> {
 /// Places the ready runs.
 pub(crate) fn run(jobs: &Jobs, now: Millis) -> Decisions {
     let mut roles = jobs.waiting_roles();
-    roles.retain(|role| jobs.planning || jobs.roles.is_held(role));
+    roles.retain(|role| jobs.is_dry_run || jobs.roles.is_subscribed(role));
     let mut round = Round::new(jobs, now);
     round.decisions.is_cut = round.serve(&roles, |round| round.started >= STARTS_MAX);
     if !round.decisions.is_cut {
@@ -167,7 +167,7 @@ pub(crate) fn forecast(jobs: &Jobs, now: Millis, goal: Option<JobId>) -> Forecas
         reached.any(|(forecast, goal)| forecast.starts.contains_key(&goal))
     });
     Forecast {
-        senior: round.decisions.notes.senior,
+        senior: round.decisions.backfill_update.senior,
         is_partial,
         ..round.forecast.unwrap_or_default()
     }
@@ -181,10 +181,10 @@ impl<'a> Round<'a> {
             nodes: Nodes::new(jobs),
             accounts: jobs.hosts.supply.accounts(),
             has_rival_roles: false,
-            planned: None,
+            with_bookings: None,
             borrowed: BTreeMap::new(),
             future: None,
-            timetable: Timetable::default(),
+            backfill: BackfillPlan::default(),
             ends: Ends::new(jobs, now),
             prospects: Prospects::new(),
             known_pools: KnownPools::new(),
@@ -314,8 +314,8 @@ impl<'a> Round<'a> {
         verdict
     }
 
-    /// Gives a forecast the start of a job's next run, and what it waits for unless the plan has
-    /// kept it from free room.
+    /// Gives a forecast the start of a job's next run, and what it waits for unless the backfill
+    /// plan has kept it from free room.
     fn foretell(&mut self, search: &Search<'_>, start: Option<Millis>, cause: Option<Obstacle>) {
         if let Some(forecast) = &mut self.forecast {
             let is_now = start == Some(self.now) && cause.is_none();

@@ -31,7 +31,7 @@ impl Downtime {
     }
 
     /// Returns the time up to which a task is charged, which is that of its exit if that is known.
-    pub fn held_until(&self, now: Millis, task: &Live, exit: Option<Millis>) -> Millis {
+    pub fn charged_until(&self, now: Millis, task: &Live, exit: Option<Millis>) -> Millis {
         exit.unwrap_or_else(|| now - self.since_launch(task))
     }
 

@@ -18,7 +18,7 @@ impl Jobs {
         jobs.mode.is_copy = true;
         jobs.set_teams(registry.teams());
         jobs.secrets.set(registry.secrets_by_name());
-        jobs.follow_hold(registry);
+        jobs.follow_quarantine(registry);
         jobs.reconcile(now, tasks_of(registry, &jobs.framework_id().into()));
         // No tick evaluates the services, and only the leader knows since when a task is healthy.
         for id in jobs.services.ids().clone() {

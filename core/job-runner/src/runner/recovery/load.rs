@@ -9,7 +9,7 @@ use caprock_model::Millis;
 
 use super::downtime::Downtime;
 use crate::job::{Job, Phase, Run, Version};
-use crate::runner::{Average, Claim, Common, Jobs, Learnt};
+use crate::runner::{Average, Common, Jobs, Learnt, VolumeBinding};
 
 /// An upper bound on the average rate of submissions.
 const IDS_PER_SECOND: u64 = 1_000;
@@ -52,7 +52,7 @@ impl Jobs {
             jobs.jobs[&id].limit_backoffs(now);
             jobs.dependents.link(&mut jobs.jobs, id);
             jobs.enqueue(id);
-            jobs.schedules.plan(&mut jobs.jobs[&id]);
+            jobs.schedules.update_next_start(&mut jobs.jobs[&id]);
             jobs.wake_service(id);
         }
         Ok(jobs)
@@ -132,9 +132,9 @@ impl Jobs {
                 }
                 None => self.changed.extend([key.clone()]),
             },
-            Key::Claim(name, index) => {
-                let claim = Claim::decode(value)?;
-                self.services.volumes.load((name.clone(), *index), claim);
+            Key::VolumeBinding(name, index) => {
+                let binding = VolumeBinding::decode(value)?;
+                self.services.volumes.load((name.clone(), *index), binding);
             }
             Key::Routes(id) => self.services.load_routes(*id, Stored::decode(value)?),
             Key::Usage(owner) => {
@@ -145,12 +145,15 @@ impl Jobs {
             }
             Key::Totals(slot) => self.ledger.load(slot.clone(), Stored::decode(value)?),
             Key::Silent(agent) => self.services.load_withdrawn(agent.clone()),
-            Key::Held(subject, id) => self.hold.insert(*subject, *id, Stored::decode(value)?),
+            Key::Quarantined(subject, id) => {
+                self.quarantine
+                    .insert(*subject, *id, Stored::decode(value)?);
+            }
             Key::Zone(name) => {
                 let rules = ZoneRules::decode(name, value)?;
                 self.schedules.zones.load(name.clone(), rules);
             }
-            Key::ClaimedVolumes => self.hold.claimed_volumes = serde_json::from_slice(value)?,
+            Key::BoundVolumes => self.quarantine.bound_volumes = serde_json::from_slice(value)?,
             Key::Learnt(name) => {
                 (self.queue.estimates).restore(name.clone(), Learnt::decode(value)?);
             }

@@ -7,7 +7,7 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::record::Key;
-use caprock_jobs::record::quarantine::{Decision, Held, Subject};
+use caprock_jobs::record::quarantine::{Decision, Quarantined, Subject};
 use caprock_jobs::view::quarantine::Item;
 use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Millis};
@@ -24,19 +24,19 @@ use crate::runner::{Changed, Jobs, Refusal};
 const MOVE_GRACE: DurationMs = DurationMs::from_secs(60);
 const ADVICE: &str = "see 'caprock restore status'";
 
-/// The runner's part of the hold.
+/// The runner's part of the quarantine.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hold {
-    pub records: BTreeMap<(Subject, JobId), Held>,
-    /// How many of the registry's found volumes have been given their claims.
-    pub claimed_volumes: usize,
+pub(crate) struct Quarantine {
+    pub records: BTreeMap<(Subject, JobId), Quarantined>,
+    /// How many of the registry's found volumes have been given their bindings.
+    pub bound_volumes: usize,
     /// Whether unknown tasks wait for an operator.
     is_enabled: bool,
     /// The records that need attention in each tick: those of discarded jobs, and of schedules
     /// that have not been compared with the clock.
     due: BTreeSet<(Subject, JobId)>,
     strays: BTreeMap<JobId, strays::Strays>,
-    /// The host name of an agent that may have volumes without a claim.
+    /// The host name of an agent that may have volumes without a binding.
     awaited_agent: Option<String>,
     /// When this leader first looked, and whether [`MOVE_GRACE`] has passed since.
     began_at: Option<Millis>,
@@ -44,35 +44,37 @@ pub(crate) struct Hold {
     needs_reconciliation: bool,
 }
 
-impl Hold {
-    pub fn insert(&mut self, subject: Subject, id: JobId, held: Held) {
+impl Quarantine {
+    pub fn insert(&mut self, subject: Subject, id: JobId, quarantined: Quarantined) {
         let is_due = match subject {
-            Subject::Job => held.decision == Decision::Discard,
-            Subject::Schedule => held.missed_at.is_none(),
+            Subject::Job => quarantined.decision == Decision::Discard,
+            Subject::Schedule => quarantined.missed_at.is_none(),
             Subject::Service | Subject::Tasks => false,
         };
         match is_due {
             true => self.due.insert((subject, id)),
             false => self.due.remove(&(subject, id)),
         };
-        self.records.insert((subject, id), held);
+        self.records.insert((subject, id), quarantined);
     }
 
     fn decision(&self, subject: Subject, id: JobId) -> Option<Decision> {
-        self.records.get(&(subject, id)).map(|held| held.decision)
+        self.records
+            .get(&(subject, id))
+            .map(|quarantined| quarantined.decision)
     }
 
-    /// Returns whether a decision or a claim has changed which tasks can be adopted.
+    /// Returns whether a decision or a binding has changed which tasks can be adopted.
     pub(crate) fn take_reconciliation_request(&mut self) -> bool {
         std::mem::take(&mut self.needs_reconciliation)
     }
 
     /// Returns whether a batch job may start no task, because of a user or a restore.
-    pub(crate) fn holds(&self, job: &Job) -> bool {
-        (job.is_on_hold && !faults::is(Fault::IgnoreHolds)) || self.is_held_after_restore(job.id)
+    pub(crate) fn blocks(&self, job: &Job) -> bool {
+        (job.is_on_hold && !faults::is(Fault::IgnoreHolds)) || self.is_quarantined(job.id)
     }
 
-    pub(crate) fn is_held_after_restore(&self, id: JobId) -> bool {
+    pub(crate) fn is_quarantined(&self, id: JobId) -> bool {
         self.records.contains_key(&(Subject::Job, id))
     }
 
@@ -82,15 +84,15 @@ impl Hold {
     }
 
     /// Returns the lowest number of a job's next task.
-    pub(crate) fn first_number(&self, id: JobId) -> u32 {
-        let held = self.records.get(&(Subject::Service, id));
-        held.map_or(0, |held| held.first_number)
+    pub(crate) fn lowest_task_number(&self, id: JobId) -> u32 {
+        let quarantined = self.records.get(&(Subject::Service, id));
+        quarantined.map_or(0, |quarantined| quarantined.lowest_task_number)
     }
 
-    /// Describes what the hold keeps a batch job or a schedule from doing.
-    pub(crate) fn why_job_is_held(&self, id: JobId) -> Option<String> {
+    /// Describes what the quarantine keeps a batch job or a schedule from doing.
+    pub(crate) fn why_job_is_quarantined(&self, id: JobId) -> Option<String> {
         let schedule = self.records.get(&(Subject::Schedule, id));
-        if let Some(at) = schedule.and_then(|held| held.missed_at) {
+        if let Some(at) = schedule.and_then(|quarantined| quarantined.missed_at) {
             let missed = quarantine::missed_run(Millis(at));
             return Some(format!("held after a restore: {missed}; {ADVICE}"));
         }
@@ -103,22 +105,36 @@ impl Hold {
         })
     }
 
-    fn set(&mut self, subject: Subject, id: JobId, held: Option<Held>, changed: &mut Changed) {
-        if self.records.get(&(subject, id)) == held.as_ref() {
+    fn set(
+        &mut self,
+        subject: Subject,
+        id: JobId,
+        quarantined: Option<Quarantined>,
+        changed: &mut Changed,
+    ) {
+        if self.records.get(&(subject, id)) == quarantined.as_ref() {
             return;
         }
-        changed.insert(Key::Held(subject, id));
-        if let Some(held) = held {
-            return self.insert(subject, id, held);
+        changed.insert(Key::Quarantined(subject, id));
+        if let Some(quarantined) = quarantined {
+            return self.insert(subject, id, quarantined);
         }
         self.records.remove(&(subject, id));
         self.due.remove(&(subject, id));
     }
 
     fn decide(&mut self, subject: Subject, id: JobId, decision: Decision, changed: &mut Changed) {
-        if let Some(held) = self.records.get(&(subject, id)).cloned() {
-            self.needs_reconciliation |= held.decision != decision;
-            self.set(subject, id, Some(Held { decision, ..held }), changed);
+        if let Some(quarantined) = self.records.get(&(subject, id)).cloned() {
+            self.needs_reconciliation |= quarantined.decision != decision;
+            self.set(
+                subject,
+                id,
+                Some(Quarantined {
+                    decision,
+                    ..quarantined
+                }),
+                changed,
+            );
         }
     }
 
@@ -142,8 +158,8 @@ impl Hold {
         }
     }
 
-    /// Returns why a run of a service may not start, if the hold is the reason.
-    pub(crate) fn why_instance_is_held(
+    /// Returns why a run of a service may not start, if the quarantine is the reason.
+    pub(crate) fn why_instance_is_quarantined(
         &self,
         (job, index): (&Job, Index),
         services: &Services,
@@ -171,18 +187,18 @@ impl Hold {
 }
 
 impl Jobs {
-    /// Reads the registry's part of the hold. The supply must not be newer than the registry.
-    pub(crate) fn follow_hold(&mut self, registry: &Registry) {
-        if let Some(hold) = registry.hold().filter(|_| self.mode.is_enabled()) {
-            self.hold.is_enabled = hold.is_enabled;
+    /// Reads the registry's part of the quarantine. The supply must not be newer than the registry.
+    pub(crate) fn follow_quarantine(&mut self, registry: &Registry) {
+        if let Some(quarantine) = registry.quarantine().filter(|_| self.mode.is_enabled()) {
+            self.quarantine.is_enabled = quarantine.is_enabled;
             let mut recovery = volumes::Recovery {
                 registry,
                 jobs: &self.jobs,
                 services: &mut self.services,
-                hold: &mut self.hold,
+                quarantine: &mut self.quarantine,
                 changed: &mut self.changed,
             };
-            let has_changed = recovery.claim_found_volumes(&self.hosts, hold);
+            let has_changed = recovery.bind_found_volumes(&self.hosts, quarantine);
             self.queue.wake_if(has_changed);
         }
     }
@@ -192,7 +208,7 @@ impl Jobs {
     ///
     /// # Errors
     /// The runner is disabled.
-    pub fn resolve_held(
+    pub fn resolve_quarantined(
         &mut self,
         now: Millis,
         items: &[Item],
@@ -203,64 +219,66 @@ impl Jobs {
             .iter()
             .filter_map(|it| it.kind.subject().zip(it.job()))
         {
-            if self.hold.decision(subject, id) != Some(Decision::Open) {
+            if self.quarantine.decision(subject, id) != Some(Decision::Open) {
                 continue;
             }
             match (subject, discard) {
                 (Subject::Schedule, _) => {
-                    self.hold.set(subject, id, None, &mut self.changed);
+                    self.quarantine.set(subject, id, None, &mut self.changed);
                     if !discard {
                         self.make_up_for_run(now, id);
                     }
                 }
                 (Subject::Job, false) => {
-                    self.hold.set(subject, id, None, &mut self.changed);
+                    self.quarantine.set(subject, id, None, &mut self.changed);
                     self.enqueue(id);
                     // A gang of which only a part runs has to start again.
-                    self.hold.needs_reconciliation = true;
+                    self.quarantine.needs_reconciliation = true;
                 }
-                (_, false) => self
-                    .hold
-                    .decide(subject, id, Decision::Proceed, &mut self.changed),
-                (_, true) => self
-                    .hold
-                    .decide(subject, id, Decision::Discard, &mut self.changed),
+                (_, false) => {
+                    self.quarantine
+                        .decide(subject, id, Decision::Proceed, &mut self.changed);
+                }
+                (_, true) => {
+                    self.quarantine
+                        .decide(subject, id, Decision::Discard, &mut self.changed);
+                }
             }
         }
-        self.review_hold(now);
+        self.review_quarantine(now);
         Ok(())
     }
 
     /// Cancels the discarded jobs that have no task, and holds the runs that schedules have missed.
-    pub(crate) fn review_hold(&mut self, now: Millis) {
-        self.hold.is_late = now >= *self.hold.began_at.get_or_insert(now) + MOVE_GRACE;
+    pub(crate) fn review_quarantine(&mut self, now: Millis) {
+        self.quarantine.is_late = now >= *self.quarantine.began_at.get_or_insert(now) + MOVE_GRACE;
         // A job that depends on another is cancelled first, because it would otherwise fail.
-        for (subject, id) in self.hold.due.clone().into_iter().rev() {
+        for (subject, id) in self.quarantine.due.clone().into_iter().rev() {
             let is_idle = |job: &Job| job.live().next().is_none();
             if subject == Subject::Schedule {
-                self.hold_missed_run(now, id);
+                self.quarantine_missed_run(now, id);
             } else if self.hosts.are_known && self.jobs.get(&id).is_some_and(is_idle) {
                 self.cancel_id(now, id, false);
             }
         }
     }
 
-    fn hold_missed_run(&mut self, now: Millis, id: JobId) {
+    fn quarantine_missed_run(&mut self, now: Millis, id: JobId) {
         let wall = self.clock.wall_time(now);
         let job = self.jobs.get_mut(&id);
         let Some(job) = job.filter(|job| job.next_start.is_some_and(|at| at <= wall)) else {
             return self
-                .hold
+                .quarantine
                 .set(Subject::Schedule, id, None, &mut self.changed);
         };
-        let held = Held {
+        let quarantined = Quarantined {
             missed_at: job.next_start.map(|at| at.0),
-            ..Held::named(job.spec.qualified_name())
+            ..Quarantined::named(job.spec.qualified_name())
         };
         job.scheduled_to = Some(wall);
         self.changed.insert(Key::Job(id));
-        self.schedules.plan(job);
-        self.hold
-            .set(Subject::Schedule, id, Some(held), &mut self.changed);
+        self.schedules.update_next_start(job);
+        self.quarantine
+            .set(Subject::Schedule, id, Some(quarantined), &mut self.changed);
     }
 }

@@ -244,8 +244,8 @@ impl Jobs {
             }
             job.phase = Phase::Cancelling;
             self.changed.insert(Key::Job(id));
-            self.schedules.plan(job);
-            self.hold.cancel_strays(id, &mut self.changed);
+            self.schedules.update_next_start(job);
+            self.quarantine.cancel_strays(id, &mut self.changed);
             self.cancel_runs(now, id);
         }
     }

@@ -172,13 +172,13 @@ impl Jobs {
     pub fn users_of_replaced(&self, spec: &Spec) -> BTreeSet<&str> {
         let name = spec.qualified_name();
         let job = self.jobs.updatable_named(&name).map(|job| &job.spec.user);
-        let claims = self
+        let bindings = self
             .services
             .volumes
             .of(&name)
             .filter(|_| spec.is_stateful());
-        let users = claims.map(|(_, claim)| &claim.user).chain(job);
-        let strays = self.hold.users_of_strays(&name).into_iter();
+        let users = bindings.map(|(_, binding)| &binding.user).chain(job);
+        let strays = self.quarantine.users_of_strays(&name).into_iter();
         let users = users.chain(strays.filter(|_| spec.service.is_some()));
         users.map(String::as_str).collect()
     }
@@ -226,7 +226,7 @@ impl Jobs {
         self.changed.extend([Key::Common, Key::Job(id)]);
         Versions::of(&mut self.jobs[&id], &mut self.changed).record(now);
         self.enqueue(id);
-        self.schedules.plan(&mut self.jobs[&id]);
+        self.schedules.update_next_start(&mut self.jobs[&id]);
         self.wake_service(id);
     }
 

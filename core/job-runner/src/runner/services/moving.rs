@@ -15,14 +15,14 @@ use caprock_model::team::{self, Teams};
 use caprock_model::{Millis, Resource};
 use caprock_registry::OWNERS_REVISION;
 
-use super::volume_bindings::VolumeClaims;
+use super::volume_bindings::VolumeBindings;
 use super::{Origin, Services};
 use crate::cluster::Hosts;
 use crate::job::{Job, Phase};
 use crate::runner::limits::sizes::Change;
 use crate::runner::outbox::Outbox;
 use crate::runner::requests::assignments::check_assignments;
-use crate::runner::{Changed, Claim, FormerVolumes, JobTable, Jobs, Refusal};
+use crate::runner::{Changed, FormerVolumes, JobTable, Jobs, Refusal, VolumeBinding};
 use crate::task::volumes;
 
 impl Services {
@@ -51,7 +51,7 @@ impl Services {
     }
 }
 
-impl VolumeClaims {
+impl VolumeBindings {
     fn obstacle_of_volumes(
         &self,
         hosts: &Hosts,
@@ -59,12 +59,12 @@ impl VolumeClaims {
         role: &str,
         renames_volumes: &dyn Fn(&str) -> bool,
     ) -> Option<String> {
-        let claims = self.of(&job.spec.qualified_name());
-        let mut claims = claims.filter(|_| job.is_service());
-        claims.find_map(|(key, claim)| {
-            let (index, agent) = (key.1, &claim.hostname);
-            let host = hosts.get(&claim.agent);
-            let is_ready = claim.created && claim.former.is_none();
+        let bindings = self.of(&job.spec.qualified_name());
+        let mut bindings = bindings.filter(|_| job.is_service());
+        bindings.find_map(|(key, binding)| {
+            let (index, agent) = (key.1, &binding.hostname);
+            let host = hosts.get(&binding.agent);
+            let is_ready = binding.created && binding.former.is_none();
             let Some(host) = host.filter(|it| is_ready && it.accepts_tasks()) else {
                 return Some(format!(
                     "the volumes of instance {index} are not available on {agent}; wait for that \
@@ -76,32 +76,34 @@ impl VolumeClaims {
                     "the agent {agent} runs a release that cannot move volumes; upgrade it first"
                 ));
             }
-            let mut volumes = claim.volumes_on(host, key);
+            let mut volumes = binding.volumes_on(host, key);
             let is_fixed = volumes.any(|(id, it)| volumes::renamed(it, role, id).is_none());
             is_fixed.then(|| {
                 format!(
                     "the disk of instance {index} on {agent} is reserved for the role '{}' by the \
                      agent's flags; give that role to the team with 'caprock team update --roles'",
-                    claim.role
+                    binding.role
                 )
             })
         })
     }
 
-    /// Stores the claims of a service under its new name, each with where its volumes still are.
+    /// Stores the bindings of a service under its new name, each with where its volumes still are.
     fn hand_over(&mut self, job: &Job, (spec, role): (&Spec, &str), changed: &mut Changed) {
-        let claims = self.of(&job.spec.qualified_name());
-        let claims = claims.filter(|_| job.is_service());
-        let claims: Vec<_> = claims.map(|(key, it)| (key.clone(), it.clone())).collect();
-        for ((name, index), claim) in claims {
+        let bindings = self.of(&job.spec.qualified_name());
+        let bindings = bindings.filter(|_| job.is_service());
+        let bindings: Vec<_> = bindings
+            .map(|(key, it)| (key.clone(), it.clone()))
+            .collect();
+        for ((name, index), binding) in bindings {
             let former = FormerVolumes {
                 name: name.clone(),
-                role: claim.role.clone(),
+                role: binding.role.clone(),
             };
-            let moved = Claim {
+            let moved = VolumeBinding {
                 role: role.to_owned(),
                 former: Some(former),
-                ..claim
+                ..binding
             };
             self.set((name, index), None, changed);
             self.set((spec.qualified_name(), index), Some(moved), changed);
@@ -117,15 +119,15 @@ impl VolumeClaims {
         changed: &mut Changed,
     ) -> bool {
         let mut done = Vec::new();
-        for (key, claim) in self.moving() {
-            let Some(host) = hosts.get(&claim.agent) else {
+        for (key, binding) in self.moving() {
+            let Some(host) = hosts.get(&binding.agent) else {
                 continue;
             };
-            let mut left = claim.former_volumes_on(host, key.1).peekable();
+            let mut left = binding.former_volumes_on(host, key.1).peekable();
             if left.peek().is_none() {
-                let mut claim = claim.clone();
-                claim.former = None;
-                done.push((key.clone(), claim));
+                let mut binding = binding.clone();
+                binding.former = None;
+                done.push((key.clone(), binding));
                 continue;
             }
             let used = host.stock.used_by_jobs.persistent_volumes();
@@ -134,7 +136,7 @@ impl VolumeClaims {
             };
             for (volume, from) in left.filter(|it| host.stock.is_offerable && is_unused(it.1)) {
                 let id = volumes::id_prefix(&key.0, key.1) + volume;
-                let moved = volumes::renamed(from, &claim.role, &id).map(|to| VolumeMove {
+                let moved = volumes::renamed(from, &binding.role, &id).map(|to| VolumeMove {
                     agent: host.id.clone(),
                     from: from.clone(),
                     to,
@@ -143,8 +145,8 @@ impl VolumeClaims {
             }
         }
         let is_any_done = !done.is_empty();
-        for (key, claim) in done {
-            self.set(key, Some(claim), changed);
+        for (key, binding) in done {
+            self.set(key, Some(binding), changed);
         }
         is_any_done
     }
@@ -212,7 +214,7 @@ impl Jobs {
         self.sizes
             .take_to_change(&self.jobs[&id], &self.live, &spec, Change::NewVersion)?;
         (self.services.volumes).hand_over(job, (&spec, role), &mut self.changed);
-        self.hold.confirm_service(id, &mut self.changed);
+        self.quarantine.confirm_service(id, &mut self.changed);
         // The queue and the table find a job by its role and its name, which both change.
         for index in self.jobs.indexes(id) {
             self.dequeue(id, index);

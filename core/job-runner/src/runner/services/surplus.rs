@@ -172,12 +172,12 @@ fn needed_surplus(job: &Job) -> BTreeMap<Index, &Live> {
                 && task.index == index
         })
     };
-    let gaps = job.used_runs().filter(|(index, run)| !serves(*index, run));
+    let unserved = job.used_runs().filter(|(index, run)| !serves(*index, run));
     // An instance with its own data cannot serve in the place of another one.
-    let gaps = if job.spec.is_stateful() {
+    let unserved = if job.spec.is_stateful() {
         0
     } else {
-        gaps.count()
+        unserved.count()
     };
     // A rollback finds the instances of the previous version as they were.
     let is_restorable = |index: Index, task: &Live| {
@@ -187,6 +187,6 @@ fn needed_surplus(job: &Job) -> BTreeMap<Index, &Live> {
     surplus.sort_by_key(|(_, task)| rank(task));
     let ranked = surplus.into_iter().enumerate();
     let needed =
-        ranked.filter(|(place, (index, task))| *place < gaps || is_restorable(*index, task));
+        ranked.filter(|(place, (index, task))| *place < unserved || is_restorable(*index, task));
     needed.map(|(_, run)| run).collect()
 }

@@ -132,7 +132,7 @@ impl Jobs {
     pub(crate) fn resubmit(&mut self, now: Millis, new: Job) {
         let id = new.id;
         self.roles.note(&new);
-        self.hold.confirm_service(id, &mut self.changed);
+        self.quarantine.confirm_service(id, &mut self.changed);
         self.dependents.unlink(&mut self.jobs, id);
         self.jobs.set_key(id, new.key);
         let job = &mut self.jobs[&id];
@@ -143,7 +143,7 @@ impl Jobs {
             job.pending = Some(new.spec);
         } else if job.is_scheduled() {
             (job.spec, job.phase, job.scheduled_to) = (new.spec, new.phase, new.scheduled_to);
-            self.schedules.plan(job);
+            self.schedules.update_next_start(job);
         } else if job.phase == Phase::Blocked {
             // No instance has started, so no rolling update is needed.
             (job.spec, job.phase) = (new.spec, new.phase);

@@ -1,7 +1,7 @@
 //! Ties the instances of services to the agents that hold their persistent volumes.
 //!
-//! A claim is written before the first launch of an instance. It belongs to the name of the
-//! service, so it outlives scaling and cancellation. The runner never destroys a volume: a claim
+//! A binding is written before the first launch of an instance. It belongs to the name of the
+//! service, so it outlives scaling and cancellation. The runner never destroys a volume: a binding
 //! ends when an operator has destroyed its volumes, or when a user detaches the instance.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ use crate::task::{self, volumes};
 
 /// Where the volumes of one instance are.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct VolumeBinding {
     pub agent: String,
     pub hostname: String,
     /// The user whose task last had the volumes.
@@ -42,7 +42,7 @@ pub(crate) struct FormerVolumes {
     pub role: String,
 }
 
-impl Claim {
+impl VolumeBinding {
     pub(super) fn volumes_on<'a>(
         &'a self,
         host: Host<'a>,
@@ -63,43 +63,51 @@ impl Claim {
     }
 }
 
-/// The claims, by service name and instance index.
+/// The bindings, by service name and instance index.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct VolumeClaims {
-    all: BTreeMap<(String, Index), Claim>,
-    /// The claims that have former volumes.
+pub(crate) struct VolumeBindings {
+    all: BTreeMap<(String, Index), VolumeBinding>,
+    /// The bindings that have former volumes.
     moving: BTreeSet<(String, Index)>,
 }
 
-impl VolumeClaims {
-    pub fn get(&self, name: &str, index: Index) -> Option<&Claim> {
+impl VolumeBindings {
+    pub fn get(&self, name: &str, index: Index) -> Option<&VolumeBinding> {
         self.all.get(&(name.to_owned(), index))
     }
 
-    pub fn of(&self, name: &str) -> impl Iterator<Item = (&(String, Index), &Claim)> + use<'_> {
+    pub fn of(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = (&(String, Index), &VolumeBinding)> + use<'_> {
         let name = name.to_owned();
         self.all
             .range((name.clone(), Index::MIN)..=(name, Index::MAX))
     }
 
-    pub fn load(&mut self, key: (String, Index), claim: Claim) {
-        match claim.former {
+    pub fn load(&mut self, key: (String, Index), binding: VolumeBinding) {
+        match binding.former {
             Some(_) => self.moving.insert(key.clone()),
             None => self.moving.remove(&key),
         };
-        self.all.insert(key, claim);
+        self.all.insert(key, binding);
     }
 
-    /// Returns the claims whose volumes have yet to be renamed.
-    pub fn moving(&self) -> impl Iterator<Item = (&(String, Index), &Claim)> {
+    /// Returns the bindings whose volumes have yet to be renamed.
+    pub fn moving(&self) -> impl Iterator<Item = (&(String, Index), &VolumeBinding)> {
         self.moving.iter().map(|key| (key, &self.all[key]))
     }
 
-    pub fn set(&mut self, key: (String, Index), claim: Option<Claim>, changed: &mut Changed) {
-        if self.all.get(&key) != claim.as_ref() {
-            changed.insert(Key::Claim(key.0.clone(), key.1));
-            match claim {
-                Some(claim) => self.load(key, claim),
+    pub fn set(
+        &mut self,
+        key: (String, Index),
+        binding: Option<VolumeBinding>,
+        changed: &mut Changed,
+    ) {
+        if self.all.get(&key) != binding.as_ref() {
+            changed.insert(Key::VolumeBinding(key.0.clone(), key.1));
+            match binding {
+                Some(binding) => self.load(key, binding),
                 None => {
                     self.moving.remove(&key);
                     self.all.remove(&key);
@@ -108,39 +116,41 @@ impl VolumeClaims {
         }
     }
 
-    /// Compares the claims with the volumes that the agents have. `settled` means that no launch is
-    /// in flight, so volumes that do not exist by now will not be created. Returns whether a claim
-    /// has changed.
+    /// Compares the bindings with the volumes that the agents have. `settled` means that no launch
+    /// is in flight, so volumes that do not exist by now will not be created. Returns whether a
+    /// binding has changed.
     pub fn review(&mut self, hosts: &Hosts, settled: bool, changed: &mut Changed) -> bool {
         if !hosts.are_known {
             return false;
         }
         let mut changes = Vec::new();
-        for (key, claim) in &self.all {
-            let has_volumes = |host| claim.volumes_on(host, key).next().is_some();
-            let home = hosts.get(&claim.agent);
+        for (key, binding) in &self.all {
+            let has_volumes = |host| binding.volumes_on(host, key).next().is_some();
+            let home = hosts.get(&binding.agent);
             let holder = match home {
                 Some(host) => has_volumes(host).then_some(host),
                 // An agent that registers with a new ID may bring its volumes along.
                 None => {
-                    (hosts.iter()).find(|it| it.hostname() == claim.hostname && has_volumes(*it))
+                    (hosts.iter()).find(|it| it.hostname() == binding.hostname && has_volumes(*it))
                 }
             };
             let (holder, is_known) = (holder.map(|host| host.id.as_str()), home.is_some());
             match holder {
-                Some(agent) if claim.created && agent == claim.agent => {}
+                Some(agent) if binding.created && agent == binding.agent => {}
                 Some(agent) => {
-                    let mut claim = claim.clone();
-                    (claim.agent, claim.created) = (agent.to_owned(), true);
-                    changes.push((key.clone(), Some(claim)));
+                    let mut binding = binding.clone();
+                    (binding.agent, binding.created) = (agent.to_owned(), true);
+                    changes.push((key.clone(), Some(binding)));
                 }
-                None if is_known && (claim.created || settled) => changes.push((key.clone(), None)),
+                None if is_known && (binding.created || settled) => {
+                    changes.push((key.clone(), None));
+                }
                 None => {}
             }
         }
         let has_changed = !changes.is_empty();
-        for (key, claim) in changes {
-            self.set(key, claim, changed);
+        for (key, binding) in changes {
+            self.set(key, binding, changed);
         }
         has_changed
     }
@@ -151,7 +161,9 @@ impl VolumeClaims {
             return Ok(());
         }
         let name = spec.qualified_name();
-        let mut formers = self.moving().filter_map(|(_, claim)| claim.former.as_ref());
+        let mut formers = self
+            .moving()
+            .filter_map(|(_, binding)| binding.former.as_ref());
         if formers.any(|former| former.name == name) {
             let text = "volumes of this name are moving to another team: try again when they have";
             return Err(invalid(spec, "name", text.to_owned()));
@@ -160,10 +172,10 @@ impl VolumeClaims {
             let text = "persistent volumes cannot be reserved for the role '*': set another role";
             return Err(invalid(spec, "role", text.to_owned()));
         }
-        if let Some((_, claim)) = self.of(&name).find(|it| it.1.role != role) {
+        if let Some((_, binding)) = self.of(&name).find(|it| it.1.role != role) {
             let text = format!(
                 "its volumes are reserved for the role '{}': keep that role, or use another name",
-                claim.role
+                binding.role
             );
             return Err(invalid(spec, "role", text));
         }
@@ -187,18 +199,18 @@ impl VolumeClaims {
 
     fn summaries(&self, hosts: &Hosts, name: &str) -> Vec<VolumeSummary> {
         let mut summaries = Vec::new();
-        for (key, claim) in self.of(name) {
+        for (key, binding) in self.of(name) {
             let summary = |volume: &str, size_mb| VolumeSummary {
                 index: key.1,
                 name: volume.to_owned(),
                 id: volumes::id_prefix(name, key.1) + volume,
-                agent_id: claim.agent.clone(),
-                hostname: claim.hostname.clone(),
+                agent_id: binding.agent.clone(),
+                hostname: binding.hostname.clone(),
                 size_mb,
             };
-            match hosts.get(&claim.agent) {
+            match hosts.get(&binding.agent) {
                 Some(host) => {
-                    for (volume, entry) in claim.volumes_on(host, key) {
+                    for (volume, entry) in binding.volumes_on(host, key) {
                         summaries.push(summary(volume, entry.scalar().map(Scalar::to_f64)));
                     }
                 }
@@ -208,17 +220,17 @@ impl VolumeClaims {
         summaries
     }
 
-    /// Returns the volume claim that determines the agent of a run.
-    pub fn binding(&self, hosts: &Hosts, spec: &Spec, index: Index) -> Option<&Claim> {
-        if !spec.is_stateful() || faults::is(Fault::ForgetClaims) {
+    /// Returns the volume binding that determines the agent of a run.
+    pub fn binding(&self, hosts: &Hosts, spec: &Spec, index: Index) -> Option<&VolumeBinding> {
+        if !spec.is_stateful() || faults::is(Fault::ForgetVolumeBindings) {
             return None;
         }
-        let claim = self.get(&spec.qualified_name(), index)?;
+        let binding = self.get(&spec.qualified_name(), index)?;
         let key = (spec.qualified_name(), index);
-        let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
+        let has_volumes = |host| binding.volumes_on(host, &key).next().is_some();
         // If the agent was removed just after the launch, it may hold volumes that it never
         // reported.
-        (claim.created || hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
+        (binding.created || hosts.get(&binding.agent).is_none_or(has_volumes)).then_some(binding)
     }
 
     /// Returns the resources that a run's task needs, including disk space for the volumes that it
@@ -227,9 +239,9 @@ impl VolumeClaims {
         let mut demand = task::demand(spec);
         for (_, name, size) in spec.persistent_volumes() {
             let key = (spec.qualified_name(), index);
-            let exists = self.binding(hosts, spec, index).is_some_and(|claim| {
-                let host = hosts.get(&claim.agent);
-                host.is_some_and(|host| claim.volumes_on(host, &key).any(|it| it.0 == name))
+            let exists = self.binding(hosts, spec, index).is_some_and(|binding| {
+                let host = hosts.get(&binding.agent);
+                host.is_some_and(|host| binding.volumes_on(host, &key).any(|it| it.0 == name))
             });
             if !exists {
                 demand.put("disk".into(), Scalar::from_f64(size.0));
@@ -239,14 +251,14 @@ impl VolumeClaims {
     }
 
     /// Records that an instance is about to be launched with its volumes on an agent.
-    pub fn claim_agent(
+    pub fn bind(
         &mut self,
         hosts: &Hosts,
         (spec, index, role): (&Spec, Index, &str),
         agent: &str,
         changed: &mut Changed,
     ) {
-        let claim = Claim {
+        let binding = VolumeBinding {
             agent: agent.to_owned(),
             hostname: hosts.get(agent).map_or("", Host::hostname).to_owned(),
             user: spec.user.clone(),
@@ -255,7 +267,7 @@ impl VolumeClaims {
             former: None,
         };
         let key = (spec.qualified_name(), index);
-        self.set(key, Some(claim), changed);
+        self.set(key, Some(binding), changed);
     }
 }
 
@@ -271,7 +283,7 @@ impl Jobs {
     /// Lets an instance whose agent is unavailable start elsewhere with empty volumes.
     pub(crate) fn detach(&mut self, now: Millis, id: JobId, index: Index) -> Result<(), Refusal> {
         let name = self.jobs[&id].spec.qualified_name();
-        let Some(claim) = self.services.volumes.get(&name, index) else {
+        let Some(binding) = self.services.volumes.get(&name, index) else {
             return Err(Refusal::Conflict(format!(
                 "instance {index} of '{name}' has no volumes: see 'caprock job status {name}'"
             )));
@@ -279,13 +291,13 @@ impl Jobs {
         if !self.hosts.are_known
             || self
                 .hosts
-                .get(&claim.agent)
+                .get(&binding.agent)
                 .is_some_and(Host::accepts_tasks)
         {
             return Err(Refusal::Conflict(format!(
                 "the volumes of instance {index} are available on {}: to move the instance without \
                  its data, drain or deactivate that agent first",
-                claim.hostname
+                binding.hostname
             )));
         }
         (self.services.volumes).set((name, index), None, &mut self.changed);

@@ -84,9 +84,9 @@ fn resource_pool_restricts_what_a_task_takes_and_where_a_plan_puts_it() {
         let mut world = World::new(&[5]);
         world.agent("a1").total = all.unallocated();
         world.elect();
-        let plan = world.jobs.plan(world.now, vec![spec]).unwrap().remove(0);
-        assert_eq!(plan.unplaced == 0, fits, "{plan:?}");
-        assert_eq!(plan.reason.contains("resource_pool"), !fits);
+        let dry_run = world.jobs.dry_run(world.now, vec![spec]).unwrap().remove(0);
+        assert_eq!(dry_run.unplaced == 0, fits, "{dry_run:?}");
+        assert_eq!(dry_run.reason.contains("resource_pool"), !fits);
     }
 }
 

@@ -9,7 +9,11 @@ use super::world::{World, host};
 use crate::runner::Fate;
 
 fn fates(world: &World) -> Vec<(usize, Fate)> {
-    let displaced = world.jobs.clone().plan_drain(world.now, "a1").into_iter();
+    let displaced = world
+        .jobs
+        .clone()
+        .dry_run_drain(world.now, "a1")
+        .into_iter();
     displaced.map(|it| (it.tasks, it.fate)).collect()
 }
 
@@ -55,7 +59,11 @@ fn volumes_every_agent_and_batch_tasks_do_not_move() {
 }
 
 fn losses(world: &World) -> Vec<(String, usize, usize, Fate)> {
-    let displaced = world.jobs.clone().plan_drain(world.now, "a1").into_iter();
+    let displaced = world
+        .jobs
+        .clone()
+        .dry_run_drain(world.now, "a1")
+        .into_iter();
     let row = |it: crate::Displaced| (it.name, it.tasks, it.elsewhere, it.fate);
     displaced.map(row).collect()
 }

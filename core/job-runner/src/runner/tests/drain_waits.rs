@@ -32,7 +32,7 @@ fn second_member_runs_until_the_first_is_back() {
     };
     let id = deploy(&mut world, spec);
     let is_at_minimum = |world: &World| {
-        let displaced = world.jobs.clone().plan_drain(world.now, "a2");
+        let displaced = world.jobs.clone().dry_run_drain(world.now, "a2");
         displaced[0].availability.unwrap().is_at_minimum
     };
     assert!(!is_at_minimum(&world));

@@ -1,7 +1,7 @@
 //! Tests that a plan matches what the submission then does.
 
 use caprock_jobs::spec::Spec;
-use caprock_jobs::view::dry_run::{AgentTasks, Plan, PlannedAction};
+use caprock_jobs::view::dry_run::{AgentTasks, DryRun, DryRunAction};
 use caprock_model::Scalar;
 
 use super::canaries::with_canary;
@@ -9,9 +9,9 @@ use super::rollouts::{deploy, web};
 use super::volumes::stateful;
 use super::world::{World, spec};
 
-fn plan(world: &World, specs: Vec<Spec>) -> Plan {
-    let plans = world.jobs.clone().plan(world.now, specs);
-    plans.unwrap().pop().unwrap()
+fn dry_run(world: &World, specs: Vec<Spec>) -> DryRun {
+    let dry_runs = world.jobs.clone().dry_run(world.now, specs);
+    dry_runs.unwrap().pop().unwrap()
 }
 
 fn agents(rows: &[AgentTasks]) -> Vec<String> {
@@ -24,19 +24,22 @@ fn plan_predicts_the_placement_of_a_creation_and_of_an_update() {
     for version in [web, stateful] {
         let mut world = World::new(&[4, 4, 4]);
         for (command, action) in [
-            ("ok 9000", PlannedAction::Create),
-            ("ok 9001", PlannedAction::Update),
+            ("ok 9000", DryRunAction::Create),
+            ("ok 9001", DryRunAction::Update),
         ] {
-            let (planned, before) = (plan(&world, vec![version(command, 4)]), world.places("web"));
+            let (planned, before) = (
+                dry_run(&world, vec![version(command, 4)]),
+                world.places("web"),
+            );
             deploy(&mut world, version(command, 4));
             assert_eq!((planned.action, planned.unplaced), (action, 0));
             assert_eq!(agents(&planned.starts), world.places("web"));
             assert_eq!(agents(&planned.stops), before);
         }
-        let planned = plan(&world, vec![version("ok 9001", 4)]);
+        let planned = dry_run(&world, vec![version("ok 9001", 4)]);
         assert_eq!(
             (planned.action, planned.starts.len()),
-            (PlannedAction::Unchanged, 0)
+            (DryRunAction::Unchanged, 0)
         );
     }
 }
@@ -48,7 +51,7 @@ fn plan_lists_changed_fields_and_looks_past_dependencies_and_canaries() {
     let mut update = with_canary("ok 9000");
     update.env.insert("A".to_owned(), "b".to_owned().into());
     update.after.push("migrate".to_owned());
-    let planned = plan(&world, vec![spec("migrate", "ok 1"), update]);
+    let planned = dry_run(&world, vec![spec("migrate", "ok 1"), update]);
     let fields: Vec<&str> = planned.changes.iter().map(|it| it.field.as_str()).collect();
     assert_eq!(fields, ["after", "env.A"]);
     assert_eq!((agents(&planned.starts).len(), planned.notes.len()), (3, 2));
@@ -58,7 +61,7 @@ fn plan_lists_changed_fields_and_looks_past_dependencies_and_canaries() {
 fn plan_names_the_missing_resources() {
     let mut world = World::new(&[2]);
     deploy(&mut world, web("ok 9000", 2));
-    let planned = plan(&world, vec![web("ok 9001", 2)]);
+    let planned = dry_run(&world, vec![web("ok 9001", 2)]);
     assert!(
         planned.unplaced > 0 && planned.reason.contains("free cpus"),
         "{planned:?}"
@@ -66,7 +69,7 @@ fn plan_names_the_missing_resources() {
     world.agents.insert("a2".to_owned(), super::world::host(8));
     world.limits = [("cpus".into(), Scalar::from_units(3))].into();
     world.run(1);
-    let planned = plan(&world, vec![web("ok 9000", 5)]);
+    let planned = dry_run(&world, vec![web("ok 9000", 5)]);
     assert!(
         planned.unplaced == 2 && planned.reason.contains("quota"),
         "{planned:?}"
@@ -82,10 +85,10 @@ fn submission_reports_a_changed_count_unless_it_keeps_the_count() {
     assert_eq!(world.serving("web").len(), 1);
     world.act(id, crate::Action::Scale(4)).unwrap();
     world.run(20);
-    let previous_count = |spec| plan(&world, vec![spec]).previous_count;
+    let previous_count = |spec| dry_run(&world, vec![spec]).previous_count;
     assert_eq!(previous_count(web("ok 9002", 1)), Some(4));
     assert_eq!(previous_count(web("ok 9002", 4)), None);
-    let kept = plan(&world, vec![keeping.clone()]);
+    let kept = dry_run(&world, vec![keeping.clone()]);
     assert_eq!((kept.previous_count, kept.changes), (None, Vec::new()));
     keeping.command = "ok 9002".to_owned();
     deploy(&mut world, keeping);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use caprock_jobs::record::Stored;
 use caprock_jobs::spec::Spec;
-use caprock_jobs::view::dry_run::PlannedAction;
+use caprock_jobs::view::dry_run::DryRunAction;
 use caprock_model::secrets::HasSecrets;
 use caprock_model::template::{ARGUMENT, FILE_MODE, REFERENCE};
 use caprock_proto::mesos::v1::{Secret, TaskInfo};
@@ -210,14 +210,14 @@ fn ports_have_the_order_of_the_file_and_reordering_them_is_an_update() {
     world.run(20);
     world.elect();
     assert!(is_first(&world, "PORT_ADMIN"));
-    let plan = world
+    let dry_run = world
         .jobs
         .clone()
-        .plan(world.now, vec![service(HTTP_FIRST)])
+        .dry_run(world.now, vec![service(HTTP_FIRST)])
         .unwrap();
     let change =
         json!({"field": "named_ports", "old": ["admin", "http"], "new": ["http", "admin"]});
-    assert_eq!(json!(plan[0].changes), json!([change]));
+    assert_eq!(json!(dry_run[0].changes), json!([change]));
     let id = world.submit_all(vec![service(HTTP_FIRST)]).unwrap()[0];
     world.run(40);
     world.elect();
@@ -244,14 +244,17 @@ fn service_of_an_earlier_release_keeps_its_order_until_its_names_change() {
     world.run(20);
     world.elect();
     world.jobs.set_common_revision(6);
-    let plan = world
+    let dry_run = world
         .jobs
         .clone()
-        .plan(world.now, vec![service(HTTP_FIRST)])
+        .dry_run(world.now, vec![service(HTTP_FIRST)])
         .unwrap()
         .remove(0);
-    assert_eq!(plan.action, PlannedAction::Unchanged);
-    assert!(plan.notes.concat().contains("(admin, http)"), "{plan:?}");
+    assert_eq!(dry_run.action, DryRunAction::Unchanged);
+    assert!(
+        dry_run.notes.concat().contains("(admin, http)"),
+        "{dry_run:?}"
+    );
     for more in ["", r#","env":{"A":"b"}"#, ""] {
         world
             .submit_all(vec![service(&format!("{HTTP_FIRST}{more}"))])

@@ -349,8 +349,8 @@ fn plan_places_a_whole_gang_or_nothing() {
             count,
             ..spec("mpi", "ok 1")
         };
-        let plans = world.jobs.clone().plan(world.now, vec![job]).unwrap();
-        assert_eq!((plans[0].starts.len(), plans[0].unplaced), expected);
+        let dry_runs = world.jobs.clone().dry_run(world.now, vec![job]).unwrap();
+        assert_eq!((dry_runs[0].starts.len(), dry_runs[0].unplaced), expected);
     }
 }
 

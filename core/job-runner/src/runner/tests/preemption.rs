@@ -282,9 +282,14 @@ fn plan_names_the_victims_and_evicts_none() {
         cpus: 2.0,
         ..spec("urgent", "ok 1")
     }];
-    let plan = world.jobs.clone().plan(world.now, specs).unwrap().remove(0);
+    let dry_run = world
+        .jobs
+        .clone()
+        .dry_run(world.now, specs)
+        .unwrap()
+        .remove(0);
     assert_eq!(
-        (plan.evicts, plan.unplaced),
+        (dry_run.evicts, dry_run.unplaced),
         (vec![JobTasks { job, tasks: 2 }], 0)
     );
 }

@@ -84,11 +84,11 @@ fn routes_of_different_users_cannot_overlap() {
         ("ann", json!("shop.example.com/api"), false),
         ("ann", json!("shop.example.com/api/v2"), true),
     ] {
-        let plan = world
+        let dry_run = world
             .jobs
             .clone()
-            .plan(world.now, vec![routed("new", user, json!([route]))]);
-        assert_eq!(plan.is_ok(), is_free, "{user} {route}");
+            .dry_run(world.now, vec![routed("new", user, json!([route]))]);
+        assert_eq!(dry_run.is_ok(), is_free, "{user} {route}");
     }
     let pair = ["a", "b"].map(|name| routed(name, "ben", json!(["same"])));
     assert!(world.submit_all(pair.to_vec()).is_err());
@@ -116,8 +116,8 @@ fn routes_belong_to_a_team_whichever_user_runs_the_service() {
         ("shop", "new", "ann", "a/api/login", true),
     ] {
         let specs = vec![in_team(team, name, user, route)];
-        let plan = world.jobs.clone().plan(world.now, specs);
-        assert_eq!(plan.is_ok(), is_free, "{name}@{team} {route}");
+        let dry_run = world.jobs.clone().dry_run(world.now, specs);
+        assert_eq!(dry_run.is_ok(), is_free, "{name}@{team} {route}");
     }
 }
 

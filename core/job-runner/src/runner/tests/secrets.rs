@@ -46,7 +46,7 @@ fn changed_secret_is_noted_until_all_instances_are_replaced() {
         world
             .jobs
             .clone()
-            .plan(world.now, vec![spec])
+            .dry_run(world.now, vec![spec])
             .unwrap()
             .remove(0)
             .notes

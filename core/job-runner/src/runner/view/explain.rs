@@ -20,7 +20,7 @@ use crate::runner::{Jobs, runs_of};
 /// Jobs with equal values here wait for the same reason.
 type Shape = (Quantities, Ranges, Vec<String>, Role, bool);
 /// Why no agent suits a run, as an error, or else what the suitable agents lack at present. They
-/// lack nothing if only the plan keeps the run from starting.
+/// lack nothing if only the backfill plan keeps the run from starting.
 type Finding = Result<Option<String>, String>;
 /// The usage of the users who wait in each role and at each priority.
 type Rivals<'a> = BTreeMap<(&'a str, i32), BTreeMap<Cow<'a, str>, f64>>;
@@ -88,8 +88,8 @@ impl<'a> Explainer<'a> {
     }
 
     /// Explains what a restore keeps a batch job or a schedule from doing.
-    pub fn why_held(&self, job: &Job) -> Option<String> {
-        self.jobs.hold.why_job_is_held(job.id)
+    pub fn why_quarantined(&self, job: &Job) -> Option<String> {
+        self.jobs.quarantine.why_job_is_quarantined(job.id)
     }
 
     /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
@@ -102,7 +102,7 @@ impl<'a> Explainer<'a> {
             return Some(trouble);
         }
         let spec = job.target(*index).0;
-        if let Some(reason) = self.jobs.hold.why_instance_is_held(
+        if let Some(reason) = self.jobs.quarantine.why_instance_is_quarantined(
             (job, *index),
             &self.jobs.services,
             &self.jobs.hosts,
@@ -164,12 +164,12 @@ impl<'a> Explainer<'a> {
     /// Explains why an instance does not start on the agent that has its volumes, if any has.
     fn why_waiting_at_volumes(&self, job: &Job, index: Index, need: &Need<'_>) -> Option<String> {
         let spec = job.target(index).0;
-        let claim = self
+        let binding = self
             .jobs
             .services
             .volumes
             .binding(&self.jobs.hosts, spec, index)?;
-        let cause = match self.jobs.hosts.get(&claim.agent) {
+        let cause = match self.jobs.hosts.get(&binding.agent) {
             Some(host) if host.accepts_tasks() => self.describe(job, self.examine(need)),
             Some(host) if host.silent_since.is_none() => why_unavailable(host),
             None => format!(
@@ -185,7 +185,7 @@ impl<'a> Explainer<'a> {
                 spec.name
             ),
         };
-        let hostname = &claim.hostname;
+        let hostname = &binding.hostname;
         Some(format!(
             "instance {index} has its volumes on {hostname}: {cause}"
         ))
@@ -201,7 +201,7 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    /// Names what the plan has in the way of a job that fits into the free resources.
+    /// Names what the backfill plan has in the way of a job that fits into the free resources.
     fn obstacle(&self, job: &Job) -> String {
         let outlook = self.outlook(job);
         match outlook.and_then(|it| it.obstacle) {

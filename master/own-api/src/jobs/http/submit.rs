@@ -10,7 +10,7 @@ use caprock_job_file::Found;
 use caprock_job_runner::access::Judge;
 use caprock_jobs::api::Submitted;
 use caprock_jobs::spec::say_unknown;
-use caprock_jobs::view::dry_run::Plan;
+use caprock_jobs::view::dry_run::DryRun;
 use caprock_jobs::{Either, JobId, Spec};
 use caprock_master_access::check_exists;
 use caprock_master_keys::secrets::{SecretStore, environments};
@@ -101,7 +101,7 @@ impl Request {
         _: Query<NoQuery>,
         MayCreate(Condition(precondition)): MayCreate,
         body: Definitions,
-    ) -> Answer<Json<Vec<Plan>>> {
+    ) -> Answer<Json<Vec<DryRun>>> {
         let mut specs = self.admit(body.bytes()).await?;
         specs.iter_mut().for_each(Spec::hide_environment);
         let forecast = self.ask(|jobs, now| Ok(jobs.forecast(now))).await?;
@@ -111,7 +111,7 @@ impl Request {
         let (registry, view) = (published.registry_to_keep(), published.view());
         let submitted = specs.clone();
         let planned = tokio::task::spawn_blocking(move || {
-            forecast.plan((&registry, &view), specs, &precondition)
+            forecast.dry_run((&registry, &view), specs, &precondition)
         });
         let planned = planned
             .await

@@ -1,5 +1,5 @@
-//! The resources that jobs can ask for, as a small vector. The plan subtracts what is booked from
-//! what will be free, so unlike [`Quantities`] these amounts may be negative.
+//! The resources that jobs can ask for, as a small vector. The backfill plan subtracts what is
+//! booked from what will be free, so unlike [`Quantities`] these amounts may be negative.
 
 use std::ops::{Add, AddAssign, Neg, Sub, SubAssign};
 

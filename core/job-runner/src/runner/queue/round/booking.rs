@@ -11,12 +11,12 @@ use caprock_model::{DurationMs, Millis};
 
 use super::Round;
 use super::amounts::Amounts;
+use super::backfill::{Entry, Pool, Reserved, UNKNOWN};
 use super::profile::{Ask, Profile};
 use super::search::Search;
-use super::timetable::{Entry, Pool, Reserved, UNKNOWN};
 use crate::cluster::Host;
 use crate::job::Job;
-use crate::runner::queue::backfill::Memo;
+use crate::runner::queue::backfill_memory::Memo;
 use crate::runner::queue::classes::Class;
 use crate::runner::queue::need::{Form, Need};
 use crate::runner::{Booking, Obstacle};
@@ -94,7 +94,7 @@ impl<'a> Round<'a> {
     /// Books room for a run, and returns whether there is any.
     pub(super) fn book(&mut self, search: &Search<'a>, purpose: Purpose) -> bool {
         let (need, party, jobs) = (&search.need, &search.party, self.jobs);
-        let memo = jobs.queue.agenda.memo(need.job.id, need.index);
+        let memo = jobs.queue.backfill_memory.memo(need.job.id, need.index);
         let (demand, form) = (Amounts::of(&need.demand), self.form_to_book(search));
         let mut ask = Ask {
             need,
@@ -115,11 +115,7 @@ impl<'a> Round<'a> {
         };
         let (mut is_limited, mut cause) = (false, None);
         for (pool, profile) in &pools {
-            let entries = self
-                .timetable
-                .pools
-                .get(pool)
-                .map_or(&[][..], Vec::as_slice);
+            let entries = self.backfill.pools.get(pool).map_or(&[][..], Vec::as_slice);
             let first =
                 (self.openings((profile, entries), None, (party, form, total), self.now)).next();
             let Some((at, _)) = first else {
@@ -159,11 +155,11 @@ impl<'a> Round<'a> {
         cause = cause.or((purpose == Purpose::Gather).then_some(Obstacle::Frameworks));
 
         let agents = choice.agents;
-        let booking = self.timetable.bookings.len();
+        let booking = self.backfill.bookings.len();
         let mut all = profiles
             .iter()
             .chain(pools.iter().map(|(_, profile)| profile));
-        self.timetable.bookings.push(Reserved {
+        self.backfill.bookings.push(Reserved {
             party: party.clone(),
             form,
             from,
@@ -178,7 +174,7 @@ impl<'a> Round<'a> {
         for ((host, tasks), profile) in agents.iter().zip(&profiles) {
             let amounts = demand.times(*tasks);
             self.charge_agent((party, form), (*host, from), |_| amounts);
-            let entries = self.timetable.agents.entry(host.id.as_str()).or_default();
+            let entries = self.backfill.agents.entry(host.id.as_str()).or_default();
             entries.push(entry(amounts, profile));
         }
         if form == Form::Regular {
@@ -192,7 +188,7 @@ impl<'a> Round<'a> {
                 headroom = (total - owed - profile.released_until(from)).positive();
             }
             if has_agents || matches!(pool, Pool::Limit(_)) {
-                let entries = self.timetable.pools.entry(pool).or_default();
+                let entries = self.backfill.pools.entry(pool).or_default();
                 entries.push(entry(total, &profile));
             }
         }
@@ -201,10 +197,15 @@ impl<'a> Round<'a> {
             self.keep_strict_order(booking, need);
         }
         if has_agents {
-            self.decisions.notes.senior.get_or_insert(need.job.id);
+            self.decisions
+                .backfill_update
+                .senior
+                .get_or_insert(need.job.id);
             if self.has_rival_roles {
-                let planned = self.planned.get_or_insert_with(|| self.accounts.clone());
-                planned.expect(&need.role, &need.total());
+                let with_bookings = self
+                    .with_bookings
+                    .get_or_insert_with(|| self.accounts.clone());
+                with_bookings.expect(&need.role, &need.total());
             }
         }
         self.foretell(search, Some(from), cause);
@@ -225,7 +226,7 @@ impl<'a> Round<'a> {
         if form == Form::Regular && self.forecast.is_none() {
             self.bind_frameworks(search, &mut memo, is_retry, headroom);
         }
-        (self.decisions.notes.memos).insert((need.job.id, need.index), memo);
+        (self.decisions.backfill_update.memos).insert((need.job.id, need.index), memo);
         true
     }
 
@@ -266,7 +267,7 @@ impl<'a> Round<'a> {
     /// Lets no later batch run of the role use an agent that this one could use.
     fn keep_strict_order(&mut self, booking: usize, need: &Need<'a>) {
         let shape = self.shape(need.job, need.index);
-        let mut strict = std::mem::take(&mut self.timetable.strict);
+        let mut strict = std::mem::take(&mut self.backfill.strict);
         match strict
             .iter_mut()
             .find(|(_, it)| self.shape(it.job, it.index) == shape)
@@ -274,7 +275,7 @@ impl<'a> Round<'a> {
             Some((earlier, _)) => *earlier = booking,
             None => strict.push((booking, Need::new(self.jobs, need.job, need.index))),
         }
-        self.timetable.strict = strict;
+        self.backfill.strict = strict;
     }
 
     /// Returns the agents for a run, and when all agents were last compared for it.
@@ -406,9 +407,11 @@ impl<'a> Round<'a> {
 
     /// Returns whether a run could book agents, at much less cost than booking them.
     pub(super) fn could_book(&self, job: &'a Job, index: Index) -> bool {
-        let agenda = &self.jobs.queue.agenda;
+        let backfill_memory = &self.jobs.queue.backfill_memory;
         let has_agents = |memo: &Memo| !memo.booking.agents.is_empty();
-        if agenda.senior() == Some(job.id) && agenda.memo(job.id, index).is_some_and(has_agents) {
+        if backfill_memory.senior() == Some(job.id)
+            && backfill_memory.memo(job.id, index).is_some_and(has_agents)
+        {
             return true;
         }
         let (need, offers) = (Need::new(self.jobs, job, index), BTreeSet::new());

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::{DurationMs, Millis, Resources};
 
-use super::timetable::{NEVER, Party, UNKNOWN};
+use super::backfill::{NEVER, Party, UNKNOWN};
 use crate::cluster::Host;
 use crate::job::{Job, Live};
 use crate::runner::Jobs;

@@ -8,7 +8,7 @@ use super::amounts::Amounts;
 use super::search::Search;
 use super::{Round, Verdict};
 use crate::job::Job;
-use crate::runner::queue::backfill::Memo;
+use crate::runner::queue::backfill_memory::Memo;
 use crate::runner::queue::need::{Form, Need};
 use crate::task;
 
@@ -35,14 +35,18 @@ impl Need<'_> {
 impl<'a> Round<'a> {
     /// Records that a job waits for a framework's offer, and returns whether it should still wait.
     pub(super) fn waits_for_offers(&mut self, id: JobId) -> bool {
-        self.decisions.notes.outbid.insert(id);
-        let since = self.jobs.queue.agenda.outbid_since(id);
-        !self.jobs.planning && since.is_none_or(|since| self.now < since + OFFER_WAIT)
+        self.decisions.backfill_update.outbid.insert(id);
+        let since = self.jobs.queue.backfill_memory.outbid_since(id);
+        !self.jobs.is_dry_run && since.is_none_or(|since| self.now < since + OFFER_WAIT)
     }
 
     /// Returns whether a run that fits into what is vacant or offered needs more than one offer.
     pub(super) fn needs_several_offers(&mut self, need: &Need<'a>) -> bool {
-        let memo = self.jobs.queue.agenda.memo(need.job.id, need.index);
+        let memo = self
+            .jobs
+            .queue
+            .backfill_memory
+            .memo(need.job.id, need.index);
         if need.tasks > 1 || memo.is_some_and(|memo| memo.gathers) {
             return true;
         }
@@ -62,9 +66,9 @@ impl<'a> Round<'a> {
     /// Starts a run on the offers of any framework, once it has waited long enough for them.
     pub(super) fn take_offers(&mut self, search: &mut Search<'a>) -> bool {
         let id = search.need.job.id;
-        let since = self.jobs.queue.agenda.outbid_since(id);
+        let since = self.jobs.queue.backfill_memory.outbid_since(id);
         let is_due = since.is_some_and(|since| self.now >= since + GATHER_WAIT);
-        if !is_due || self.decisions.notes.rescinding.contains(&id) {
+        if !is_due || self.decisions.backfill_update.rescinding.contains(&id) {
             return false;
         }
         let holders = self.accounts.holders().iter().cloned().collect();
@@ -73,7 +77,7 @@ impl<'a> Round<'a> {
         search.widen(yielding);
         if let Some(start) = self.decisions.starts.last_mut().filter(|_| has_started) {
             start.takes_any_offer = true;
-            self.decisions.notes.rescinding.insert(id);
+            self.decisions.backfill_update.rescinding.insert(id);
         }
         has_started
     }
@@ -96,7 +100,7 @@ impl<'a> Round<'a> {
         let is_new = self
             .jobs
             .queue
-            .agenda
+            .backfill_memory
             .memo(need.job.id, need.index)
             .is_none();
         let restarts = is_retry && self.jobs.evictions.claimants.contains(&need.job.id);
@@ -134,7 +138,7 @@ impl<'a> Round<'a> {
         if self.jobs.hosts.supply.frameworks.is_empty() {
             return false;
         }
-        let memo = self.jobs.queue.agenda.memo(job.id, index);
+        let memo = self.jobs.queue.backfill_memory.memo(job.id, index);
         let frameworks = self
             .accounts
             .frameworks(role, &task::demand(job.target(index).0));

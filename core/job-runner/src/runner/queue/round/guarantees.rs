@@ -8,8 +8,8 @@ use caprock_model::{Resources, Role};
 
 use super::Round;
 use super::amounts::Amounts;
+use super::backfill::charged;
 use super::search::Search;
-use super::timetable::charged;
 use crate::cluster::Host;
 use crate::runner::Obstacle;
 

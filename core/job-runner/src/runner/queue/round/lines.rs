@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_jobs::{Index, JobId};
 use caprock_model::{Quantities, Role};
 
+use super::backfill::Barrier;
 use super::booking::{Purpose, Shape};
 use super::keys::Key;
 use super::search::Search;
-use super::timetable::Barrier;
 use super::{Attempt, FORECAST_DEPTH, Round, Verdict};
 use crate::job::Job;
 use crate::runner::Jobs;
@@ -25,7 +25,8 @@ const CLASSES_MAX: usize = 64;
 const REJECTED_MAX: usize = 64;
 /// Maximum numbers of batch runs and of instances for which a line books room.
 const BOOKINGS_MAX: [usize; 2] = [8, 64];
-/// Maximum number of runs that a line looks at only for the plan, when none of them can start.
+/// Maximum number of runs that a line looks at only for the backfill plan, when none of them can
+/// start.
 const LOOKS_MAX: usize = 4 * FORECAST_DEPTH;
 
 /// The remaining runs of a service, a lane or a class.
@@ -100,7 +101,7 @@ impl<'a> Lines<'a> {
             return self.0.first_mut().filter(|_| is_open);
         }
         let accounts = &round.accounts;
-        let shares = round.planned.as_ref().unwrap_or(accounts);
+        let shares = round.with_bookings.as_ref().unwrap_or(accounts);
         let has_guarantees = accounts.guaranteed().next().is_some();
         let ranked = self.0.iter_mut().filter_map(|line| {
             let ((_, key), head) = line.cursors.first_key_value()?;
@@ -168,7 +169,7 @@ impl<'a> Line<'a> {
                 .copied()
                 .filter(is_here)
                 .collect(),
-            senior: jobs.queue.agenda.senior().filter(is_here),
+            senior: jobs.queue.backfill_memory.senior().filter(is_here),
             rejected: Vec::new(),
             shapes: BTreeSet::new(),
             bookings: [0; 2],
@@ -309,17 +310,17 @@ impl<'a> Line<'a> {
         if is_full && (is_forecast || is_hopeless) {
             return None;
         }
-        // Where no job can start, the plan matters only to frameworks and to the order of the
-        // roles.
+        // Where no job can start, the backfill plan matters only to frameworks and to the order of
+        // the roles.
         if is_hopeless && !is_forecast && !round.concerns_frameworks(self.role, (job, index)) {
             let is_needed = round.has_rival_roles || self.senior.is_some();
-            if round.decisions.notes.senior.is_some() || !is_needed {
+            if round.decisions.backfill_update.senior.is_some() || !is_needed {
                 return None;
             }
             if !round.could_book(job, index) {
                 return Some(Verdict::Waits);
             }
-            round.decisions.notes.senior = Some(job.id);
+            round.decisions.backfill_update.senior = Some(job.id);
             return None;
         }
         // A forecast repeats the search, to learn what is in the way.
@@ -373,7 +374,7 @@ impl<'a> Line<'a> {
 
     /// Without backfill: returns whether earlier runs of the line wait for every agent with room.
     fn has_no_open_agent(&self, round: &mut Round<'a>) -> bool {
-        if round.timetable.strict.is_empty() || !round.accounts.missing(self.role).is_empty() {
+        if round.backfill.strict.is_empty() || !round.accounts.missing(self.role).is_empty() {
             return false;
         }
         let mut position = 0;
@@ -382,7 +383,7 @@ impl<'a> Line<'a> {
             let waits =
                 |need: &Need<'_>| need.role == *self.role && round.could_use(need, node.host);
             let has_loans = !node.vacancy.lending.oversubscribed.is_empty();
-            if has_loans || !round.timetable.strict.iter().any(|(_, need)| waits(need)) {
+            if has_loans || !round.backfill.strict.iter().any(|(_, need)| waits(need)) {
                 return false;
             }
         }

@@ -6,8 +6,8 @@ use caprock_model::{DurationMs, Millis, Resource, Resources, Role};
 
 use super::Round;
 use super::amounts::{Amounts, UNLIMITED};
+use super::backfill::{Entry, NEVER, Party, Pool, Standing, UNKNOWN, charged};
 use super::ends::{Basis, Holding, guess};
-use super::timetable::{Entry, NEVER, Party, Pool, Standing, UNKNOWN, charged};
 use crate::cluster::Host;
 use crate::runner::Obstacle;
 use crate::runner::queue::need::{Form, Need};
@@ -206,7 +206,7 @@ impl<'a> Round<'a> {
         }
         self.add_bookings(&mut profile, (ask.party, ask.form), self.entries_on(host));
         for booking in self.strictly_ahead(ask.party, (host, ask.form)) {
-            let ahead = &self.timetable.bookings[booking];
+            let ahead = &self.backfill.bookings[booking];
             profile.wait_until(ahead.from, Obstacle::Ahead(ahead.party.job.id));
         }
         (need.fixed_ports.is_empty() || self.awaits_ports(&mut profile, ask, host))
@@ -224,7 +224,7 @@ impl<'a> Round<'a> {
             .iter()
             .filter(|it| self.binds(it.booking, run, form))
         {
-            let booking = &self.timetable.bookings[entry.booking];
+            let booking = &self.backfill.bookings[entry.booking];
             let cause = Obstacle::Ahead(booking.party.job.id);
             profile.step(booking.from, -entry.amounts, cause.clone());
             if let Some(until) = booking.until() {
@@ -234,7 +234,8 @@ impl<'a> Round<'a> {
         profile.steps.sort_by_key(|step| step.at);
     }
 
-    /// Makes a profile wait for the holders of the run's fixed ports. Returns false if one stays.
+    /// Delays a profile until the tasks that use the run's fixed ports have ended. Returns false if
+    /// one of these ports is not expected to become free.
     fn awaits_ports(&self, profile: &mut Profile, ask: &Ask<'_, 'a>, host: Host<'a>) -> bool {
         let wanted = &ask.need.fixed_ports;
         let unused = host.unused().regular(&ask.need.role).ports();
@@ -247,7 +248,7 @@ impl<'a> Round<'a> {
             ports = ports.union(&held);
         }
         for entry in self.entries_on(host) {
-            let other = &self.timetable.bookings[entry.booking];
+            let other = &self.backfill.bookings[entry.booking];
             if other.fixed_ports.overlaps(wanted) && self.binds(entry.booking, ask.party, ask.form)
             {
                 let until = other.until().unwrap_or(NEVER);
@@ -270,7 +271,7 @@ impl<'a> Round<'a> {
         let window = host.and_then(|host| self.window_of(host));
         let starts = entries
             .iter()
-            .map(|it| self.timetable.bookings[it.booking].from);
+            .map(|it| self.backfill.bookings[it.booking].from);
         let starts = starts
             .chain(window.map(|(from, _)| from))
             .filter(|it| *it < UNKNOWN);
@@ -308,7 +309,7 @@ impl<'a> Round<'a> {
     pub(super) fn pools(&mut self, run: &Party<'_>) -> Vec<(Pool, Profile)> {
         let mut pools = self.unbooked_pools(run);
         for (pool, profile) in &mut pools {
-            let entries = self.timetable.pools.get(pool);
+            let entries = self.backfill.pools.get(pool);
             self.add_bookings(
                 profile,
                 (run, Form::Regular),

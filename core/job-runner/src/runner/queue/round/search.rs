@@ -11,9 +11,9 @@ use caprock_allocator::{Holder, cap_unreserved};
 use caprock_jobs::Index;
 use caprock_model::{Name, Resources, Role, Scalar};
 
+use super::backfill::{Barrier, Party, charged};
 use super::keys::Key;
 use super::nodes::common;
-use super::timetable::{Barrier, Party, charged};
 use super::victims::Options;
 use super::{Round, Start, Verdict};
 use crate::cluster::Host;
@@ -372,8 +372,8 @@ impl<'a> Round<'a> {
         for task in placed {
             let (claimed, host) = (&task.allotment.claimed, self.nodes[task.node].host);
             self.note_start(&search.party, host, claimed);
-            if let Some(planned) = &mut self.planned {
-                planned.expect(&need.role, &claimed.quantities());
+            if let Some(with_bookings) = &mut self.with_bookings {
+                with_bookings.expect(&need.role, &claimed.quantities());
             }
             let later = self.future.as_mut().map(|future| &mut future.accounts);
             for accounts in [&mut self.accounts].into_iter().chain(later) {

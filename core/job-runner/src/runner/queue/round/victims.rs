@@ -13,9 +13,9 @@ use caprock_model::{DurationMs, Quantities, Resource, Resources, Role};
 
 use super::Round;
 use super::amounts::Amounts;
+use super::backfill::charged;
 use super::grounds::Ground;
 use super::search::Search;
-use super::timetable::charged;
 use crate::faults::{self, Fault};
 use crate::job::{Eviction, Job};
 use crate::runner::queue::need::{Form, Need, Penalty};
@@ -175,7 +175,8 @@ impl<'a> Round<'a> {
         true
     }
 
-    /// Enters a promise into the plan. If tasks were evicted for the run, no framework passes it.
+    /// Enters a promise into the backfill plan. If tasks were evicted for the run, no framework
+    /// passes it.
     fn book_promise(&mut self, search: &Search<'a>, promise: &Promise) {
         let (need, mut start) = (&search.need, self.now);
         for (node, claimed) in &promise.tasks {

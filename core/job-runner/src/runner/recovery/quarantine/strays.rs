@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::ids::VERSION_LABEL;
 use caprock_jobs::record::Key;
-use caprock_jobs::record::quarantine::{Decision, Held, Subject};
+use caprock_jobs::record::quarantine::{Decision, Quarantined, Subject};
 use caprock_jobs::{Index, JobId};
 use caprock_model::task::label_of;
 use caprock_model::team;
 use caprock_proto::mesos::v1::TaskState;
 
-use super::Hold;
+use super::Quarantine;
 use crate::job::{Job, Phase};
 use crate::runner::outbox::Outbox;
 use crate::runner::queue::Queue;
@@ -44,7 +44,7 @@ fn version_of(task: &KnownTask) -> Option<u32> {
     label_of(&task.info, VERSION_LABEL)?.parse().ok()
 }
 
-impl Hold {
+impl Quarantine {
     /// Returns whether the runner has decided about a task.
     pub(crate) fn knows_task(&self, jobs: &JobTable, id: &str) -> bool {
         jobs.place(id).is_none_or(|place| {
@@ -121,8 +121,8 @@ impl Hold {
 
     /// Returns whether the lost entries have assigned a version. An update reuses its number.
     pub(crate) fn is_lost_version(&self, id: JobId, version: u32) -> bool {
-        let held = self.records.get(&(Subject::Service, id));
-        held.is_some_and(|held| version > held.versions)
+        let quarantined = self.records.get(&(Subject::Service, id));
+        quarantined.is_some_and(|quarantined| version > quarantined.versions)
     }
 
     /// Forgets a stray that is terminal. Returns whether the task was one.
@@ -156,15 +156,15 @@ impl Hold {
         if decision != Decision::Open {
             return;
         }
-        let held = self.strays.get(&id).map(|strays| Held {
+        let quarantined = self.strays.get(&id).map(|strays| Quarantined {
             tasks: strays.tasks.values().filter(|it| !it.is_killed).count(),
             is_job_known: jobs.contains_key(&id),
-            ..Held::named(strays.name.clone())
+            ..Quarantined::named(strays.name.clone())
         });
         self.set(
             Subject::Tasks,
             id,
-            held.filter(|held| held.tasks > 0),
+            quarantined.filter(|quarantined| quarantined.tasks > 0),
             changed,
         );
     }
@@ -229,7 +229,7 @@ impl Jobs {
     /// be adopted.
     pub(crate) fn keep_as_stray(&mut self, place: &Place, task: &KnownTask) -> bool {
         let id = &task.info.task_id.value;
-        if !task.has_lost_launch || self.hold.knows_task(&self.jobs, id) {
+        if !task.has_lost_launch || self.quarantine.knows_task(&self.jobs, id) {
             return false;
         }
         let job = self.jobs.get(&place.job);
@@ -238,7 +238,7 @@ impl Jobs {
             self.make_way(place);
             return false;
         }
-        (self.hold).judge(job, (place, task), &self.services, &mut self.outbox)
+        (self.quarantine).judge(job, (place, task), &self.services, &mut self.outbox)
     }
 
     /// Catches up with what the lost entries did before they launched this batch task: its
@@ -277,7 +277,7 @@ fn continues_run(job: &Job, place: &Place) -> bool {
 /// Returns whether a task has volumes that are not those of its instance.
 fn is_detached(services: &Services, name: &str, place: &Place, task: &KnownTask) -> bool {
     let resources = task::resources_of(&task.info);
-    let claim = services.volumes.get(name, place.index);
+    let binding = services.volumes.get(name, place.index);
     resources.iter().any(|it| it.persistence_id().is_some())
-        && claim.is_none_or(|claim| claim.agent != task.agent.id)
+        && binding.is_none_or(|binding| binding.agent != task.agent.id)
 }

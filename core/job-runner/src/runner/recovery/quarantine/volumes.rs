@@ -4,12 +4,12 @@ use caprock_jobs::Index;
 use caprock_jobs::record::Key;
 use caprock_model::{AgentId, Resource};
 use caprock_proto::caprock::registry::FoundVolume;
-use caprock_registry::hold::Hold;
+use caprock_registry::quarantine::Quarantine;
 use caprock_registry::{Agent, Registry};
 
 use crate::cluster::Hosts;
 use crate::runner::services::Services;
-use crate::runner::{Changed, Claim, JobTable};
+use crate::runner::{Changed, JobTable, VolumeBinding};
 use crate::task::volumes;
 
 /// Without a task or a job that names the user, only an administrator or its team gets a volume.
@@ -20,60 +20,56 @@ pub(super) struct Recovery<'a> {
     pub registry: &'a Registry,
     pub jobs: &'a JobTable,
     pub services: &'a mut Services,
-    pub hold: &'a mut super::Hold,
+    pub quarantine: &'a mut super::Quarantine,
     pub changed: &'a mut Changed,
 }
 
 impl Recovery<'_> {
-    /// Claims each found volume once, so that `job detach` can give it up again. Until all agents
-    /// have reported and all their volumes are claimed, no instance gets new volumes. Returns
+    /// Binds each found volume once, so that `job detach` can give it up again. Until all agents
+    /// have reported and all their volumes are bound, no instance gets new volumes. Returns
     /// whether the queue has to be placed again.
-    pub(super) fn claim_found_volumes(&mut self, hosts: &Hosts, hold: &Hold) -> bool {
+    pub(super) fn bind_found_volumes(&mut self, hosts: &Hosts, quarantine: &Quarantine) -> bool {
         let (registry, mut has_changed) = (self.registry, false);
         let mut awaited = registry.awaited_agents().next();
-        while let Some(found) = hold.found_volumes.get(self.hold.claimed_volumes) {
+        while let Some(found) = quarantine.found_volumes.get(self.quarantine.bound_volumes) {
             let agent = registry.agent(&AgentId::from(found.agent_id.as_str()));
             let is_found = |it: &&Resource| it.persistence_id() == Some(&found.id);
             let volume = agent.and_then(|agent| agent.total.iter().find(is_found));
             if let Some((agent, volume)) = agent.zip(volume.filter(|it| it.is_job_volume())) {
-                // A claim ends if the supply lacks its volumes, and the supply follows the log.
+                // A binding ends if the supply lacks its volumes, and the supply follows the log.
                 let host = hosts.get(&found.agent_id);
                 if host.is_some_and(|host| !host.stock.total.iter().any(|it| is_found(&it))) {
                     awaited = Some(agent);
                     break;
                 }
-                has_changed |= self.claim_found_volume(agent, found, volume);
+                has_changed |= self.bind_found_volume(agent, found, volume);
             }
-            self.hold.claimed_volumes += 1;
-            self.changed.insert(Key::ClaimedVolumes);
+            self.quarantine.bound_volumes += 1;
+            self.changed.insert(Key::BoundVolumes);
         }
         let awaited = awaited.map(|agent| &agent.info.hostname);
-        if self.hold.awaited_agent.as_ref() != awaited {
-            self.hold.awaited_agent = awaited.cloned();
+        if self.quarantine.awaited_agent.as_ref() != awaited {
+            self.quarantine.awaited_agent = awaited.cloned();
             has_changed = true;
         }
         has_changed
     }
 
-    /// Returns whether the claimed volumes of an instance may have newer data than a found one.
-    fn relies_on_claim(&self, name: &str, index: Index, is_found_in_use: bool) -> bool {
+    /// Returns whether the bound volumes of an instance may have newer data than a found one.
+    fn relies_on_binding(&self, name: &str, index: Index, is_found_in_use: bool) -> bool {
         let job = self.jobs.updatable_named(name);
         let Some((job, run)) = job.and_then(|job| Some((job, job.runs.get(index.position())?)))
         else {
             return !is_found_in_use;
         };
-        let has_started_since = run.next_number() > self.hold.first_number(job.id).max(1);
+        let has_started_since =
+            run.next_number() > self.quarantine.lowest_task_number(job.id).max(1);
         has_started_since
-            || (!is_found_in_use && (run.live.is_some() || self.hold.is_confirmed(job.id)))
+            || (!is_found_in_use && (run.live.is_some() || self.quarantine.is_confirmed(job.id)))
     }
 
-    /// Returns whether the volume gets a claim.
-    fn claim_found_volume(
-        &mut self,
-        agent: &Agent,
-        found: &FoundVolume,
-        volume: &Resource,
-    ) -> bool {
+    /// Returns whether the volume gets a binding.
+    fn bind_found_volume(&mut self, agent: &Agent, found: &FoundVolume, volume: &Resource) -> bool {
         let registry = self.registry;
         let (Some((name, index)), Some(role)) =
             (volumes::instance_of(&found.id), volume.reservation_role())
@@ -86,10 +82,10 @@ impl Recovery<'_> {
         let task = tasks.find(|task| task.resources.iter().any(is_found));
         let earlier = self.services.volumes.get(name, index);
         // Otherwise the instance has moved since the snapshot, and the found volume is current.
-        let stays = |claim: &Claim| {
-            claim.created
-                && !registry.awaits_report(&claim.agent.as_str().into())
-                && self.relies_on_claim(name, index, task.is_some())
+        let stays = |binding: &VolumeBinding| {
+            binding.created
+                && !registry.awaits_report(&binding.agent.as_str().into())
+                && self.relies_on_binding(name, index, task.is_some())
         };
         if earlier.is_some_and(stays) {
             return false;
@@ -98,7 +94,7 @@ impl Recovery<'_> {
             .and_then(|task| task.info.without_resources().command?.user)
             .or_else(|| Some(earlier?.user.clone()))
             .or_else(|| Some(self.jobs.updatable_named(name)?.spec.user.clone()));
-        let claim = Claim {
+        let binding = VolumeBinding {
             agent: found.agent_id.clone(),
             hostname: agent.info.hostname.clone(),
             user: user.unwrap_or_else(|| UNKNOWN_USER.to_owned()),
@@ -107,8 +103,8 @@ impl Recovery<'_> {
             former: None,
         };
         let key = (name.to_owned(), index);
-        (self.services.volumes).set(key, Some(claim), self.changed);
-        self.hold.needs_reconciliation = true;
+        (self.services.volumes).set(key, Some(binding), self.changed);
+        self.quarantine.needs_reconciliation = true;
         true
     }
 }

@@ -27,14 +27,14 @@ pub const FRAMEWORK_ITEM: &str = "framework/";
 /// The state of a cluster that was restored or recovered. It stays for the life of the cluster,
 /// because an agent may return at any time.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Hold {
+pub struct Quarantine {
     /// Whether anything waits for an operator. Otherwise only the agents' state is adopted.
     pub is_enabled: bool,
     /// The volumes that agents have reported and that the log lacked, in the order of the reports.
     pub found_volumes: rpds::VectorSync<FoundVolume>,
     /// The launches up to this index may have run already, and are not sent again.
     pub restored_index: LogIndex,
-    gaps: Vec<LogGap>,
+    lost_entries: Vec<LogGap>,
     /// The agents whose reservations and volumes in the log may be out of date.
     unreported: Set<AgentId>,
     /// The part of `unreported` that new volumes wait for.
@@ -43,13 +43,13 @@ pub struct Hold {
     spared_frameworks: Set<FrameworkId>,
 }
 
-impl Hold {
+impl Quarantine {
     /// Returns whether a task was launched by an entry that this cluster has lost.
     pub fn has_lost_launch(&self, task: &Task) -> bool {
         let at = task.launch_index;
         let is_inside = |gap: &LogGap| gap.after < at && (at < gap.before || gap.before == 0);
         // A Mesos agent does not report the index.
-        at == 0 || self.gaps.iter().any(is_inside)
+        at == 0 || self.lost_entries.iter().any(is_inside)
     }
 
     /// Returns whether an agent of the restored state has not reported yet.
@@ -62,7 +62,7 @@ impl Hold {
         let spared = self.spared_frameworks.iter();
         HoldRecord {
             enabled: self.is_enabled,
-            gaps: self.gaps.clone(),
+            gaps: self.lost_entries.clone(),
             unreported_agents: names(&self.unreported),
             awaited_agents: names(&self.awaited),
             actions: self.actions.values().cloned().collect(),
@@ -79,7 +79,7 @@ impl Hold {
             is_enabled: record.enabled,
             found_volumes: record.found_volumes.iter().cloned().collect(),
             restored_index: record.restored_index,
-            gaps: record.gaps.clone(),
+            lost_entries: record.gaps.clone(),
             unreported: ids(&record.unreported_agents),
             awaited: ids(&record.awaited_agents),
             actions: actions.map(|it| (it.item.clone(), it.clone())).collect(),
@@ -89,23 +89,24 @@ impl Hold {
 }
 
 impl Registry {
-    /// Returns the hold, if the cluster was ever restored or recovered. The pointer changes only
-    /// when the hold does.
-    pub fn hold(&self) -> Option<&Arc<Hold>> {
-        self.hold.as_ref()
+    /// Returns the quarantine, if the cluster was ever restored or recovered. The pointer changes
+    /// only when the quarantine does.
+    pub fn quarantine(&self) -> Option<&Arc<Quarantine>> {
+        self.quarantine.as_ref()
     }
 
     /// Returns whether the next report of an agent replaces its reservations and volumes.
     pub fn awaits_report(&self, agent: &AgentId) -> bool {
-        self.hold().is_some_and(|hold| hold.is_unreported(agent))
+        self.quarantine()
+            .is_some_and(|quarantine| quarantine.is_unreported(agent))
     }
 
     /// Returns the agents that may have volumes and tasks that the log lacks. If no operator is
     /// asked, the wait for an agent ends when it becomes unreachable.
     pub fn awaited_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
-        self.hold().into_iter().flat_map(|hold| {
-            let agents = hold.awaited.iter().filter_map(|id| self.agent(id));
-            agents.filter(|agent| hold.is_enabled || agent.is_reachable())
+        self.quarantine().into_iter().flat_map(|quarantine| {
+            let agents = quarantine.awaited.iter().filter_map(|id| self.agent(id));
+            agents.filter(|agent| quarantine.is_enabled || agent.is_reachable())
         })
     }
 
@@ -113,7 +114,8 @@ impl Registry {
     /// removal would kill tasks.
     pub fn keeps_framework(&self, framework: &Framework) -> bool {
         let has_tasks = !framework.tasks.is_empty() || !framework.unreachable_tasks.is_empty();
-        self.hold().is_some_and(|hold| hold.is_enabled)
+        self.quarantine()
+            .is_some_and(|quarantine| quarantine.is_enabled)
             && !framework.subscribed
             && framework.deadline.is_none()
             && !framework.is_job_runner
@@ -121,16 +123,19 @@ impl Registry {
     }
 
     /// Returns the frameworks that are kept, and about which no operator has decided.
-    pub fn held_frameworks(&self) -> impl Iterator<Item = &Arc<Framework>> {
-        self.hold().into_iter().flat_map(|hold| {
+    pub fn quarantined_frameworks(&self) -> impl Iterator<Item = &Arc<Framework>> {
+        self.quarantine().into_iter().flat_map(|quarantine| {
             let kept = self.frameworks().filter(|it| self.keeps_framework(it));
-            kept.filter(|it| !hold.spared_frameworks.contains(&it.id))
+            kept.filter(|it| !quarantine.spared_frameworks.contains(&it.id))
         })
     }
 
     /// Returns the held actions that could be carried out now.
-    pub fn held_actions(&self) -> impl Iterator<Item = &HeldAction> {
-        let actions = self.hold().into_iter().flat_map(|it| it.actions.values());
+    pub fn quarantined_actions(&self) -> impl Iterator<Item = &HeldAction> {
+        let actions = self
+            .quarantine()
+            .into_iter()
+            .flat_map(|it| it.actions.values());
         actions.filter(|held| self.would_have_effect(held))
     }
 
@@ -159,15 +164,25 @@ impl Registry {
         }
     }
 
-    /// Updates the hold before the entry at this index is applied. An action that has lost its
-    /// effect is dropped, so that it cannot apply to a later task, drain or volume of that name.
-    pub(crate) fn review_hold(&mut self, at: LogIndex) {
-        let Some(hold) = self.hold() else { return };
-        let is_open = hold.gaps.last().is_some_and(|gap| gap.before == 0);
-        let moot = hold.actions.values();
+    /// Updates the quarantine before the entry at this index is applied. An action that has lost
+    /// its effect is dropped, so that it cannot apply to a later task, drain or volume of that
+    /// name.
+    pub(crate) fn review_quarantine(&mut self, at: LogIndex) {
+        let Some(quarantine) = self.quarantine() else {
+            return;
+        };
+        let is_open = quarantine
+            .lost_entries
+            .last()
+            .is_some_and(|gap| gap.before == 0);
+        let moot = quarantine.actions.values();
         let moot = moot.filter(|held| !self.would_have_effect(held));
         let moot: Vec<String> = moot.map(|held| held.item.clone()).collect();
-        if is_open && let Some(gap) = self.hold_mut().and_then(|it| it.gaps.last_mut()) {
+        if is_open
+            && let Some(gap) = self
+                .quarantine_mut()
+                .and_then(|it| it.lost_entries.last_mut())
+        {
             gap.before = at;
         }
         self.discard_held(&moot);
@@ -177,26 +192,31 @@ impl Registry {
     /// ignored, so that this can be repeated.
     pub(crate) fn discard_held(&mut self, items: &[String]) {
         for item in items {
-            let Some(hold) = self.hold_mut() else { return };
+            let Some(quarantine) = self.quarantine_mut() else {
+                return;
+            };
             if let Some(agent) = item.strip_prefix(AGENT_ITEM) {
-                hold.awaited.remove_mut(&AgentId::from(agent));
+                quarantine.awaited.remove_mut(&AgentId::from(agent));
             } else if let Some(framework) = item.strip_prefix(FRAMEWORK_ITEM) {
-                hold.spared_frameworks.insert_mut(framework.into());
+                quarantine.spared_frameworks.insert_mut(framework.into());
             } else {
-                hold.actions.remove_mut(item);
+                quarantine.actions.remove_mut(item);
             }
         }
     }
 
-    /// Records the report of an agent that the log did not have, or had only from before the hold.
+    /// Records the report of an agent that the log did not have, or had only from before the
+    /// quarantine.
     pub(crate) fn note_report(&mut self, before: Option<&Agent>, after: &Agent) {
-        let Some(hold) = self.hold_mut() else { return };
-        hold.unreported.remove_mut(&after.id);
-        hold.awaited.remove_mut(&after.id);
+        let Some(quarantine) = self.quarantine_mut() else {
+            return;
+        };
+        quarantine.unreported.remove_mut(&after.id);
+        quarantine.awaited.remove_mut(&after.id);
         for volume in &after.total {
             let is_new = before.is_none_or(|before| !has_volume(before, volume));
             if let Some(id) = volume.persistence_id().filter(|_| is_new) {
-                hold.found_volumes.push_back_mut(FoundVolume {
+                quarantine.found_volumes.push_back_mut(FoundVolume {
                     agent_id: after.id.to_string(),
                     id: id.to_owned(),
                 });
@@ -204,8 +224,8 @@ impl Registry {
         }
     }
 
-    fn hold_mut(&mut self) -> Option<&mut Hold> {
-        self.hold.as_mut().map(Arc::make_mut)
+    fn quarantine_mut(&mut self) -> Option<&mut Quarantine> {
+        self.quarantine.as_mut().map(Arc::make_mut)
     }
 }
 

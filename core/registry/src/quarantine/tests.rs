@@ -16,14 +16,14 @@ use crate::testing::{Cluster, admit_with, attach, kill, resources};
 const RESOURCES: &str = "cpus:4;disk:100";
 
 fn restart(cluster: &mut Cluster, restart: Restart) {
-    cluster.registry.begin_hold(restart, &[]);
+    cluster.registry.begin_quarantine(restart, &[]);
     let restored = Registry::restore(cluster.registry.chunks()).unwrap();
     assert_eq!(restored.diff(&cluster.registry), [""; 0]);
     cluster.registry = restored;
 }
 
 fn held(cluster: &Cluster) -> Vec<&str> {
-    let actions = cluster.registry.held_actions();
+    let actions = cluster.registry.quarantined_actions();
     actions.map(|held| held.item.as_str()).collect()
 }
 
@@ -61,7 +61,7 @@ fn only_the_first_report_replaces_reservations_and_volumes() {
     assert_eq!(cluster.registry.awaited_agents().count(), 0);
     cluster.apply(report(&with_disk()));
     assert_eq!(cluster.agent("a1").total, actual.agent("a1").total);
-    let found = cluster.registry.hold().unwrap().found_volumes.iter();
+    let found = cluster.registry.quarantine().unwrap().found_volumes.iter();
     assert_eq!(Vec::from_iter(found.map(|it| it.id.as_str())), ["db"]);
 }
 
@@ -122,7 +122,7 @@ fn kills_drains_and_maintenance_are_held_until_they_are_repeated_or_discarded() 
     assert!(cluster.task("t1").unwrap().kill.is_none());
     assert!(cluster.agent("a1").drain.is_none() && cluster.agent("a1").deactivated);
     assert!(!cluster.registry.maintenance().forbids("old", "old:1"));
-    assert_eq!(cluster.registry.held_frameworks().count(), 1);
+    assert_eq!(cluster.registry.quarantined_frameworks().count(), 1);
 
     cluster.done(kill("f1", "t1"));
     let agent_id = "a1".to_owned();
@@ -133,15 +133,15 @@ fn kills_drains_and_maintenance_are_held_until_they_are_repeated_or_discarded() 
     assert_eq!(held(&cluster), ["machine/old"]);
     let items = ["machine/old", "framework/f1"].map(str::to_owned).to_vec();
     cluster.done(Command::DiscardHeld(DiscardHeld { items }));
-    assert!(cluster.registry.hold().unwrap().actions.is_empty());
-    assert_eq!(cluster.registry.held_frameworks().count(), 0);
+    assert!(cluster.registry.quarantine().unwrap().actions.is_empty());
+    assert_eq!(cluster.registry.quarantined_frameworks().count(), 0);
     assert!(cluster.registry.keeps_framework(cluster.framework("f1")));
 }
 
 #[test]
 fn restore_without_a_hold_keeps_what_is_pending() {
     let mut cluster = with_pending_kills();
-    restart(&mut cluster, Restart::RestoreWithoutHold);
+    restart(&mut cluster, Restart::RestoreWithoutQuarantine);
     assert_eq!(held(&cluster), [""; 0]);
     assert!(cluster.task("t1").unwrap().kill.is_some());
     assert!(cluster.agent("a1").drain.is_some());

@@ -10,7 +10,7 @@ use caprock_proto::caprock::registry::{
 };
 use caprock_proto::mesos::v1::offer::operation::Type;
 
-use super::Hold;
+use super::Quarantine;
 use crate::{Machine, Registry, Set};
 
 /// How a cluster starts again after it has lost its quorum.
@@ -19,46 +19,46 @@ pub enum Restart {
     /// From a snapshot of any age. Nothing is killed or repeated until an operator agrees.
     Restore,
     /// From a snapshot, without asking an operator.
-    RestoreWithoutHold,
+    RestoreWithoutQuarantine,
     /// From the log of a member. Kills are held, but pending work continues.
     Recovery,
 }
 
 impl Registry {
-    /// Starts the hold, and writes the job runner's part of it. Actions that an earlier restore
-    /// has held stay held.
-    pub fn begin_hold(&mut self, restart: Restart, job_records: &[JobRecord]) {
-        let mut hold = self.hold.as_deref().cloned().unwrap_or_default();
-        hold.is_enabled = restart != Restart::RestoreWithoutHold;
-        hold.gaps.retain(|gap| gap.before != 0);
+    /// Starts the quarantine, and writes the job runner's part of it. Actions that an earlier
+    /// restore has held stay held.
+    pub fn begin_quarantine(&mut self, restart: Restart, job_records: &[JobRecord]) {
+        let mut quarantine = self.quarantine.as_deref().cloned().unwrap_or_default();
+        quarantine.is_enabled = restart != Restart::RestoreWithoutQuarantine;
+        quarantine.lost_entries.retain(|gap| gap.before != 0);
         let (after, before) = (self.applied, 0);
-        hold.gaps.push(LogGap { after, before });
-        hold.spared_frameworks = Set::default();
+        quarantine.lost_entries.push(LogGap { after, before });
+        quarantine.spared_frameworks = Set::default();
         if restart == Restart::Restore {
-            hold.restored_index = self.applied;
+            quarantine.restored_index = self.applied;
         }
         // The log always adopts the resources of a Mesos agent.
         for agent in self.agents().filter(|agent| !agent.is_mesos()) {
-            hold.unreported.insert_mut(agent.id.clone());
+            quarantine.unreported.insert_mut(agent.id.clone());
             if agent.is_reachable() {
-                hold.awaited.insert_mut(agent.id.clone());
+                quarantine.awaited.insert_mut(agent.id.clone());
             }
         }
-        if hold.is_enabled {
-            self.hold_frameworks(&mut hold);
-            self.hold_agents(&mut hold, restart);
-            self.hold_machines(&mut hold);
+        if quarantine.is_enabled {
+            self.quarantine_frameworks(&mut quarantine);
+            self.quarantine_agents(&mut quarantine, restart);
+            self.quarantine_machines(&mut quarantine);
         }
         for record in job_records {
             self.put_job_record(record);
         }
-        self.hold = Some(Arc::new(hold));
+        self.quarantine = Some(Arc::new(quarantine));
         self.ledger = self.measure_all();
     }
 
     /// Stops the failover timeouts, and holds the requested kills. The job runner's kills continue:
     /// its task IDs are unique, and nothing revokes its decision to stop a task.
-    fn hold_frameworks(&mut self, hold: &mut Hold) {
+    fn quarantine_frameworks(&mut self, quarantine: &mut Quarantine) {
         let ids = self.frameworks.keys();
         let ids = ids.filter(|id| !self.is_job_runner(id));
         for id in ids.cloned().collect::<Vec<FrameworkId>>() {
@@ -76,14 +76,14 @@ impl Registry {
                     kill_policy: task.and_then(|task| task.kill.take()?.policy),
                     requested_by: None,
                 };
-                hold.add(format!("kill/{id}/{task_id}"), Action::Kill(kill));
+                quarantine.add(format!("kill/{id}/{task_id}"), Action::Kill(kill));
             }
         }
     }
 
     /// Holds drains, also finished ones, because the agent may have been reactivated and used
     /// since. Removes the pending operations that may have been performed and then undone.
-    fn hold_agents(&mut self, hold: &mut Hold, restart: Restart) {
+    fn quarantine_agents(&mut self, quarantine: &mut Quarantine, restart: Restart) {
         let ids = self.irregular_agents().map(|agent| agent.id.clone());
         for id in ids.collect::<Vec<AgentId>>() {
             let Some(agent) = self.agent_mut(&id) else {
@@ -96,7 +96,7 @@ impl Registry {
                     // The deadline was meant for the cluster as it was before the restore.
                     force_after_ms: None,
                 };
-                hold.add(format!("drain/{id}"), Action::Drain(drain));
+                quarantine.add(format!("drain/{id}"), Action::Drain(drain));
             }
             let operations = agent.operations.clone();
             for operation in operations.values().filter(|it| it.is_pending()) {
@@ -115,26 +115,26 @@ impl Registry {
                         agent_id: id.to_string(),
                         volume: Some(volume),
                     };
-                    hold.add(format!("volume/{id}/{name}"), Action::Destroy(destroy));
+                    quarantine.add(format!("volume/{id}/{name}"), Action::Destroy(destroy));
                 }
             }
         }
     }
 
     /// Brings machines up, because an agent on a machine that is down has to kill its tasks.
-    fn hold_machines(&mut self, hold: &mut Hold) {
+    fn quarantine_machines(&mut self, quarantine: &mut Quarantine) {
         let machines = self.maintenance.machines().map(|(id, _)| id);
         let down = machines.filter(|id| self.maintenance.is_down(id));
         for id in down.cloned().collect::<Vec<_>>() {
             self.maintenance.down.remove_mut(&Machine::from(&id));
             let names = [id.hostname(), id.ip()].into_iter();
             let name = Vec::from_iter(names.filter(|it| !it.is_empty())).join("/");
-            hold.add(format!("machine/{name}"), Action::TakeDown(id));
+            quarantine.add(format!("machine/{name}"), Action::TakeDown(id));
         }
     }
 }
 
-impl Hold {
+impl Quarantine {
     fn add(&mut self, item: String, action: Action) {
         let action = Some(action);
         (self.actions).insert_mut(item.clone(), HeldAction { item, action });

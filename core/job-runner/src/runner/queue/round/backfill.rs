@@ -1,4 +1,4 @@
-//! The plan of a round: which run has booked which amounts from when, and whom that binds.
+//! The backfill plan of a round: which run has booked which amounts from when, and whom that binds.
 //!
 //! A booking has an entry on each of its agents, and in each quota that it needs. The *margin* of
 //! an entry is what will still be free there when its run starts. Free amounts shrink only at such
@@ -93,7 +93,7 @@ pub(super) enum Pool {
 
 /// The bookings of a round, in the order in which they were made.
 #[derive(Default)]
-pub(super) struct Timetable<'a> {
+pub(super) struct BackfillPlan<'a> {
     pub bookings: Vec<Reserved<'a>>,
     pub agents: BTreeMap<&'a str, Vec<Entry>>,
     pub pools: BTreeMap<Pool, Vec<Entry>>,
@@ -101,7 +101,7 @@ pub(super) struct Timetable<'a> {
     pub strict: Vec<(usize, Need<'a>)>,
 }
 
-/// The entries of the plan that have kept a run from room which is free now.
+/// The entries of the backfill plan that have kept a run from room which is free now.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Barrier {
     bookings: BTreeSet<usize>,
@@ -140,7 +140,7 @@ impl<'a> Round<'a> {
     /// Returns whether a run has to respect a booking. It need not if it outranks the other run, or
     /// if that could evict it.
     pub(super) fn binds(&self, booking: usize, run: &Party<'_>, form: Form) -> bool {
-        let booking = &self.timetable.bookings[booking];
+        let booking = &self.backfill.bookings[booking];
         let booker = &booking.party;
         // A loan must not take what another role can use without borrowing.
         if (booking.form, form) == (Form::Borrowed, Form::Regular) && run.role != booker.role {
@@ -155,7 +155,7 @@ impl<'a> Round<'a> {
 
     /// Returns whether a task that is launched at `start` may be running when a booking begins.
     pub(super) fn outlasts(&self, length: Length, start: Millis, booking: usize) -> bool {
-        let booking = &self.timetable.bookings[booking];
+        let booking = &self.backfill.bookings[booking];
         let is_trusted = match length {
             _ if !self.jobs.rules().backfill || faults::is(Fault::NeverBackfill) => false,
             Length::Limited(_) => true,
@@ -180,7 +180,7 @@ impl<'a> Round<'a> {
     }
 
     pub(super) fn entries_on(&self, host: Host<'_>) -> &[Entry] {
-        let entries = self.timetable.agents.get(host.id.as_str());
+        let entries = self.backfill.agents.get(host.id.as_str());
         entries.map_or(&[], Vec::as_slice)
     }
 
@@ -214,8 +214,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Returns whether the plan lets one more task of a run start on an agent, and notes why not.
-    /// `claimed` is what the task takes, if that has been chosen.
+    /// Returns whether the backfill plan lets one more task of a run start on an agent, and notes
+    /// why not. `claimed` is what the task takes, if that has been chosen.
     pub(super) fn admits(
         &self,
         search: &Search<'a>,
@@ -231,11 +231,11 @@ impl<'a> Round<'a> {
             return false;
         }
         let is_apart = form == Form::Borrowed && !host.stock.vacancy.lending.lends_idle;
-        if is_apart || self.timetable.bookings.is_empty() || faults::is(Fault::IgnoreBookings) {
+        if is_apart || self.backfill.bookings.is_empty() || faults::is(Fault::IgnoreBookings) {
             return true;
         }
         let delays = |entry: &&Entry| {
-            let booking = &self.timetable.bookings[entry.booking];
+            let booking = &self.backfill.bookings[entry.booking];
             let part = |resources: &Resources| usable_in(&booking.party.role, resources);
             let own = claimed.map_or_else(|| Amounts::of(&need.demand), part);
             let peers = search.trial.iter().filter(|(other, _)| other.id == host.id);
@@ -258,7 +258,7 @@ impl<'a> Round<'a> {
         run: &Party<'_>,
         (host, form): (Host<'_>, Form),
     ) -> impl Iterator<Item = usize> {
-        let ahead = self.timetable.strict.iter().filter(move |(booking, need)| {
+        let ahead = self.backfill.strict.iter().filter(move |(booking, need)| {
             need.role == run.role && self.binds(*booking, run, form) && self.could_use(need, host)
         });
         ahead.map(|(booking, _)| *booking)
@@ -272,7 +272,7 @@ impl<'a> Round<'a> {
         form: Form,
     ) -> Option<Ranges> {
         let crossed = self.crossed(self.entries_on(host), (run, form), self.now);
-        let ports = crossed.map(|entry| &self.timetable.bookings[entry.booking].fixed_ports);
+        let ports = crossed.map(|entry| &self.backfill.bookings[entry.booking].fixed_ports);
         ports
             .filter(|it| !it.is_empty())
             .cloned()
@@ -282,7 +282,7 @@ impl<'a> Round<'a> {
     fn note_barrier(&self, barrier: &RefCell<Barrier>, booking: usize) {
         let mut barrier = barrier.borrow_mut();
         barrier.bookings.insert(booking);
-        let job = self.timetable.bookings[booking].party.job;
+        let job = self.backfill.bookings[booking].party.job;
         barrier.first.get_or_insert(Obstacle::Ahead(job.id));
     }
 
@@ -306,7 +306,7 @@ impl<'a> Round<'a> {
     /// Returns what the bookings in quotas leave a run, of the resources of which it needs more.
     pub(super) fn booked_quota(&self, search: &Search<'a>, start: Millis) -> Vec<(Name, Scalar)> {
         let (run, mut short) = (&search.party, Vec::new());
-        for (pool, entries) in &self.timetable.pools {
+        for (pool, entries) in &self.backfill.pools {
             let total = Amounts::of(&search.need.demand).times(search.need.tasks);
             let drawn = self.draw(pool, &run.role, total);
             for entry in self.crossed(entries, (run, Form::Regular), start) {
@@ -328,17 +328,17 @@ impl<'a> Round<'a> {
     ) {
         let crossed = self.crossed(self.entries_on(host), run, start);
         let crossed: BTreeSet<usize> = crossed.map(|entry| entry.booking).collect();
-        let entries = self.timetable.agents.get_mut(host.id.as_str());
+        let entries = self.backfill.agents.get_mut(host.id.as_str());
         for entry in entries.into_iter().flatten() {
             if crossed.contains(&entry.booking) {
-                entry.margin -= amounts(&self.timetable.bookings[entry.booking].party.role);
+                entry.margin -= amounts(&self.backfill.bookings[entry.booking].party.role);
             }
         }
     }
 
     /// Does the same for the amounts that count against quota.
     pub(super) fn charge_pools(&mut self, run: &Party<'_>, start: Millis, amounts: Amounts) {
-        let mut pools = std::mem::take(&mut self.timetable.pools);
+        let mut pools = std::mem::take(&mut self.backfill.pools);
         for (pool, entries) in &mut pools {
             let drawn = self.draw(pool, &run.role, amounts);
             let crossed = self.crossed(entries, (run, Form::Regular), start);
@@ -350,7 +350,7 @@ impl<'a> Round<'a> {
                 entry.margin -= drawn;
             }
         }
-        self.timetable.pools = pools;
+        self.backfill.pools = pools;
     }
 
     /// Enters a task that this round starts, or has promised room. Call it before the accounts
@@ -362,7 +362,7 @@ impl<'a> Round<'a> {
                 usable_in(role, claimed)
             });
         }
-        if !self.timetable.pools.is_empty() {
+        if !self.backfill.pools.is_empty() {
             self.charge_pools(run, self.now, charged(claimed));
         }
         self.charge_guarantees(&run.role, host, claimed);

@@ -1,8 +1,8 @@
-//! What the plan remembers from one round to the next.
+//! What the backfill plan remembers from one round to the next.
 //!
-//! Each round derives the plan from the queue and the tasks. This memory only keeps it steady: a
-//! booking that changed its agents or lost its turn in every round would never collect its room.
-//! Nothing here is stored, so a new leader plans afresh.
+//! Each round derives the backfill plan from the queue and the tasks. This memory only keeps it
+//! steady: a booking that changed its agents or lost its turn in every round would never collect
+//! its room. Nothing here is stored, so a new leader plans afresh.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,13 +31,13 @@ pub(crate) struct Memo {
     pub behind: BTreeSet<Role>,
     /// Whether it collects resources that are offered to frameworks.
     pub gathers: bool,
-    /// Whether the last round has made it. A round on a full cluster may need no plan.
+    /// Whether the last round has made it. A round on a full cluster may need no backfill plan.
     pub is_current: bool,
 }
 
 /// The part of a round's result that the next one needs.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub(crate) struct BackfillUpdate {
     pub memos: BTreeMap<(JobId, Index), Memo>,
     pub senior: Option<JobId>,
     /// The jobs that wait for resources that are offered to a framework.
@@ -47,15 +47,15 @@ pub(crate) struct Notes {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Agenda {
+pub(crate) struct BackfillMemory {
     memos: BTreeMap<(JobId, Index), Memo>,
-    /// The first job of the plan. Its role stays first until it has started, whatever the shares
-    /// do.
+    /// The first job of the backfill plan. Its role stays first until it has started, whatever the
+    /// shares do.
     senior: Option<JobId>,
     outbid_since: BTreeMap<JobId, Millis>,
 }
 
-impl Agenda {
+impl BackfillMemory {
     pub fn memo(&self, id: JobId, index: Index) -> Option<&Memo> {
         self.memos.get(&(id, index))
     }
@@ -80,17 +80,18 @@ impl Agenda {
         self.memos.remove(&(id, index));
     }
 
-    /// Takes the notes of a round. One that was cut short has not seen the whole queue.
-    pub fn adopt(&mut self, now: Millis, mut notes: Notes, is_cut: bool) {
-        let still_waits = |id: &JobId| notes.outbid.contains(id) && !notes.rescinding.contains(id);
+    /// Applies the result of a round. One that was cut short has not seen the whole queue.
+    pub fn adopt(&mut self, now: Millis, mut update: BackfillUpdate, is_cut: bool) {
+        let still_waits =
+            |id: &JobId| update.outbid.contains(id) && !update.rescinding.contains(id);
         self.outbid_since.retain(|id, _| still_waits(id));
-        for id in notes.outbid {
+        for id in update.outbid {
             self.outbid_since.entry(id).or_insert(now);
         }
         if !is_cut {
-            self.senior = notes.senior;
+            self.senior = update.senior;
             self.memos.values_mut().for_each(|it| it.is_current = false);
         }
-        self.memos.append(&mut notes.memos);
+        self.memos.append(&mut update.memos);
     }
 }
