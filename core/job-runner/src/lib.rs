@@ -34,6 +34,6 @@ pub use caprock_model::template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
 pub use job::Phase;
 pub use runner::{
     Action, Availability, Booking, Displaced, Effects, Fate, Jobs, KnownTask, Obstacle, Outlook,
-    Refusal, RestoreError, Submission, access, split_write,
+    Refusal, RestoreError, Submission, Write, access, split_write,
 };
 pub use task::is_instance;

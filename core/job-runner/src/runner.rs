@@ -15,9 +15,10 @@
 //! | `view`, `dry_run` | what a reader sees, and what a request would do |
 //! | `registry` | reads the leader's tasks, and its contact with agents |
 //! | `table`, `roles`, `clock`, `mode` | the jobs, their roles, the time, the available features |
-//! | `record`, `outbox` | the [`Effects`] of the current step |
+//! | `record`, `changes`, `outbox` | the [`Effects`] of the current step |
 
 pub mod access;
+mod changes;
 mod clock;
 mod dry_run;
 mod history;
@@ -41,6 +42,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use caprock_jobs::changes::JobChange;
 use caprock_jobs::queue::Rules;
 use caprock_jobs::record::{Key, Record, Stored};
 use caprock_jobs::spec::zones::ZoneRules;
@@ -57,7 +59,7 @@ use crate::faults::{self, Fault};
 use crate::job::{Job, Phase};
 pub use dry_run::drain::{Availability, Displaced, Fate};
 pub use lifecycle::reconcile::KnownTask;
-pub use limits::sizes::split_write;
+pub use limits::sizes::{Write, split_write};
 use outbox::Outbox;
 pub use queue::backfill_memory::Booking;
 pub(crate) use queue::estimates::Learnt;
@@ -79,6 +81,8 @@ type Changed = BTreeSet<Key>;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Effects {
     pub records: Vec<Record>,
+    /// What has happened to jobs. Their events belong into the same write as the records.
+    pub changes: Vec<JobChange>,
     /// The claims for resources, followed by the demand if it has changed.
     pub claims: Vec<JobCall>,
     pub calls: Vec<Call>,
@@ -129,6 +133,7 @@ pub struct Jobs {
     pub(crate) mode: mode::Mode,
     /// Records that changed since the last [`Effects`].
     changed: Changed,
+    changes: changes::Changes,
     outbox: Outbox,
     /// Whether this is a copy in which a `dry_run::Simulation` runs.
     is_dry_run: bool,
@@ -247,6 +252,7 @@ impl Jobs {
     pub fn take_effects(&mut self) -> Effects {
         self.services.publish_routes(&self.jobs, &mut self.changed);
         self.sizes.end_step();
+        let changes = self.changes.take(&self.jobs, &self.changed, &self.mode);
         self.limit_history();
         history::accounting::store_totals(
             &mut self.ledger,
@@ -259,7 +265,7 @@ impl Jobs {
         }
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
-        self.outbox.take(&self.framework_id(), records)
+        self.outbox.take(&self.framework_id(), records, changes)
     }
 
     fn record(&self, key: &Key) -> Record {

@@ -32,7 +32,6 @@ use crate::usage::{Payer, Slot};
 use deployments::DeploymentRecord;
 use quarantine::{QUARANTINE_PREFIX, Subject};
 use spec::SpecRecord;
-pub(crate) use timeline::CauseRecord;
 use timeline::{EndedRecord, TimelineRecord};
 
 pub const SCHEMA: u32 = 2;

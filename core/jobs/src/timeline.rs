@@ -40,6 +40,12 @@ pub struct Ended {
 }
 
 impl Ended {
+    /// Returns whether the task is known to have been stopped on purpose.
+    pub fn is_deliberate_stop(&self) -> bool {
+        let implied = Cause::from(EndReason::implied(self.state, &self.exit));
+        self.cause.reason.stop_words().is_some() && self.cause != implied
+    }
+
     /// Returns whether the task ended by itself. For a service, that is a failure.
     pub fn is_crash(&self) -> bool {
         match self.cause.reason {

@@ -285,7 +285,7 @@ impl World {
         if effects.records.is_empty() {
             return self.finish_step(member);
         }
-        self.judge_evictions(member, &effects.records);
+        self.judge_evictions(member, &effects.changes);
         let records = effects.records.into_iter().map(|record| JobRecord {
             key: record.key,
             value: record.value.into(),

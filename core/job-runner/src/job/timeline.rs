@@ -61,26 +61,34 @@ impl Job {
         self.timeline.removed.iter().chain(of_runs)
     }
 
-    /// Records the end of a run's main task.
-    pub(crate) fn record_attempt(&mut self, index: Index, attempt: Ended) {
+    /// Records the end of a run's main task. Returns its cause if it is a deliberate stop that was
+    /// not known.
+    #[must_use]
+    pub(crate) fn record_attempt(&mut self, index: Index, attempt: Ended) -> Option<Cause> {
         let runs = self.runs.len();
-        if let Some(run) = self.runs.get_mut(index.position()) {
-            run.attempts.0.retain(|it| it.task != attempt.task);
-            run.attempts.insert(run.attempts.len(), attempt, runs);
-        }
+        let attempts = &mut self.runs.get_mut(index.position())?.attempts;
+        let is_same_stop = |it: &Ended| it.task == attempt.task && it.is_deliberate_stop();
+        let is_new_stop = attempt.is_deliberate_stop() && !attempts.iter().any(is_same_stop);
+        let stop = is_new_stop.then(|| attempt.cause.clone());
+        attempts.0.retain(|it| it.task != attempt.task);
+        attempts.insert(attempts.len(), attempt, runs);
+        stop
     }
 
-    /// Records the end of any other task, unless it is known. It does not hide the failure for
+    /// Does the same for any other task, unless its end is known. It does not hide the failure for
     /// which a run waits.
-    pub(crate) fn record_other_attempt(&mut self, index: Index, attempt: Ended) {
+    #[must_use]
+    pub(crate) fn record_other_attempt(&mut self, index: Index, attempt: Ended) -> Option<Cause> {
         let runs = self.runs.len();
-        if let Some(run) = self.runs.get_mut(index.position())
-            && run.attempts.iter().all(|it| it.task != attempt.task)
-        {
-            let waits = run.live.is_none() && run.attempts.last().is_some_and(Ended::is_crash);
-            let position = run.attempts.len() - usize::from(waits);
-            run.attempts.insert(position, attempt, runs);
+        let run = self.runs.get_mut(index.position())?;
+        if run.attempts.iter().any(|it| it.task == attempt.task) {
+            return None;
         }
+        let stop = attempt.is_deliberate_stop().then(|| attempt.cause.clone());
+        let waits = run.live.is_none() && run.attempts.last().is_some_and(Ended::is_crash);
+        let position = run.attempts.len() - usize::from(waits);
+        run.attempts.insert(position, attempt, runs);
+        stop
     }
 
     /// Returns the current version of a service, and the highest one.

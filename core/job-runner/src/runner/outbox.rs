@@ -1,6 +1,7 @@
 //! What the runner asks of the leader, once the records of the current step are written.
 
 use caprock_jobs::Record;
+use caprock_jobs::changes::JobChange;
 use caprock_leader::JobCall;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskStatus};
@@ -51,13 +52,19 @@ impl Outbox {
     }
 
     /// Completes the effects of a step.
-    pub fn take(&mut self, framework_id: &str, records: Vec<Record>) -> Effects {
+    pub fn take(
+        &mut self,
+        framework_id: &str,
+        records: Vec<Record>,
+        changes: Vec<JobChange>,
+    ) -> Effects {
         let Self { mut calls, claims } = std::mem::take(self);
         for call in &mut calls {
             call.framework_id = Some(framework_id.into());
         }
         Effects {
             records,
+            changes,
             claims,
             calls,
         }

@@ -5,6 +5,7 @@ mod accounting;
 mod arrays;
 mod bookings;
 mod canaries;
+mod changes;
 mod contacts;
 mod containers;
 mod deployments;

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_job_runner::session::{self, Intervals};
-use caprock_job_runner::{Jobs, RestoreError};
+use caprock_job_runner::{Jobs, RestoreError, Write};
 use caprock_jobs::{QueueLimits, Record};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
+use caprock_master_state::events;
 use caprock_model::{FrameworkId, Millis};
 use caprock_process::{clock, pauses, threads};
 use caprock_proto::caprock::registry::entry::Command;
@@ -111,7 +112,7 @@ impl<'a> Session<'a> {
         if matches!(after, Some(Failure::Unknown(_))) {
             // This empty write ensures that any earlier write of this term has been applied or
             // never will be.
-            write(master, term, Vec::new(), Vec::new(), Vec::new()).await?;
+            write(master, term, Write::default(), Vec::new(), Vec::new()).await?;
         }
         let registry = master.published.registry_to_keep();
         let records = registry.job_records();
@@ -257,17 +258,24 @@ impl<'a> Session<'a> {
         }
         if !effects.records.is_empty() {
             self.master.jobs.waiters.notify();
-            let mut pieces = caprock_job_runner::split_write(effects.records);
+            let mut pieces = caprock_job_runner::split_write(effects.records, effects.changes);
             let last = pieces.pop().unwrap_or_default();
-            for records in pieces {
+            for piece in pieces {
                 let audit = std::mem::take(&mut audit);
-                write(self.master, self.term, records, audit, Vec::new()).await?;
+                write(self.master, self.term, piece, audit, Vec::new()).await?;
             }
             // A receipt promises that all changes of its request have been written.
             write(self.master, self.term, last, audit, receipts).await?;
         } else if !receipts.is_empty() && self.master.store.common_revision() >= RECEIPTS_REVISION {
             // A request that changed nothing also needs its receipt, because a late retry might.
-            write(self.master, self.term, Vec::new(), Vec::new(), receipts).await?;
+            write(
+                self.master,
+                self.term,
+                Write::default(),
+                Vec::new(),
+                receipts,
+            )
+            .await?;
         }
         for answer in answers {
             (answer.send)();
@@ -349,19 +357,15 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Writes records to the log, in this term or not at all.
+/// Writes records and the events of their changes to the log, in this term or not at all.
 async fn write(
     master: &RunnerContext,
     term: u64,
-    records: Vec<Record>,
+    Write { records, changes }: Write,
     mut audit: Vec<AuditRecord>,
     receipts: Vec<Receipt>,
 ) -> Result<(), Failure> {
-    caprock_master_state::events::jobs::annotate(
-        &master.published.registry_to_keep(),
-        &records,
-        &mut audit,
-    );
+    audit.extend(changes.iter().map(events::jobs::record));
     let record = |record: Record| JobRecord {
         key: record.key,
         value: record.value.into(),

@@ -1,58 +1,22 @@
 //! Events of the job runner: deployments, rollbacks, stopped tasks and failed jobs.
 
-use std::cell::LazyCell;
-
-use caprock_jobs::changes::{Change, Label, Write};
-use caprock_jobs::{JobId, Record};
+use caprock_jobs::JobId;
+use caprock_jobs::changes::{Change, JobChange};
 use caprock_proto::caprock::registry::AuditRecord;
 use caprock_proto::caprock::registry::event_details::Severity;
-use caprock_registry::Registry;
 
 use super::Notice;
-use crate::audit::Kind;
 
-/// Names the jobs in the audit records of a write, and adds the events that its records imply.
-pub fn annotate(registry: &Registry, records: &[Record], audit: &mut Vec<AuditRecord>) {
-    let stored = &|key: &str| registry.job_record(key);
-    let write = Write { records, stored };
-    let kind = Kind::Job.to_string();
-    for record in audit.iter_mut().filter(|record| record.kind == kind) {
-        if let Some(notice) = request(&write, &record.text) {
-            record.event = Some(notice.details());
-        }
-    }
-    let failures = LazyCell::new(|| write.failures());
-    for (id, label, change) in write.changes() {
-        let mut notice = describe(id, &name_of(&label), &change);
-        if matches!(change, Change::Failed(_))
-            && let Some(reason) = (*failures).get(&id)
-        {
-            notice = notice.with("reason", &reason.name());
-        }
-        audit.push(about(id, &label, notice).record(None));
-    }
-}
-
-fn name_of(label: &Label) -> String {
-    caprock_model::team::qualify(&label.name, label.team.as_deref())
-}
-
-fn about(id: JobId, label: &Label, notice: Notice) -> Notice {
-    let notice = notice.with("job_id", &id).with("job", &label.name);
-    let team = label.team.as_deref().unwrap_or_default();
-    notice.with("user", &label.user).with("team", team)
-}
-
-/// Adds the job's name to a text such as "scaled 7 to 3", in which the first number is the job. A
-/// submission of several jobs keeps its text, because they may belong to different users.
-fn request(write: &Write<'_>, text: &str) -> Option<Notice> {
-    let (verb, rest) = text.split_at(text.find(|letter: char| letter.is_ascii_digit())?);
-    let (id, rest) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
-    let id = id.parse().ok()?;
-    let label = write.label(id)?;
-    let message = format!("{verb}job {id} ({}){rest}", name_of(&label));
-    let action = verb.trim().replace(' ', "_");
-    Some(about(id, &label, Notice::new("job", &action, message)))
+/// Returns the event of a change that the runner reports.
+pub fn record(job: &JobChange) -> AuditRecord {
+    let team = job.team.as_deref();
+    let name = caprock_model::team::qualify(&job.name, team);
+    describe(job.id, &name, &job.change)
+        .with("job_id", &job.id)
+        .with("job", &job.name)
+        .with("user", &job.user)
+        .with("team", team.unwrap_or_default())
+        .record(None)
 }
 
 fn describe(id: JobId, name: &str, change: &Change) -> Notice {
@@ -111,9 +75,13 @@ fn describe(id: JobId, name: &str, change: &Change) -> Notice {
             // Stops have their own history, so that a large update does not evict other events.
             notice.with("requested_by", by).stored_as("stop")
         }
-        Change::Failed(cause) => {
+        Change::Failed { cause, reason } => {
             let message = format!("job {id} ({name}) failed: {cause}");
             let notice = Notice::new("job", "failed", message);
+            let notice = match reason {
+                Some(reason) => notice.with("reason", &reason.name()),
+                None => notice,
+            };
             notice.with("cause", cause).severity(Severity::Error)
         }
     }

@@ -3,9 +3,9 @@
 //! waiting job that has precedence and can run.
 
 use caprock_job_runner::Jobs;
-use caprock_jobs::changes::{Change, Write};
+use caprock_jobs::changes::{Change, JobChange};
 use caprock_jobs::view::{Detail, State};
-use caprock_jobs::{Order, Record, Spec};
+use caprock_jobs::{Order, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{Millis, marks};
 use caprock_proto::mesos::v1::TaskInfo;
@@ -67,19 +67,17 @@ impl World {
         self.oracles.jobs.borrowers.extend(names);
     }
 
-    /// Checks the evictions in the records that a runner is about to write.
-    pub fn judge_evictions(&mut self, member: usize, records: &[Record]) {
+    /// Checks the evictions that a runner is about to write.
+    pub fn judge_evictions(&mut self, member: usize, changes: &[JobChange]) {
         let state = &self.members[member];
         let Some(jobs) = state.runner.as_ref().map(|runner| &runner.core.jobs) else {
             return;
         };
-        let stored = &|key: &str| state.registry.job_record(key);
-        let mut changes = Write { records, stored }.changes().into_iter();
-        let violation = changes.find_map(|(_, label, change)| {
-            let Change::Evicted { for_job, .. } = change else {
+        let violation = changes.iter().find_map(|job| {
+            let Change::Evicted { for_job, .. } = job.change else {
                 return None;
             };
-            let victim = self.planned_job(&label.name)?;
+            let victim = self.planned_job(&job.name)?;
             let waiting = jobs.detail(&for_job?.to_string()).ok()?;
             // The victim has none of these grounds against the waiting job at the same time.
             let is_owner = |job: &Spec| job.role.as_deref() == Some(OWNER);

@@ -144,7 +144,7 @@ impl Jobs {
             self.changed.insert(Key::Run(id, index));
             let until = self.downtime.charged_until(now, &task, None);
             self.count_attempt(until, (id, index), &task, Consumption::default());
-            self.jobs[&id].note_lost_kill(now, index, &task);
+            self.note_lost_kill(now, (id, index), &task);
         }
     }
 

@@ -145,21 +145,31 @@ impl Job {
             ..*end
         })
     }
+}
 
+impl Jobs {
     /// Enters a task into the timeline whose end has no consequences for its run.
-    pub(crate) fn note_other_end(&mut self, now: Millis, index: Index, task: &Live, end: &End) {
-        let explained = self.explain_end(index, task, end);
+    pub(crate) fn note_other_end(
+        &mut self,
+        now: Millis,
+        (id, index): (JobId, Index),
+        task: &Live,
+        end: &End,
+    ) {
+        let explained = self.jobs[&id].explain_end(index, task, end);
         let attempt = explained.as_ref().unwrap_or(end).attempt(now, task);
-        self.record_other_attempt(index, attempt);
+        let stop = self.jobs[&id].record_other_attempt(index, attempt);
+        self.changes.task_ended(id, stop);
     }
 
     /// Does the same for a killed task whose agent will not report its end.
-    pub(crate) fn note_lost_kill(&mut self, now: Millis, index: Index, task: &Live) {
+    pub(crate) fn note_lost_kill(&mut self, now: Millis, (id, index): (JobId, Index), task: &Live) {
         let cause = task.stop.as_deref().cloned();
         let cause = cause.unwrap_or_else(|| EndReason::LostAgent.into());
         let (state, exit) = (TaskState::TaskUnreachable, ExitReport::default());
         let end = End::reported(state, cause, LOST.to_owned(), exit, None);
-        self.record_other_attempt(index, end.attempt(now, task));
+        let stop = self.jobs[&id].record_other_attempt(index, end.attempt(now, task));
+        self.changes.task_ended(id, stop);
     }
 }
 
@@ -260,7 +270,8 @@ impl Jobs {
         let spec = Arc::clone(&job.spec);
         let awaits_rank_0 = job.deciding_task().is_some();
         let of_peers = failures_of_peers(job, index);
-        self.jobs[&id].record_attempt(index, end.attempt(now, task));
+        let stop = self.jobs[&id].record_attempt(index, end.attempt(now, task));
+        self.changes.task_ended(id, stop);
         let run = &mut self.jobs[(id, index)];
         run.ended = run.ended.max(task.number);
         self.changed.insert(Key::Run(id, index));

@@ -147,6 +147,7 @@ impl Jobs {
             .is_none_or(|it| it.number < eviction.number)
         {
             run.eviction = Some(eviction.clone());
+            self.changes.evicted(id, eviction);
             self.changed.insert(Key::Run(id, index));
             self.kill_evicted(id, index);
         }

@@ -123,6 +123,9 @@ impl Jobs {
         job.deployments.mark(|_| true, result, &job.reason);
         self.changed.insert(Key::Job(id));
         self.services.note(job);
+        if phase == Phase::Failed {
+            self.changes.failed(job);
+        }
         self.evictions.forget(job);
         self.history.add(now, job);
         self.occupancy.note(job);

@@ -198,7 +198,7 @@ impl Jobs {
             let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
             let ended_at = self.downtime.charged_until(now, &live, ended_at).min(now);
             self.count_attempt(ended_at, run, &live, task.exit.used);
-            self.jobs[&run.0].note_other_end(ended_at, run.1, &live, &task.end());
+            self.note_other_end(ended_at, run, &live, &task.end());
         }
         for (place, task) in terminal.into_values() {
             self.record_missed_end(now, &place, &task);

@@ -138,7 +138,7 @@ impl Jobs {
                 .downtime
                 .charged_until(now, &replaced, end.exited_at(now, &replaced));
             self.count_attempt(until, (job, index), &replaced, end.exit.used);
-            self.jobs[&job].note_other_end(now, index, &replaced, end);
+            self.note_other_end(now, (job, index), &replaced, end);
             self.other_task_ended(now, (job, index), &replaced, end);
         }
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_jobs::changes::JobChange;
 use caprock_jobs::record::Key;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::{Index, JobId, Record};
@@ -251,20 +252,28 @@ impl Jobs {
     }
 }
 
-/// Divides records that are too large for one entry, for example when hundreds of large jobs fail
-/// together. The records of a job stay in one write, and those of no job are in the first.
-pub fn split_write(records: Vec<Record>) -> Vec<Vec<Record>> {
-    split_at(records, WRITE_BYTES_MAX)
+/// The contents of one log entry.
+#[derive(Debug, Default)]
+pub struct Write {
+    pub records: Vec<Record>,
+    pub changes: Vec<JobChange>,
 }
 
-fn split_at(records: Vec<Record>, limit: usize) -> Vec<Vec<Record>> {
+/// Divides records that are too large for one entry, for example when hundreds of large jobs fail
+/// together. The records and changes of a job stay in one write, and the records of no job are in
+/// the first.
+pub fn split_write(records: Vec<Record>, changes: Vec<JobChange>) -> Vec<Write> {
+    split_at(records, changes, WRITE_BYTES_MAX)
+}
+
+fn split_at(records: Vec<Record>, changes: Vec<JobChange>, limit: usize) -> Vec<Write> {
     let size = |records: &[Record]| -> usize {
         records.iter().map(|it| it.key.len() + it.value.len()).sum()
     };
     if size(&records) <= limit {
-        return vec![records];
+        return vec![Write { records, changes }];
     }
-    let mut by_job: BTreeMap<Option<JobId>, Vec<Record>> = BTreeMap::new();
+    let mut by_job: BTreeMap<Option<JobId>, Write> = BTreeMap::new();
     for record in records {
         let job = match Key::parse(&record.key) {
             Some(Key::Job(id) | Key::Run(id, _) | Key::Version(id, _) | Key::Routes(id)) => {
@@ -272,16 +281,21 @@ fn split_at(records: Vec<Record>, limit: usize) -> Vec<Vec<Record>> {
             }
             _ => None,
         };
-        by_job.entry(job).or_default().push(record);
+        by_job.entry(job).or_default().records.push(record);
     }
-    let (mut writes, mut current, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for change in changes {
+        let write = by_job.entry(Some(change.id)).or_default();
+        write.changes.push(change);
+    }
+    let (mut writes, mut current, mut bytes) = (Vec::new(), Write::default(), 0);
     for group in by_job.into_values() {
-        if bytes > 0 && bytes + size(&group) > limit {
+        if bytes > 0 && bytes + size(&group.records) > limit {
             writes.push(std::mem::take(&mut current));
             bytes = 0;
         }
-        bytes += size(&group);
-        current.extend(group);
+        bytes += size(&group.records);
+        current.records.extend(group.records);
+        current.changes.extend(group.changes);
     }
     writes.push(current);
     writes
@@ -289,6 +303,8 @@ fn split_at(records: Vec<Record>, limit: usize) -> Vec<Vec<Record>> {
 
 #[cfg(test)]
 mod tests {
+    use caprock_jobs::changes::Change;
+
     use super::*;
 
     #[test]
@@ -298,11 +314,26 @@ mod tests {
             key: key.to_owned(),
             value: vec![0; 100],
         });
-        let keys_of = |write: Vec<Record>| write.into_iter().map(|it| it.key).collect::<Vec<_>>();
-        let split =
-            |limit| Vec::from_iter(split_at(records.to_vec(), limit).into_iter().map(keys_of));
-        assert_eq!(split(638), [keys]);
-        let first = vec!["common", "learnt/a", "job/1", "run/1/0"];
-        assert_eq!(split(637), [first, vec!["job/2", "run/2/0"]]);
+        let changes = [2, 1].map(|id| JobChange {
+            id: JobId(id),
+            name: format!("change/{id}"),
+            user: "ann".to_owned(),
+            team: None,
+            change: Change::Deployed(1),
+        });
+        let names = |write: Write| {
+            let keys = write.records.into_iter().map(|it| it.key);
+            Vec::from_iter(keys.chain(write.changes.into_iter().map(|it| it.name)))
+        };
+        let split = |limit| {
+            let writes = split_at(records.to_vec(), changes.to_vec(), limit);
+            Vec::from_iter(writes.into_iter().map(names))
+        };
+        assert_eq!(
+            split(638),
+            [[&keys[..], &["change/2", "change/1"]].concat()]
+        );
+        let first = vec!["common", "learnt/a", "job/1", "run/1/0", "change/1"];
+        assert_eq!(split(637), [first, vec!["job/2", "run/2/0", "change/2"]]);
     }
 }

@@ -116,6 +116,7 @@ impl Jobs {
                 let migrated = job.history.keys();
                 self.changed
                     .extend(migrated.map(|number| Key::Version(*id, *number)));
+                self.changes.loaded(&job);
                 self.insert(job);
             }
             Key::Run(id, index) => {

@@ -106,6 +106,7 @@ impl Jobs {
             let version = job.history.get_mut(&job.version);
             if let Some(version) = version.filter(|version| !version.deployed) {
                 version.deployed = true;
+                self.changes.deployed(id, job.version);
                 self.changed.insert(Key::Version(id, job.version));
             }
             if has_completed {

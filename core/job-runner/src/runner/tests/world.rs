@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use caprock_allocator::{Holder, Quota, RoleUsage};
 use caprock_jobs::JobId;
+use caprock_jobs::changes::{Change, JobChange};
 use caprock_jobs::spec::Spec;
 use caprock_jobs::timeline::{Agent, Cause};
 use caprock_jobs::view::{Detail, State};
@@ -54,7 +55,7 @@ pub struct World {
     pub jobs: Jobs,
     pub records: BTreeMap<String, Vec<u8>>,
     /// What the event timeline would show.
-    pub changes: Vec<caprock_jobs::changes::Change>,
+    pub changes: Vec<Change>,
     /// The events about tasks that were stopped on purpose, which are not among `changes`.
     pub stops: Vec<(usize, Cause)>,
     pub agents: BTreeMap<String, Host>,
@@ -503,19 +504,14 @@ impl World {
     pub fn apply_effects(&mut self) {
         let Effects {
             records,
+            changes,
             claims,
             calls,
         } = self.jobs.take_effects();
         assert_eq!(self.jobs.check_invariants(), Ok(()));
-        let stored = &|key: &str| self.records.get(key).map(Vec::as_slice);
-        let changes = caprock_jobs::changes::Write {
-            records: &records,
-            stored,
-        }
-        .changes();
-        for (_, _, change) in changes {
+        for JobChange { change, .. } in changes {
             match change {
-                caprock_jobs::changes::Change::Stopped { tasks, cause } => {
+                Change::Stopped { tasks, cause } => {
                     self.stops.push((tasks, cause));
                 }
                 other => self.changes.push(other),
