@@ -81,7 +81,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
     Summary {
         id: JobId(1),
         name: "web".to_owned(),
-        kind: kind.to_owned(),
+        kind: kind.to_owned().into(),
         state,
         user: "nobody".to_owned(),
         principal: None,

@@ -6,6 +6,7 @@ mod filter;
 mod log;
 mod obstacle;
 pub mod quarantine;
+mod states;
 mod task;
 mod timeline;
 
@@ -22,11 +23,9 @@ use crate::spec::Spec;
 pub use filter::Filter;
 pub use log::{LogFile, LogName, LogPiece, LogSource, NoLog, Stream};
 pub use obstacle::{Obstacle, ObstacleKind};
+pub use states::{AttemptState, JobKind, RunState, VersionState};
 pub use task::Task;
 pub use timeline::{Attempt, Crashes, Ending};
-
-pub const SERVICE: &str = "service";
-pub const SCHEDULED: &str = "scheduled";
 
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -61,7 +60,7 @@ pub struct Summary {
     pub id: JobId,
     pub name: String,
     #[schemars(extend("enum" = ["batch", "service", "scheduled"]))]
-    pub kind: String,
+    pub kind: JobKind,
     pub state: State,
     pub user: String,
     /// Who has submitted its current definition. It is absent without authentication.
@@ -114,12 +113,12 @@ pub struct Summary {
 impl Summary {
     /// Returns whether the job is a service.
     pub fn is_service(&self) -> bool {
-        self.kind == SERVICE
+        self.kind == JobKind::Service
     }
 
     /// Returns whether the job starts others on a schedule.
     pub fn is_scheduled(&self) -> bool {
-        self.kind == SCHEDULED
+        self.kind == JobKind::Scheduled
     }
 }
 
@@ -231,7 +230,7 @@ pub struct VersionSummary {
     pub created_at: Millis,
     /// One of `current`, `deployed`, `rolled back` and `superseded`. The last means that another
     /// version replaced this one before its rollout was complete.
-    pub state: String,
+    pub state: VersionState,
     /// The names of the fields that differ from the version before.
     pub changes: Vec<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -22,7 +22,7 @@ impl Row for VersionRow {
         vec![
             version.version.to_string(),
             output::utc(version.created_at.0),
-            version.state.clone(),
+            version.state.to_string(),
             version.changes.join(", "),
             first_paragraph(&version.failure).to_owned(),
         ]

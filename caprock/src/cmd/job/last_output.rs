@@ -6,7 +6,7 @@ use std::time::Duration;
 use caprock_client::http::Http;
 use caprock_client::{Agent, ClientError, sandbox};
 use caprock_jobs::timeline::{self, EndReason};
-use caprock_jobs::view::{Attempt, Detail, State};
+use caprock_jobs::view::{Attempt, AttemptState, Detail, RunState, State};
 
 use super::Client;
 use crate::cmd::run::output::Output;
@@ -43,7 +43,7 @@ pub async fn report(client: &Client, detail: &Detail) {
 pub async fn report_if_failing(client: &Client, detail: &Detail) {
     let (job, last) = (&detail.summary, detail.timeline.last());
     let has_stopped_itself =
-        |it: &Attempt| it.state != "TASK_KILLED" || it.reason == EndReason::FailedCheck;
+        |it: &Attempt| it.state != AttemptState::Killed || it.reason == EndReason::FailedCheck;
     let is_down = job.is_service() && job.tasks.waiting > 0;
     let is_failing = job.state == State::Failed
         || job.crashes.is_some()
@@ -101,7 +101,7 @@ fn culprit(detail: &Detail) -> Option<Culprit<'_>> {
     }
     let runs = detail.runs.iter();
     let mut runs = runs.flat_map(|run| [run].into_iter().chain(run.replaces.as_deref()));
-    let run = runs.find(|it| it.state == "failed" || it.ready == Some(false))?;
+    let run = runs.find(|it| it.state == RunState::Failed || it.ready == Some(false))?;
     run.started_at?;
     Some(Culprit {
         id: run.id.as_deref()?,

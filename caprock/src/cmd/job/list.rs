@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::view::{State, Summary};
+use caprock_jobs::view::{JobKind, State, Summary};
 use caprock_model::Millis;
 use serde::Serialize;
 
@@ -31,7 +31,7 @@ impl Row for JobRow {
         vec![
             job.id.to_string(),
             job.name.clone(),
-            job.kind.clone(),
+            job.kind.to_string(),
             state(job),
             tasks(job),
             job.user.clone(),
@@ -54,7 +54,8 @@ fn reason(job: &Summary) -> String {
         None => format!("position {position}"),
     });
     let obstacle = job.obstacle.as_ref().map(|it| format!("waits for {it}"));
-    let is_planned = job.kind == "batch" && job.expected_start.is_some() && obstacle.is_some();
+    let is_planned =
+        job.kind == JobKind::Batch && job.expected_start.is_some() && obstacle.is_some();
     let cause = (!is_planned).then(|| first_paragraph(&job.reason).to_owned());
     let parts = [next, position, obstacle, cause].into_iter().flatten();
     Vec::from_iter(parts.filter(|part| !part.is_empty())).join("; ")

@@ -2,7 +2,7 @@
 
 use caprock_client::ClientError;
 use caprock_jobs::Spec;
-use caprock_jobs::view::{State, Summary};
+use caprock_jobs::view::{JobKind, State, Summary};
 use caprock_model::team;
 
 use super::{Client, encoded};
@@ -40,7 +40,7 @@ async fn present_user(client: &Client, name: &str) -> anyhow::Result<Option<Stri
     };
     // An older leader ignores the filter.
     let job = jobs.into_iter().find(|job| {
-        let is_updatable = job.kind != "batch" && job.state != State::Cancelling;
+        let is_updatable = job.kind != JobKind::Batch && job.state != State::Cancelling;
         is_updatable && job.name == name && job.team.is_none()
     });
     Ok(job.map(|job| job.user))

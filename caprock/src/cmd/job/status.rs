@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::view::{Detail, Summary, Task, VolumeSummary};
+use caprock_jobs::view::{Detail, JobKind, RunState, Summary, Task, VolumeSummary};
 use caprock_model::Millis;
 use serde::Serialize;
 
@@ -143,7 +143,7 @@ fn instances(detail: &Detail) -> Vec<Task> {
             let unready = task
                 .unready_message
                 .as_deref()
-                .filter(|it| *it != task.state);
+                .filter(|it| *it != task.state.as_str());
             let unready = first_paragraph(unready.unwrap_or_default());
             let parts = [part.as_str(), unready, task.message.as_str()].into_iter();
             let parts: Vec<&str> = parts.filter(|it| !it.is_empty()).collect();
@@ -161,7 +161,7 @@ fn instances(detail: &Detail) -> Vec<Task> {
 fn canary_facts(detail: &Detail, promoted: u32) -> [Fact; 2] {
     let tasks = instances(detail);
     let running = |version: u32| {
-        let runs = |task: &&Task| task.version == Some(version) && task.state == "running";
+        let runs = |task: &&Task| task.version == Some(version) && task.state == RunState::Running;
         let count = tasks.iter().filter(runs).count();
         format!("version {version}, {count} running")
     };
@@ -303,7 +303,10 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     {
         facts.push(Fact::new("expected to take", &expected));
     }
-    let revision = detail.revision.as_ref().filter(|_| job.kind != "batch");
+    let revision = detail
+        .revision
+        .as_ref()
+        .filter(|_| job.kind != JobKind::Batch);
     facts.extend(revision.map(|revision| Fact::new("revision", revision)));
     facts.extend(detail.notes.iter().map(|note| Fact::new("note", note)));
     facts

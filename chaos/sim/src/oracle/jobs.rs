@@ -19,7 +19,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_job_runner::Refusal;
-use caprock_jobs::view::{Detail, RolloutState, State};
+use caprock_jobs::view::{Detail, RolloutState, RunState, State};
 use caprock_jobs::{Index, JobId, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{FrameworkId, Resources, Scalar, marks};
@@ -269,7 +269,7 @@ impl World {
         let is_awaited = |task: &&String| {
             let job = parse(task).and_then(|it| runner.core.jobs.detail(&it.1.0.to_string()).ok());
             let mut runs = job.into_iter().flat_map(|job| job.runs);
-            runs.any(|run| run.id.as_ref() == Some(*task) && run.state == "starting")
+            runs.any(|run| run.id.as_ref() == Some(*task) && run.state == RunState::Starting)
         };
         if let Some(task) = tasks.iter().find(is_awaited) {
             self.fail(

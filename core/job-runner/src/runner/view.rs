@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::{
-    Counts, Detail, Queue, Rollout, RolloutState, SCHEDULED, SERVICE, Schedule, State, Summary,
-    Task, VersionSummary,
+    Counts, Detail, JobKind, Queue, Rollout, RolloutState, Schedule, State, Summary, Task,
+    VersionState, VersionSummary,
 };
 use caprock_jobs::{Index, JobId};
 use caprock_registry::readiness;
@@ -153,9 +153,9 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
     let tasks = counts(job);
     let state = state(job, &tasks);
     let kind = match (job.is_service(), job.is_scheduled()) {
-        (true, _) => SERVICE,
-        (_, true) => SCHEDULED,
-        _ => "batch",
+        (true, _) => JobKind::Service,
+        (_, true) => JobKind::Scheduled,
+        _ => JobKind::Batch,
     };
     let (reason, crashes) = (
         reason(job, explainer),
@@ -164,7 +164,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
     Summary {
         id: job.id,
         name: job.spec.name.clone(),
-        kind: kind.to_owned(),
+        kind,
         state,
         user: job.spec.user.clone(),
         principal: job.principal.clone(),
@@ -359,16 +359,16 @@ fn history(job: &Job) -> Vec<VersionSummary> {
     let before = std::iter::once(None).chain(job.history.values().map(Some));
     let summary = |((number, version), before): ((&u32, &Version), Option<&Version>)| {
         let state = match (*number == job.version, version.failure.is_empty()) {
-            (true, _) => "current",
-            (_, false) => "rolled back",
-            _ if version.deployed => "deployed",
-            _ => "superseded",
+            (true, _) => VersionState::Current,
+            (_, false) => VersionState::RolledBack,
+            _ if version.deployed => VersionState::Deployed,
+            _ => VersionState::Superseded,
         };
         let changes = before.map(|before| changed_fields(&before.spec, &version.spec));
         VersionSummary {
             version: *number,
             created_at: version.created_at,
-            state: state.to_owned(),
+            state,
             changes: changes.unwrap_or_default(),
             failure: version.failure.clone(),
         }

@@ -6,6 +6,7 @@ use caprock_model::Millis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::RunState;
 use super::timeline::Attempt;
 use crate::ids::{Index, JobId};
 use crate::timeline::{Agent, EndReason};
@@ -16,7 +17,7 @@ use crate::timeline::{Agent, EndReason};
 pub struct Task {
     pub index: Index,
     /// `waiting`, `starting`, `running`, `stopping`, `unreachable`, or the outcome.
-    pub state: String,
+    pub state: RunState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

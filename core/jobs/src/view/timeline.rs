@@ -4,7 +4,7 @@ use caprock_model::Millis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Detail;
+use super::{AttemptState, Detail};
 use crate::ids::{Index, JobId};
 use crate::timeline::{Agent, EndReason};
 
@@ -24,7 +24,7 @@ pub struct Attempt {
     pub started_at: Option<Millis>,
     pub ended_at: Millis,
     /// For example `TASK_FAILED`.
-    pub state: String,
+    pub state: AttemptState,
     #[serde(default)]
     pub reason: EndReason,
     /// The reason for users.

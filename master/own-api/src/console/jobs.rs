@@ -206,7 +206,7 @@ impl Row for JobRow<'_> {
             // Unfinished jobs come first, and the newest first within both groups.
             "active" if job.state.is_finished() => Key::Number(-1.0 / (id + 1.0)),
             "name" => Key::text(&job.name),
-            "kind" => Key::text(&job.kind),
+            "kind" => Key::text(job.kind.as_str()),
             "state" => Key::text(state(job)),
             "user" => Key::text(&job.user),
             _ => Key::Number(id),
@@ -243,7 +243,7 @@ impl Row for RunRow<'_> {
     const COLUMNS: &'static [&'static str] = &["index", "state", "agent", "failures"];
 
     fn state(&self) -> &str {
-        &self.run.state
+        self.run.state.as_str()
     }
 
     fn text(&self) -> String {

@@ -1,7 +1,7 @@
 //! Puts the results that the leader reports into words.
 
 use caprock_jobs::deployment::DeploymentState;
-use caprock_jobs::view::{Detail, RolloutState, State};
+use caprock_jobs::view::{Detail, JobKind, RolloutState, State};
 
 use crate::cmd::job::{list, name_of};
 
@@ -62,16 +62,16 @@ fn of_job(detail: &Detail) -> anyhow::Result<Option<Verdict<'_>>> {
         name_of(&detail.summary),
     );
     let rollout = detail.rollout.as_ref().map(|it| it.state);
-    let (has_succeeded, words) = match (rollout, detail.summary.kind.as_str()) {
+    let (has_succeeded, words) = match (rollout, &detail.summary.kind) {
         _ if state.is_finished() => (state == State::Succeeded, list::word(state)),
         (Some(_), _) if state == State::Cancelling => return Ok(None),
         (Some(RolloutState::Complete), _) => (true, "is ready"),
         (Some(RolloutState::Canary), _) => (true, "waits for promotion"),
         (Some(RolloutState::Failed), _) => (false, "failed to roll out"),
-        (Some(RolloutState::Blocked | RolloutState::Progressing), _) | (None, "batch") => {
+        (Some(RolloutState::Blocked | RolloutState::Progressing), _) | (None, JobKind::Batch) => {
             return Ok(None);
         }
-        (None, "service") => anyhow::bail!(
+        (None, JobKind::Service) => anyhow::bail!(
             "cannot wait for service {id} ({name}): the leader runs an older release that does \
              not report rollouts"
         ),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use caprock_jobs::JobId;
-use caprock_jobs::view::Detail;
+use caprock_jobs::view::{Detail, RunState};
 
 use super::Slot;
 use crate::jobs::Request;
@@ -31,10 +31,13 @@ impl Tasks {
 
     pub fn check(&self, job: &Detail) -> Result<(), String> {
         for run in &job.runs {
-            let is_finished = matches!(&*run.state, "succeeded" | "failed" | "cancelled");
+            let is_finished = matches!(
+                run.state,
+                RunState::Succeeded | RunState::Failed | RunState::Cancelled
+            );
             let problem = match self.0.get(&(job.summary.id, run.index.0)) {
                 Some(true) if !is_finished => "was cancelled, but has not finished",
-                Some(false) if run.state == "cancelled" => "was retried, but is cancelled",
+                Some(false) if run.state == RunState::Cancelled => "was retried, but is cancelled",
                 _ => continue,
             };
             return Err(format!("task {} {problem}: {job:?}", run.index));

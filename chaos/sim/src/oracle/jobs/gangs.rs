@@ -3,7 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_jobs::view::Detail;
+use caprock_jobs::view::RunState::{
+    Failed, Running, Starting, Stopping, Succeeded, Unreachable, Waiting,
+};
+use caprock_jobs::view::{Detail, RunState};
 use caprock_jobs::{JobId, Spec};
 use caprock_leader::JobCall;
 
@@ -42,15 +45,15 @@ impl World {
             .map(|runner| details(&runner.core.jobs))
             .unwrap_or_default();
         let is_partial = |job: &&Detail| {
-            let has = |states: &[&str]| job.runs.iter().any(|run| states.contains(&&*run.state));
+            let has = |states: &[RunState]| job.runs.iter().any(|run| states.contains(&run.state));
             let first = job.runs.first().filter(|_| job.spec.ends_with_rank_0);
-            let is_broken = match first.map(|run| &*run.state) {
-                Some("succeeded") => true,
+            let is_broken = match first.map(|run| &run.state) {
+                Some(Succeeded) => true,
                 // Another task may wait while task 0 has time to exit.
-                Some("starting" | "running" | "unreachable" | "stopping") => has(&["failed"]),
-                _ => has(&["waiting", "failed"]),
+                Some(Starting | Running | Unreachable | Stopping) => has(&[Failed]),
+                _ => has(&[Waiting, Failed]),
             };
-            job.spec.gang && is_broken && has(&["starting", "running"])
+            job.spec.gang && is_broken && has(&[Starting, Running])
         };
         if let Some(job) = jobs.iter().find(is_partial) {
             self.fail(JOBS, format!("a part of a gang keeps running: {job:?}"));

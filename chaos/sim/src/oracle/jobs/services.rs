@@ -3,7 +3,7 @@
 //! has its data, and at most `parallel` instances are stopped at once.
 
 use caprock_jobs::Spec;
-use caprock_jobs::view::Detail;
+use caprock_jobs::view::{Detail, VersionState};
 use caprock_leader::JobCall;
 use caprock_model::FrameworkId;
 use caprock_proto::mesos::v1::TaskInfo;
@@ -14,7 +14,10 @@ use crate::world::World;
 
 /// Checks that the proven version has all its instances, and that the stuck one has not spread.
 pub(super) fn check_stuck_update(job: &Detail, instances: &[(u32, &str)]) -> Result<(), String> {
-    let is_proven = job.history.iter().any(|it| it.state == "deployed");
+    let is_proven = job
+        .history
+        .iter()
+        .any(|it| it.state == VersionState::Deployed);
     let Some(service) = job.spec.service.as_ref().filter(|_| is_proven) else {
         return Ok(());
     };

@@ -4,7 +4,7 @@
 
 use caprock_job_runner::Jobs;
 use caprock_jobs::changes::{Change, JobChange};
-use caprock_jobs::view::{Detail, State};
+use caprock_jobs::view::{Detail, RunState, State};
 use caprock_jobs::{Order, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{Millis, marks};
@@ -30,7 +30,7 @@ fn passed_over<'a>(jobs: &'a [Detail], task: &str) -> Option<&'a Detail> {
         let own = jobs.iter().filter(move |job| job.spec.user == user);
         own.flat_map(|job| &job.runs)
     };
-    runs_of(&started.user).find(|run| run.state == "running")?;
+    runs_of(&started.user).find(|run| run.state == RunState::Running)?;
     // A waiting job holds room against later jobs, except against those that it can evict.
     let is_held_only_against = |job: &Spec| {
         jobs.iter().any(|holder| {

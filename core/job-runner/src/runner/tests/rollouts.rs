@@ -79,7 +79,7 @@ fn version_that_crashes_after_a_health_check_is_rolled_back() {
     deploy(&mut world, web("fail 8", 2));
     assert_eq!(world.lives(), ["web.1.0.1", "web.1.1.1"]);
     assert_eq!(state(&world, id), RolloutState::Failed);
-    assert_eq!(world.detail(id).history[1].state, "rolled back");
+    assert_eq!(world.detail(id).history[1].state.as_str(), "rolled back");
     deploy(&mut world, web("ok 9000", 2));
     assert_eq!(state(&world, id), RolloutState::Complete);
 }
@@ -248,7 +248,7 @@ fn lost_after_counts_from_the_loss_of_contact() {
     let id = deploy(&mut world, spec);
     world.agent("a1").silent_since = Some(world.now);
     world.run(8);
-    assert_eq!(world.detail(id).runs[0].state, "unreachable");
+    assert_eq!(world.detail(id).runs[0].state.as_str(), "unreachable");
     world.agent("a1").silent_since = None;
     world.run(20);
     assert_eq!(world.starts("web"), 1, "a short outage replaces nothing");

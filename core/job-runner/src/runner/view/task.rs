@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::Index;
 use caprock_jobs::timeline::Ended;
-use caprock_jobs::view::Task;
+use caprock_jobs::view::{RunState, Task};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::timeline::{attempt_of, visible};
@@ -24,11 +24,11 @@ pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
         };
     }
     let outcome = run.outcome.map(|outcome| match outcome {
-        Outcome::Succeeded => "succeeded",
-        Outcome::Failed => "failed",
-        Outcome::Cancelled => "cancelled",
+        Outcome::Succeeded => RunState::Succeeded,
+        Outcome::Failed => RunState::Failed,
+        Outcome::Cancelled => RunState::Cancelled,
     });
-    let state = outcome.unwrap_or("waiting").to_owned();
+    let state = outcome.unwrap_or(RunState::Waiting);
     let Some((last, earlier)) = run.attempts.split_last() else {
         // A run that is cancelled in the queue has no attempt that says by whom.
         let requested_by = run.cancelled_by.clone();
@@ -64,7 +64,7 @@ pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
 fn waiting(index: Index, run: &Run) -> Task {
     Task {
         index,
-        state: "waiting".to_owned(),
+        state: RunState::Waiting,
         id: None,
         agent: None,
         ports: Vec::new(),
@@ -98,7 +98,7 @@ fn live_task(live: &Live, empty: &Task) -> Task {
     let is_instance = live.version > 0;
     let unready = live.unready().filter(|_| is_instance);
     Task {
-        state: state_name(live).to_owned(),
+        state: state_of(live),
         id: Some(live.task.clone()),
         agent: Some(live.agent.clone()),
         ports: live.ports.clone(),
@@ -130,14 +130,14 @@ fn last_message(run: &Run, live: &Live) -> String {
     Vec::from_iter(borrows.into_iter().chain(before)).join("; ")
 }
 
-fn state_name(live: &Live) -> &'static str {
+fn state_of(live: &Live) -> RunState {
     match live.state {
-        _ if !live.has_contact() => "unreachable",
-        _ if live.killed.is_some() => "stopping",
-        TaskState::TaskStaging | TaskState::TaskStarting => "starting",
-        TaskState::TaskRunning => "running",
-        TaskState::TaskKilling => "stopping",
-        TaskState::TaskUnreachable => "unreachable",
-        other => other.as_str_name(),
+        _ if !live.has_contact() => RunState::Unreachable,
+        _ if live.killed.is_some() => RunState::Stopping,
+        TaskState::TaskStaging | TaskState::TaskStarting => RunState::Starting,
+        TaskState::TaskRunning => RunState::Running,
+        TaskState::TaskKilling => RunState::Stopping,
+        TaskState::TaskUnreachable => RunState::Unreachable,
+        other => RunState::Other(other.as_str_name().to_owned()),
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn attempt_of(ended: &Ended, explainer: &Explainer<'_>) -> Attempt {
         agent: ended.agent.clone(),
         started_at: ended.started_at,
         ended_at: ended.ended_at,
-        state: ended.state.as_str_name().to_owned(),
+        state: ended.state.as_str_name().to_owned().into(),
         reason: cause.reason,
         message: ended.message.clone(),
         requested_by: cause.by,
