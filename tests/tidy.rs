@@ -256,6 +256,87 @@ fn nothing_unwraps_outside_tests() {
     assert_none(&problems, "unwrap or todo outside tests");
 }
 
+/// Returns the nodes that can be reached from one node over at least one edge.
+fn reachable<'a>(edges: &'a BTreeSet<(String, String)>, start: &'a str) -> BTreeSet<&'a str> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![start]);
+    while let Some(node) = open.pop() {
+        let next = edges
+            .iter()
+            .filter(|it| it.0 == node)
+            .map(|it| it.1.as_str());
+        open.extend(next.filter(|it| found.insert(*it)));
+    }
+    found
+}
+
+#[test]
+fn readers_of_jobs_do_not_depend_on_their_runner() {
+    let mut edges = BTreeSet::new();
+    for path in files().iter().filter(|it| it.ends_with("/Cargo.toml")) {
+        let text = read(path);
+        let name = text
+            .split("name = \"")
+            .nth(1)
+            .and_then(|it| it.split('"').next());
+        let lines = text
+            .lines()
+            .skip_while(|it| *it != "[dependencies]")
+            .skip(1);
+        for line in lines.take_while(|it| !it.starts_with('[')) {
+            let pair = name.zip(line.split(['.', ' ']).next());
+            edges.extend(pair.map(|(from, to)| (from.to_owned(), to.to_owned())));
+        }
+    }
+    let (runner, leader, allocator) = ("caprock-job-runner", "caprock-leader", "caprock-allocator");
+    for (reader, banned) in [
+        ("caprock-jobs", &[runner, leader, allocator][..]),
+        ("caprock-job-file", &[runner, leader, allocator]),
+        ("caprock-health", &[runner]),
+        ("caprock-marathon", &[runner]),
+        ("caprock-master-state", &[runner]),
+    ] {
+        let needed = reachable(&edges, reader);
+        assert!(needed.contains("caprock-model"), "{reader} was not read");
+        let found = banned.iter().find(|it| needed.contains(**it));
+        assert_eq!(found, None, "a dependency of {reader}");
+    }
+}
+
+/// Paths have to name a module, because a re-export of the crate's root would hide a cycle.
+#[test]
+fn top_level_modules_of_the_job_crates_have_no_import_cycle() {
+    let (sources, mut problems) = (sources(), Vec::new());
+    for directory in ["core/jobs/src/", "core/job-runner/src/"] {
+        let mut edges = BTreeSet::new();
+        for (path, text) in sources.iter().filter(|(path, _)| !is_test(path)) {
+            let Some(relative) = path.strip_prefix(directory) else {
+                continue;
+            };
+            let from = relative.split(['/', '.']).next().unwrap_or_default();
+            let to_root = "super::".repeat(relative.split('/').count());
+            for (number, line) in product_lines(text) {
+                let code = line.split("//").next().unwrap_or_default();
+                for rest in code.replace(&to_root, "crate::").split("crate::").skip(1) {
+                    let mut words = rest.split(|it: char| !it.is_alphanumeric() && it != '_');
+                    let to = words.next().unwrap_or_default();
+                    if !root().join(format!("{directory}{to}.rs")).exists() {
+                        problems.push(format!("{path}:{number} names no module"));
+                    } else if to != from {
+                        edges.insert((from.to_owned(), to.to_owned()));
+                    }
+                }
+            }
+        }
+        assert!(!edges.is_empty(), "no import was found in {directory}");
+        for (from, to) in &edges {
+            if reachable(&edges, to).contains(from.as_str()) {
+                problems.push(format!("{directory}{from} imports {to}, in a cycle"));
+            }
+        }
+    }
+    assert_none(&problems, "imports between top-level modules");
+}
+
 #[test]
 fn only_the_raft_store_uses_openraft() {
     let names = |(path, text): &(String, String)| {

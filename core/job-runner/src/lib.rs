@@ -19,6 +19,15 @@
 //! [`caprock_jobs`] defines what a job is. Reading order here: [`job`] (its state in memory),
 //! `task` (its Mesos tasks), `runner` (the state machine, with the queue, services, schedules and
 //! history), [`session`] (its steps in a leader).
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | dry run | the prediction of a request, which users know as `caprock job plan` |
+//! | backfill plan | the booked starts of waiting runs, which later runs must not delay |
+//! | hold | a user keeps a batch job from starting |
+//! | quarantine | work waits for an operator after a restore; the API and the records say "held" |
+//! | claim | a request to the leader for resources |
+//! | volume binding | ties an instance to the agent of its volumes; its record is `claim/...` |
 
 pub mod bare;
 mod cluster;

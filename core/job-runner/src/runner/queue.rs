@@ -1,5 +1,15 @@
 //! The queue: the runs that wait, the indexes that let a round stop long before its end, the
 //! estimates by which it is ordered, and the memory of its backfill plan.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `launch` | runs a round when one is due, and carries out its decisions |
+//! | `round` | one pass over the queue: it starts runs, books later starts, and chooses victims |
+//! | `backfill_memory` | keeps those bookings steady between rounds |
+//! | `need` | what the task of a run needs from an agent |
+//! | `lanes`, `classes` | indexes: the waiting jobs in order, and in groups of equal needs |
+//! | `estimates`, `fairness` | the durations and the usage by which the policies sort |
+//! | `outlook` | the position and the expected start that users see |
 
 pub(super) mod backfill_memory;
 mod classes;
