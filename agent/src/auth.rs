@@ -8,7 +8,7 @@ use caprock_auth::credentials::{self, Passwords};
 use caprock_auth::policy::{self, Flag, Realm};
 use caprock_auth::token::{Claims, Key};
 use caprock_http::Reply;
-use caprock_process::source;
+use caprock_process::{doubtful_files, source};
 use caprock_tls::{Mode, Peer};
 use http::{Extensions, HeaderMap};
 
@@ -75,6 +75,7 @@ impl Authenticator {
         let on = config.authenticate_http_readonly || config.authenticate_http_readwrite;
         let passwords = Passwords::read(config.http_credentials.as_deref(), on)
             .context("--http-credentials")?;
+        doubtful_files::tolerate("--http-credentials", passwords.current().mistakes());
         let key = config.jwt_secret_key.as_deref();
         let key = key.map(|value| source::read_bytes(value).map(|key| Key::new(&key)));
         let key = key.transpose().context("--jwt-secret-key")?;

@@ -1,5 +1,6 @@
 //! Assembles an agent from its parts and runs it.
 
+mod container_files;
 mod settings;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +16,7 @@ use caprock_http::server;
 use caprock_model::Confinement;
 use caprock_pki::keeper::Start;
 use caprock_pki::{IdentityError, Keeper, MasterList};
-use caprock_process::{hangup, open_files, supervise};
+use caprock_process::{doubtful_files, hangup, open_files, supervise};
 use caprock_proto::mesos::v1::Resource;
 use caprock_tls::Role;
 use futures::future::BoxFuture;
@@ -74,6 +75,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let authenticator = Authenticator::new(&config)?;
     authenticator.warn_if_open(config.listen);
     let acls = Acls::read(config.acls.as_deref())?;
+    container_files::check(&config);
 
     let (inbox, messages) = Inbox::new();
     let tls = config.tls.start()?;
@@ -192,6 +194,7 @@ fn start_links(
 }
 
 async fn handle_signals(mut signals: Signals, http: HttpContext) {
+    report_files(&http.inbox, Vec::new()).await;
     loop {
         match signals.next().await {
             Signal::Stop => http.inbox.stop().await,
@@ -199,12 +202,17 @@ async fn handle_signals(mut signals: Signals, http: HttpContext) {
             Signal::Reload => {
                 let context = http.clone();
                 match tokio::task::spawn_blocking(move || reload(&context)).await {
-                    Ok(refused) => http.inbox.input(Input::Reloaded { refused }).await,
+                    Ok(refused) => report_files(&http.inbox, refused).await,
                     Err(error) => tracing::error!(%error, "cannot reload the files"),
                 }
             }
         }
     }
+}
+
+async fn report_files(inbox: &Inbox, refused: Vec<String>) {
+    let doubtful = doubtful_files::flags();
+    inbox.input(Input::FilesRead { refused, doubtful }).await;
 }
 
 /// Waits for the driver's thread, and stops it if the agent cannot get its certificate.
@@ -233,6 +241,7 @@ async fn wait_for_exit(
 /// the flags of the rejected ones.
 fn reload(HttpContext { config, guard, .. }: &HttpContext) -> Vec<String> {
     tracing::info!("received SIGHUP; reloading files");
+    container_files::check(config);
     let (acls, credentials) = (config.acls.as_deref(), config.http_credentials.as_deref());
     let reload_passwords = || guard.authenticator.passwords.reload(credentials);
     let refused = [

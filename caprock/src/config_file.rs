@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 
 use anyhow::Context;
-use caprock_process::source;
+use caprock_process::{doubtful_files, json_keys, source};
 use clap::FromArgMatches;
 
 use crate::cli::{self, Cli, aliases};
@@ -89,8 +89,21 @@ fn with_shown_flags(command: &clap::Command, matches: &clap::ArgMatches) -> Resu
         && let Some(command) = command.find_subcommand(name)
     {
         *shown = crate::shown_flags::of(command, matches);
+        check_inline_json(command, matches);
     }
     Ok(cli)
+}
+
+/// Reports repeated keys in the flags whose values are JSON.
+fn check_inline_json(command: &clap::Command, matches: &clap::ArgMatches) {
+    for flag in command.get_arguments() {
+        let values = matches.try_get_raw(flag.get_id().as_str());
+        let values = values.into_iter().flatten().flatten();
+        let keys = Vec::from_iter(values.flat_map(|it| json_keys::repeated(&it.to_string_lossy())));
+        if let Some(name) = flag.get_long().filter(|_| !keys.is_empty()) {
+            doubtful_files::tolerate(&format!("--{name}"), &keys);
+        }
+    }
 }
 
 /// Binds every flag of every command to an environment variable: `--data-dir` is
@@ -223,6 +236,7 @@ fn variable(flag: &str) -> String {
 
 fn with_defaults(command: clap::Command, name: &str, text: &str) -> anyhow::Result<clap::Command> {
     let table: toml::Table = text.parse().context("is not valid TOML")?;
+    doubtful_files::tolerate("--config", &repeated_flags(&table));
     let mut command = command;
     for (key, value) in table {
         let flag = key.replace('_', "-");
@@ -240,6 +254,18 @@ fn with_defaults(command: clap::Command, name: &str, text: &str) -> anyhow::Resu
         command = command.mut_subcommand(name, |c| c.mut_arg(id, |a| a.default_value(value)));
     }
     Ok(command)
+}
+
+/// Finds the flags that are set in two spellings. TOML itself refuses a key that is spelled alike.
+fn repeated_flags(table: &toml::Table) -> Vec<String> {
+    let mut spellings = std::collections::BTreeMap::new();
+    let repeated = table.keys().filter_map(|key| {
+        let other = spellings.insert(key.replace('_', "-"), key)?;
+        Some(format!(
+            "the keys '{other}' and '{key}' set the same flag: remove one"
+        ))
+    });
+    repeated.collect()
 }
 
 fn text_of(key: &str, value: &toml::Value) -> anyhow::Result<String> {
@@ -275,6 +301,18 @@ mod tests {
         ];
         arguments.extend(extra.iter().map(OsString::from));
         parse_with_file(arguments.into_iter())
+    }
+
+    #[test]
+    fn flag_that_is_set_twice_and_a_repeated_key_in_inline_json_are_tolerated() {
+        let file = "data-dir = '/a'\ndata_dir = '/b'\n";
+        assert_eq!(repeated_flags(&file.parse().unwrap()).len(), 1);
+        parse(
+            file,
+            &[r#"--acls={"permissive": false, "permissive": true}"#],
+        )
+        .unwrap();
+        assert!(doubtful_files::flags().contains(&"--acls".to_owned()));
     }
 
     #[test]

@@ -76,6 +76,7 @@ pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
         .with(kept)
         .with(stderr)
         .init();
+    caprock_process::doubtful_files::log_all();
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use caprock_images::{Name, RequestError};
 use caprock_model::DurationMs;
-use caprock_process::source;
+use caprock_process::{doubtful_files, json_keys, source};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::Image;
 use serde::Deserialize;
@@ -63,6 +63,7 @@ impl FromStr for ImageGc {
     fn from_str(value: &str) -> Result<Self, ConfigError> {
         let text = source::read(value)?;
         let flag: Flag = serde_json::from_str(&text)?;
+        doubtful_files::tolerate("--image-gc-config", &json_keys::repeated(&text));
         let headroom = flag.image_disk_headroom;
         if !(0.0..=1.0).contains(&headroom) {
             return Err(ConfigError::NotAFraction {

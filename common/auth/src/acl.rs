@@ -1,7 +1,8 @@
 //! Reads the ACL file of `--acls`. Its rules are in `caprock-access`.
 
 pub use caprock_access::*;
-use caprock_process::source;
+use caprock_process::doubtful_files::{self, Doubtful};
+use caprock_process::{json_keys, source};
 use serde::de::DeserializeOwned;
 
 /// Why a value of `--acls` cannot be used.
@@ -13,37 +14,39 @@ pub enum BadAcls {
     Json(#[from] serde_json::Error),
     #[error("invalid --acls: the file is empty; write {{}} for no rules")]
     Empty,
-    #[error("invalid --acls: unknown key '{0}'; correct or remove it")]
-    Unknown(String),
+    #[error("invalid --acls: {0}")]
+    Doubtful(#[from] Doubtful),
 }
 
 /// Reads the ACLs that the flag names. Without the flag there are none.
 pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
-    read_with(flag, |name| {
-        tracing::warn!(name, "ignoring an unknown action in --acls");
-        Ok(())
-    })
+    let (acls, mistakes) = with_mistakes(flag)?;
+    doubtful_files::tolerate("--acls", &mistakes);
+    Ok(acls)
 }
 
-/// Reads the ACLs again. A misspelled key is an error here, because it could lift all restrictions
-/// while the previous rules are still at hand.
+/// Reads the ACLs again. A misspelled or repeated key is an error here, because it could lift all
+/// restrictions while the previous rules are still at hand.
 pub fn reload<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
-    read_with(flag, |name| Err(BadAcls::Unknown(name)))
+    let (acls, mistakes) = with_mistakes(flag)?;
+    doubtful_files::refuse(&mistakes)?;
+    Ok(acls)
 }
 
-fn read_with<T: DeserializeOwned + Default>(
+fn with_mistakes<T: DeserializeOwned + Default>(
     flag: Option<&str>,
-    on_unknown: fn(String) -> Result<(), BadAcls>,
-) -> Result<T, BadAcls> {
+) -> Result<(T, Vec<String>), BadAcls> {
     let Some(value) = flag else {
-        return Ok(T::default());
+        return Ok((T::default(), Vec::new()));
     };
     let text = source::read(value)?;
     if text.trim().is_empty() {
         return Err(BadAcls::Empty);
     }
-    unknown_keys(&text)?.into_iter().try_for_each(on_unknown)?;
-    Ok(serde_json::from_str(&text)?)
+    let unknown = unknown_keys(&text)?.into_iter();
+    let mut mistakes = json_keys::repeated(&text);
+    mistakes.extend(unknown.map(|key| format!("unknown key '{key}'; correct or remove it")));
+    Ok((serde_json::from_str(&text)?, mistakes))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use caprock_http::{Reply, reply};
+use caprock_process::doubtful_files::{self, Doubtful};
 use caprock_process::source;
 use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
@@ -18,6 +19,7 @@ use serde::Deserialize;
 #[derive(Default)]
 pub struct Credentials {
     secrets: BTreeMap<String, String>,
+    mistakes: Vec<String>,
 }
 
 // Secrets must not appear in logs.
@@ -44,9 +46,10 @@ impl Passwords {
         })
     }
 
-    /// Replaces the list, unless the process would refuse to start with the new one.
+    /// Replaces the list, unless the new one is invalid or has [mistakes](Credentials::mistakes).
     pub fn reload(&self, flag: Option<&str>) -> Result<(), BadCredentials> {
         let credentials = Credentials::read(flag, self.is_required)?;
+        doubtful_files::refuse(credentials.mistakes())?;
         self.current.store(Arc::new(credentials));
         Ok(())
     }
@@ -77,6 +80,9 @@ pub enum BadCredentials {
     /// A line of the plain text format is malformed.
     #[error("line {0} is not 'principal secret': two words with a space between them")]
     Line(usize),
+    /// A reload has found a mistake.
+    #[error(transparent)]
+    Doubtful(#[from] Doubtful),
 }
 
 #[derive(Deserialize)]
@@ -107,12 +113,25 @@ impl Credentials {
 
     /// Parses Mesos' JSON format, or its older format with one principal and secret per line.
     pub fn parse(text: &str) -> Result<Self, BadCredentials> {
-        let mut secrets = match text.trim_start().chars().next() {
-            None => BTreeMap::new(),
+        let entries = match text.trim_start().chars().next() {
+            None => Vec::new(),
             Some('{') => by_principal(serde_json::from_str::<List>(text)?.credentials),
             Some('[') => by_principal(serde_json::from_str(text)?),
             Some(_) => by_line(text)?,
         };
+        let (mut secrets, mut mistakes) = (BTreeMap::new(), Vec::new());
+        for (principal, secret) in entries {
+            if secrets
+                .get(&principal)
+                .is_some_and(|first| *first != secret)
+            {
+                mistakes.push(format!(
+                    "the principal '{principal}' is repeated with another secret, and only the \
+                     last counts: remove one"
+                ));
+            }
+            secrets.insert(principal, secret);
+        }
         secrets.retain(|principal, _| {
             let is_external = crate::names::is_external(principal);
             if is_external {
@@ -120,7 +139,12 @@ impl Credentials {
             }
             !is_external
         });
-        Ok(Self { secrets })
+        Ok(Self { secrets, mistakes })
+    }
+
+    /// Describes the entries that a later one has replaced.
+    pub fn mistakes(&self) -> &[String] {
+        &self.mistakes
     }
 
     /// Returns the principal of a request, if its secret is correct.
@@ -149,20 +173,20 @@ impl Credentials {
 }
 
 /// Skips entries without a secret, which would otherwise accept an empty password.
-fn by_principal(credentials: Vec<Credential>) -> BTreeMap<String, String> {
-    let mut secrets = BTreeMap::new();
+fn by_principal(credentials: Vec<Credential>) -> Vec<(String, String)> {
+    let mut secrets = Vec::new();
     for Credential { principal, secret } in credentials {
         if secret.is_empty() {
             tracing::warn!(principal, "ignoring a credential without a secret");
         } else {
-            secrets.insert(principal, secret);
+            secrets.push((principal, secret));
         }
     }
     secrets
 }
 
-fn by_line(text: &str) -> Result<BTreeMap<String, String>, BadCredentials> {
-    let mut secrets = BTreeMap::new();
+fn by_line(text: &str) -> Result<Vec<(String, String)>, BadCredentials> {
+    let mut secrets = Vec::new();
     for (index, line) in text.lines().enumerate() {
         let mut words = line.split_whitespace();
         match (words.next(), words.next(), words.next()) {
@@ -170,7 +194,7 @@ fn by_line(text: &str) -> Result<BTreeMap<String, String>, BadCredentials> {
             // Otherwise `# monitoring` would be a principal and its secret, as it is in Mesos.
             (Some(first), ..) if first.starts_with('#') => {}
             (Some(principal), Some(secret), None) => {
-                secrets.insert(principal.to_owned(), secret.to_owned());
+                secrets.push((principal.to_owned(), secret.to_owned()));
             }
             _ => return Err(BadCredentials::Line(index + 1)),
         }
@@ -211,6 +235,17 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(AUTHORIZATION, value.parse().unwrap());
         headers
+    }
+
+    #[test]
+    fn repeated_principal_keeps_its_last_secret_and_is_refused_by_a_reload() {
+        let list = r#"[{"principal": "ann", "secret": "a"}, {"principal": "ann", "secret": "b"}]"#;
+        let passwords = Passwords::read(Some(list), true).unwrap();
+        assert!(passwords.current().has("ann", "b"));
+        let refused = passwords.reload(Some(list));
+        assert!(matches!(refused, Err(BadCredentials::Doubtful(_))));
+        let count = |text| Credentials::parse(text).unwrap().mistakes().len();
+        assert_eq!([count("ann a\nann b"), count("ann a\nann a")], [1, 0]);
     }
 
     #[test]

@@ -32,6 +32,9 @@ pub(crate) struct Config {
     /// The content of `ca_file`.
     #[serde(skip)]
     pub authorities: Vec<CertificateDer<'static>>,
+    /// What the parser has ignored.
+    #[serde(skip)]
+    pub mistakes: Vec<String>,
 }
 
 /// The provider through which people log in.
@@ -119,6 +122,14 @@ impl Config {
         ensure!(!text.trim().is_empty(), advice);
         let mut config: Self = serde_saphyr::from_str(&text)?;
         config.validate()?;
+        let strict = serde_saphyr::options! { reject_unsupported_tags: true };
+        if let Err(error) = serde_saphyr::from_str_with_options::<Self>(&text, strict) {
+            let line = error.location().map_or(1, |it| it.line());
+            config.mistakes.push(format!(
+                "the YAML tag in line {line} is ignored: remove it, or write a value that starts \
+                 with '!' in quotes"
+            ));
+        }
         if let Some(file) = &config.ca_file {
             let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
             let name = file.display();

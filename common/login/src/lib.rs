@@ -33,7 +33,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use caprock_auth::jwt::{self, Rejected};
 use caprock_auth::names::{GROUP, PERSON, PIPELINE};
-use caprock_process::clock;
+use caprock_process::{clock, doubtful_files};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -99,10 +99,22 @@ impl Default for Logins {
 }
 
 impl Logins {
-    /// Reads the file that a flag names, and ends the logins whose settings have changed. It
-    /// contacts no issuer.
+    /// Reads the file that a flag names. It contacts no issuer.
     pub fn load(&self, flag: Option<&str>) -> anyhow::Result<()> {
         let config = flag.map(Config::read).transpose()?.unwrap_or_default();
+        doubtful_files::tolerate("--oidc", &config.mistakes);
+        self.apply(config)
+    }
+
+    /// Reads the file again, and refuses one with mistakes.
+    pub fn reload(&self, flag: Option<&str>) -> anyhow::Result<()> {
+        let config = flag.map(Config::read).transpose()?.unwrap_or_default();
+        doubtful_files::refuse(&config.mistakes)?;
+        self.apply(config)
+    }
+
+    /// Replaces the settings, and ends the logins whose settings have changed.
+    fn apply(&self, config: Config) -> anyhow::Result<()> {
         let before = self.settings.load_full();
         let has_same_trust = before.config.authorities == config.authorities;
         let mut issuers = BTreeMap::new();

@@ -87,6 +87,16 @@ impl Fake {
 const ANN: &str = "oidc:ann@example.com";
 
 #[tokio::test]
+async fn yaml_tag_is_tolerated_at_startup_and_refused_by_a_reload() {
+    let file = "{provider: {issuer: 'http://127.0.0.1:1', client_id: !env CLIENT}}";
+    let logins = Logins::default();
+    logins.load(Some(file)).unwrap();
+    let error = logins.reload(Some(file)).unwrap_err().to_string();
+    assert!(error.contains("YAML tag in line 1"), "{error}");
+    logins.reload(Some(&file.replace("!env ", ""))).unwrap();
+}
+
+#[tokio::test]
 async fn claims_decide_the_principal_or_the_refusal() {
     let fake = Fake::start().await;
     let logins = fake.logins();

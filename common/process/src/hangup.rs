@@ -8,7 +8,7 @@ use std::time::Duration;
 use procfs::process::Process;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::source;
+use crate::{doubtful_files, source};
 
 /// The interval at which a process with a terminal checks that it still has it.
 const TERMINAL_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,7 +77,8 @@ pub fn is_ignored() -> bool {
 }
 
 /// Calls `apply` if the value of a flag names a file that can be read again, and logs the outcome.
-/// If `apply` fails, it must have changed nothing. This blocks.
+/// If `apply` fails, it must have changed nothing. It must [refuse](doubtful_files::refuse) a file
+/// with mistakes. This blocks.
 ///
 /// Returns the flag if its file was refused, for the health verdict. The reason stays in the log,
 /// because it can quote the file.
@@ -92,6 +93,7 @@ pub fn reload<E: Display>(
         return None;
     }
     let Err(error) = apply() else {
+        doubtful_files::tolerate(flag, &[]);
         tracing::info!(flag, file = value, "reloaded a file");
         return None;
     };

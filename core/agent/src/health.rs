@@ -1,5 +1,5 @@
 //! Reports to the leader the agent's conditions, its revocable resources, its unusable volumes,
-//! volume directories that belong to no volume, and the files that it has refused to reload.
+//! volume directories that belong to no volume, and the files that have mistakes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +26,8 @@ pub(crate) struct Health {
     unclaimed: BTreeSet<Volume>,
     /// The flags whose files were refused at the last reload.
     refused_files: Vec<String>,
+    /// The flags whose files are used despite a mistake.
+    doubtful_files: Vec<String>,
     /// The current report, or `None` if there has never been anything to report.
     report: Option<session::Health>,
 }
@@ -88,7 +90,8 @@ impl Agent {
         self.review_health();
     }
 
-    pub(crate) fn reloaded(&mut self, refused: Vec<String>) {
+    pub(crate) fn files_read(&mut self, refused: Vec<String>, doubtful: Vec<String>) {
+        self.health.doubtful_files = doubtful;
         self.health.refused_files = refused;
         self.review_health();
     }
@@ -115,6 +118,7 @@ impl Agent {
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),
             refused_files: self.health.refused_files.clone(),
+            doubtful_files: self.health.doubtful_files.clone(),
         };
         self.review_conditions();
         if report != self.health.report.clone().unwrap_or_default() {

@@ -49,6 +49,8 @@ pub struct Agents {
     pub unconfined: Vec<(String, Confinement)>,
     /// The hostname of each agent that has refused to reload files, with their flags.
     pub refused_files: Vec<(String, Vec<String>)>,
+    /// The hostname of each agent that uses files despite mistakes, with their flags.
+    pub doubtful_files: Vec<(String, Vec<String>)>,
     pub unclaimed_volumes: usize,
     /// The hostname and the ID of each volume that is missing, or cannot be created or deleted.
     pub unusable_volumes: Vec<(String, String)>,
@@ -105,6 +107,12 @@ impl Agents {
             let agents = counted(count, "agent has", "agents have");
             let message = format!("{agents} refused to reload a file; {hostname}: {flags}");
             check.report(Problem::new("agents_reload_refused", Warning, message).times(count));
+        }
+        if let Some((hostname, flags)) = self.doubtful_files.first() {
+            let (count, flags) = (self.doubtful_files.len(), flags.join(", "));
+            let agents = counted(count, "agent has", "agents have");
+            let message = format!("{agents} logged a mistake in a file; {hostname}: {flags}");
+            check.report(Problem::new("agents_file_doubtful", Warning, message).times(count));
         }
         self.check_volumes(&mut check);
         if let Some(count) = self.mass_loss {

@@ -1,4 +1,4 @@
-//! The check of the files that masters reload, and of the issuers of tokens that those name.
+//! The check of the files that masters read, and of the issuers of tokens that those name.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +17,13 @@ pub(crate) fn check<'a>(
         let message = format!("logins through --oidc may fail: {first}");
         let problem = Problem::new("issuer_unusable", Warning, message);
         check.report(problem.times(failures.len()).with_alarm());
+    }
+    for status in members.clone().filter(|it| !it.doubtful_files.is_empty()) {
+        let id = status.member.as_ref().map_or(0, |it| it.member_id);
+        let flags = status.doubtful_files.join(", ");
+        let message =
+            format!("member {id} has logged a mistake in {flags}, such as a repeated key");
+        check.report(Problem::new("file_doubtful", Warning, message).about(id));
     }
     for status in members.filter(|it| !it.refused_files.is_empty()) {
         let id = status.member.as_ref().map_or(0, |it| it.member_id);

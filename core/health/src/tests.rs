@@ -77,6 +77,17 @@ fn issuer_or_file_that_any_member_cannot_use_is_a_warning() {
     expect(Warning, "reload_refused!", |it| file(&mut it.quorum.own));
 }
 
+#[test]
+fn file_that_is_used_despite_a_mistake_is_a_warning() {
+    let flags = || vec!["--acls".to_owned()];
+    expect(Warning, "file_doubtful", |it| {
+        it.quorum.own.doubtful_files = flags();
+    });
+    expect(Warning, "agents_file_doubtful", |it| {
+        it.agents.as_mut().unwrap().doubtful_files = vec![("a".to_owned(), flags())];
+    });
+}
+
 fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
     Summary {
         id: JobId(1),

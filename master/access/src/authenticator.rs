@@ -63,6 +63,7 @@ impl Authenticator {
             || (config.oidc.is_none() && flags.iter().any(|(_, is_set)| *is_set));
         let passwords = Passwords::read(config.credentials.as_deref(), needs_passwords)
             .context("--credentials")?;
+        caprock_process::doubtful_files::tolerate("--credentials", passwords.current().mistakes());
         let requires_tls = config.tls.tls == Mode::Require;
         let enabled = flags.into_iter();
         let enabled = enabled.filter_map(|(flag, is_set)| (is_set || requires_tls).then_some(flag));

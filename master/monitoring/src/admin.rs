@@ -86,6 +86,7 @@ impl AdminService {
             removed_member_ids: self.store.removed_members(),
             failure_tolerance: self.store.failure_tolerance(),
             refused_files: Vec::clone(&self.refused_files.load()),
+            doubtful_files: caprock_process::doubtful_files::flags(),
             issuer_failures: self.secrets.access.authenticator.logins.failures(),
         }
     }

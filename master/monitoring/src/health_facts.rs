@@ -226,6 +226,10 @@ pub fn agents(
             let refusal = (agent.info.hostname.clone(), health.refused_files.clone());
             facts.refused_files.push(refusal);
         }
+        if !health.doubtful_files.is_empty() {
+            let files = (agent.info.hostname.clone(), health.doubtful_files.clone());
+            facts.doubtful_files.push(files);
+        }
         let unclaimed = health.unclaimed_volumes.iter();
         facts.unclaimed_volumes += unclaimed.filter(|it| sees_role(&it.role)).count();
         let unusable = health.volume_problems.iter();

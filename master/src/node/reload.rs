@@ -39,7 +39,7 @@ fn reload(master: &Master) {
     let refused = [
         hangup::reload("--acls", acls, reload_acls),
         hangup::reload("--credentials", credentials, reload_passwords),
-        hangup::reload("--oidc", oidc, || server.authenticator.logins.load(oidc)),
+        hangup::reload("--oidc", oidc, || server.authenticator.logins.reload(oidc)),
         hangup::reload("--rate-limits", rate_limits, reload_rate_limits),
     ];
     let refused = refused.into_iter().flatten().collect();

@@ -121,6 +121,42 @@ async fn valid_files_apply_and_invalid_ones_keep_the_previous_rules() -> Result<
 }
 
 #[tokio::test]
+async fn repeated_key_is_refused_by_a_reload_and_reported_after_a_start() -> Result<()> {
+    let viewer = |name: &str| json!({"role": "viewer", "principals": [name]});
+    let mut world = World::start(1, &[viewer("ann")], &[]).await?;
+    eventually("the agent", async || status(&world, ANN).await).await;
+    let correct = acls(&[viewer("ben")]);
+    let repeated = correct.replacen('{', r#"{"role_bindings": [],"#, 1);
+    world.reload("acls", &repeated).await?;
+    assert_eq!(status(&world, BEN).await?, 403);
+
+    let cluster = &mut world.cluster;
+    for process in cluster.masters.iter_mut().chain(&mut cluster.agents) {
+        process.stop().await;
+        process.start_again()?;
+        logged(process, "using a file despite a mistake").await;
+    }
+    let is_reported = async |expected: bool| {
+        eventually("the verdict", async || {
+            let verdict = world
+                .ok(OPS, "GET /status", &Value::Null)
+                .await?
+                .to_string();
+            for kind in ["\"file_doubtful\"", "\"agents_file_doubtful\""] {
+                ensure!(verdict.contains(kind) == expected, "{verdict}");
+            }
+            Ok(())
+        })
+        .await;
+    };
+    is_reported(true).await;
+    assert_eq!(status(&world, BEN).await?, 200);
+    world.reload("acls", &correct).await?;
+    is_reported(false).await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn inline_values_and_pipes_stay_and_a_gateway_keeps_running() -> Result<()> {
     let flags = [
         r#"--acls={"permissive": false}"#,

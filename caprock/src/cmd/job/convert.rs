@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use caprock_process::source;
+use caprock_process::{json_keys, source};
 
 use crate::cli::{ConvertFlags, ConvertFormat};
 use crate::output;
@@ -12,6 +12,9 @@ pub fn run(flags: &ConvertFlags) -> anyhow::Result<ExitCode> {
     let (name, text) = source::read_argument(&flags.file)?;
     let results = caprock_marathon::convert(&text);
     let results = results.with_context(|| format!("cannot convert {name}"))?;
+    for mistake in json_keys::repeated(&text) {
+        eprintln!("warning: {name}: {}", output::visible(&mistake));
+    }
     match flags.output {
         ConvertFormat::Json => output::print_one(&results)?,
         ConvertFormat::Yaml => output::write_out(caprock_marathon::job_file(&results).as_bytes())?,

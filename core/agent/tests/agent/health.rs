@@ -73,7 +73,8 @@ fn refused_file_is_reported_until_a_reload_succeeds_and_is_no_condition() {
     let mut rig = AgentRig::attached();
     let mut reload = |refused: &[&str]| {
         let refused = refused.iter().map(|it| (*it).to_owned()).collect();
-        report(&rig.step(Input::Reloaded { refused }))
+        let doubtful = Vec::new();
+        report(&rig.step(Input::FilesRead { refused, doubtful }))
     };
     assert_eq!(reload(&[]), None);
     let expected = Health {

@@ -132,6 +132,13 @@ pub const WARNINGS: &[Kind] = &[
         "Search its log for `cannot reload a file`. Correct the file, and send SIGHUP again.",
     ),
     kind(
+        "file_doubtful",
+        "A master has started with a file that has a mistake, such as a repeated key. A part of \
+         the file has no effect.",
+        "Search its log for `despite a mistake`. Correct the file, and send SIGHUP. A value that \
+         is not reloaded needs a restart.",
+    ),
+    kind(
         "slow_disk",
         "An fsync on a master takes longer than `--leader-max-fsync`. On the leader, every change \
          waits for it.",
@@ -197,6 +204,13 @@ pub const WARNINGS: &[Kind] = &[
          content. They still receive tasks, but will not start with that file.",
         "Search the agent's log for `cannot reload a file`. Correct the file, and send SIGHUP \
          again.",
+    ),
+    kind(
+        "agents_file_doubtful",
+        "An agent uses a file that has a mistake, such as a repeated key. A part of the file has \
+         no effect. The agent still receives tasks.",
+        "Search its log for `despite a mistake`. Correct the file, and send SIGHUP. A value that \
+         is not reloaded needs a restart.",
     ),
     kind(
         "volumes_unusable",

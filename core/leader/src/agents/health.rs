@@ -91,12 +91,13 @@ fn bounded(health: &Health) -> Health {
     let conditions = health.conditions.iter().take(CONDITIONS_MAX);
     let volumes = health.unclaimed_volumes.iter().take(VOLUMES_MAX);
     let problems = health.volume_problems.iter().take(VOLUMES_MAX);
-    let files = health.refused_files.iter().take(FILES_MAX);
+    let files = |flags: &[String]| Vec::from_iter(flags.iter().take(FILES_MAX).cloned());
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
         unclaimed_volumes: volumes.cloned().collect(),
         volume_problems: problems.cloned().collect(),
-        refused_files: files.cloned().collect(),
+        refused_files: files(&health.refused_files),
+        doubtful_files: files(&health.doubtful_files),
         lending: health
             .lending
             .as_ref()
@@ -123,5 +124,6 @@ fn bounded(health: &Health) -> Health {
         clip(&mut problem.message);
     }
     bounded.refused_files.iter_mut().for_each(clip);
+    bounded.doubtful_files.iter_mut().for_each(clip);
     bounded
 }

@@ -16,6 +16,7 @@ use caprock_master_access::check_exists;
 use caprock_master_keys::secrets::{SecretStore, environments};
 use caprock_model::Protection;
 use caprock_model::team::{self, Teams};
+use caprock_process::json_keys;
 
 use super::{Request, rejected};
 use crate::api::{Answer, Body, Condition, Json, MayCreate, NoQuery, Query, State};
@@ -139,6 +140,7 @@ impl Request {
         let teams = self.caller.teams();
         let lost_output = specs.iter().find_map(|it| warning_about_output(teams, it));
         let mut warnings = Vec::from_iter(stored.warning.iter().cloned().chain(lost_output));
+        warnings.extend(json_keys::repeated(&String::from_utf8_lossy(body.bytes())));
         let edit = self.edit(precondition)?;
         self.change(move |jobs, now| {
             let mut answer = jobs.submit(now, specs, &edit)?;
