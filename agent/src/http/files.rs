@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView};
 use caprock_auth::acl::Action;
-use caprock_http::{Reply, reply, stream};
+use caprock_http::{Reply, query, reply, stream};
 use caprock_model::{Millis, sort};
 use caprock_proto::mesos::v1::FileInfo;
 use http::header::{
@@ -129,7 +129,7 @@ pub async fn download(
         .unwrap_or_default()
         .replace(['"', '\\'], "_");
     let source = match byte_range::wanted(headers, u64::MAX) {
-        Wanted::Part(range) if query.get("rotated").is_some_and(|value| value == "true") => {
+        Wanted::Part(range) if query::flag(query, "rotated")? => {
             Source::of_log(find(context, &path).await?, name.clone(), range).await?
         }
         _ => Source::of_file(open(context, path).await?, headers).await?,
@@ -480,7 +480,6 @@ fn mode_text(mode: u32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use caprock_http::query;
 
     use super::*;
 

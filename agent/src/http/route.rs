@@ -107,7 +107,7 @@ async fn handle(
         Endpoint::OperatorApi => Ok(Box::pin(operator::handle(context, caller, request)).await),
         Endpoint::ResourceProviderApi => Ok(reply::status_line(StatusCode::SERVICE_UNAVAILABLE)),
         Endpoint::Ui => Ok(reply::ok(headers, "text/html; charset=utf-8", UI)),
-        Endpoint::Health if query.contains_key("epoch") => health_with_epoch(context).await,
+        Endpoint::Health if query::flag(query, "epoch")? => health_with_epoch(context).await,
         Endpoint::Health => Ok(reply::empty(StatusCode::OK)),
         Endpoint::LoggingToggle => Ok(logging_toggle(context, query)),
         Endpoint::FilesBrowse => files::browse(context, headers, query).await,

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 
+use crate::{Reply, reply};
+
 /// Returns the decoded parameters by name. If a name is repeated, the last value is used.
 pub fn parse(query: &str) -> BTreeMap<String, String> {
     pairs(query).collect()
@@ -15,6 +17,28 @@ pub fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
         .split('&')
         .filter(|pair| !pair.is_empty())
         .map(parse_pair)
+}
+
+/// Parses the value of a boolean parameter. Its name alone means true.
+pub fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "" | "true" | "1" | "yes" | "on" => Some(true),
+        "false" | "0" | "no" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// Reads a boolean parameter that is false by default, or responds with 400.
+pub fn flag(parameters: &BTreeMap<String, String>, name: &str) -> Result<bool, Box<Reply>> {
+    let Some(text) = parameters.get(name) else {
+        return Ok(false);
+    };
+    boolean(text).ok_or_else(|| {
+        let invalid = format!("Invalid value '{text}' of the parameter '{name}'");
+        Box::new(reply::bad_request(format!(
+            "{invalid}: expected true or false"
+        )))
+    })
 }
 
 fn parse_pair(pair: &str) -> (String, String) {
@@ -30,6 +54,19 @@ fn decode(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn flag_is_true_false_or_invalid() {
+        for (queries, expected) in [
+            (["a", "a=True", "a=1", "a=yes"], Some(true)),
+            (["b", "a=False", "a=0", "a=off"], Some(false)),
+            (["a=None", "a=null", "a=2", "a=flase"], None),
+        ] {
+            for query in queries {
+                assert_eq!(flag(&parse(query), "a").ok(), expected, "{query}");
+            }
+        }
+    }
 
     #[test]
     fn parameters_are_decoded() {

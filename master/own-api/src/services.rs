@@ -39,32 +39,28 @@ pub(super) struct ServiceName {
 #[serde(deny_unknown_fields)]
 pub(super) struct Options<const IS_ONE: bool> {
     /// Includes instances that are not healthy.
-    #[schemars(with = "Option<bool>")]
-    all: Option<String>,
+    #[serde(default)]
+    all: bool,
     /// The form of the response. The default is `json`.
     #[schemars(extend("enum" = formats(IS_ONE)))]
     format: Option<String>,
     /// The name of the port to use instead of the first one.
     port: Option<String>,
     /// Fails with 503 unless this master's state is current, even if no master's is.
-    #[schemars(with = "Option<bool>")]
-    current: Option<String>,
+    #[serde(default)]
+    current: bool,
     /// Answers from this master's last known state, even if another master has a newer one.
-    #[schemars(with = "Option<bool>")]
-    local: Option<String>,
+    #[serde(default)]
+    local: bool,
 }
 
 impl<const IS_ONE: bool> Options<IS_ONE> {
     fn accepts(&self, standing: Standing) -> bool {
-        match is_set(self.current.as_deref()) {
+        match self.current {
             true => standing == Standing::Current,
-            false => is_set(self.local.as_deref()) || !standing.defers_to_others(),
+            false => self.local || !standing.defers_to_others(),
         }
     }
-}
-
-fn is_set(parameter: Option<&str>) -> bool {
-    parameter.is_some_and(|it| it != "false")
 }
 
 fn formats(is_one: bool) -> Vec<&'static str> {
@@ -165,7 +161,7 @@ impl Reader {
         let request = Request {
             target: Target::parse(name, team, selection.is_explicit()),
             task: task.cloned(),
-            all: is_set(all.as_deref()),
+            all,
             format,
             port,
             headers: self.head.headers.clone(),

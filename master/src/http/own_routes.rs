@@ -22,7 +22,7 @@ use http::StatusCode;
 use http::request::Parts;
 use http_body_util::{Either, Full};
 
-use super::server::{Server, has_parameter, wants_local_copy};
+use super::server::{Server, flag, wants_local_copy};
 
 /// The query parameter with which only the leader answers `/status`.
 const LEADER: &str = "leader";
@@ -107,7 +107,7 @@ impl Server {
         let (route, limits) = (&found.route.declaration, &self.config.limits);
         let can_report = route.confirmation == Confirmation::QuorumIfAvailable
             && !parts.headers.contains_key(FORWARDED_BY)
-            && !has_parameter(&parts, LEADER);
+            && !flag(&parts, LEADER)?;
         let must_report = can_report && self.store.readiness().is_err();
         let mut is_last_known = self.uses_last_known(route, &parts);
         if route.row.leader_only && !wants_local_copy(&parts) && !must_report && !is_last_known {

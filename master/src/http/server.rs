@@ -91,7 +91,8 @@ impl Server {
         answer
     }
 
-    async fn answer(&self, parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
+    async fn answer(&self, mut parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
+        flag(&parts, LOCAL)?;
         let first = match route::find(parts.uri.path()) {
             Err(NoRoute::Unknown) => return self.answer_own(parts, body).boxed().await,
             of_mesos => of_mesos?,
@@ -166,7 +167,7 @@ impl Server {
             small_body = call.is_some().then_some(bytes);
         }
         let kind = call.as_ref().map(|call| SmallCall(call.r#type()));
-        if matches!(kind, Some(SmallCall(Type::GetState))) && has_parameter(&parts, LOCAL) {
+        if matches!(kind, Some(SmallCall(Type::GetState))) && flag(&parts, LOCAL)? {
             return self
                 .dispatch(of_method?, principal, &parts, body, call)
                 .await;
@@ -306,11 +307,13 @@ fn is_small_and_plain(parts: &Parts, body: &RequestBody) -> bool {
 }
 
 pub(super) fn wants_local_copy(parts: &Parts) -> bool {
-    parts.method == Method::GET && has_parameter(parts, LOCAL)
+    // `Server::answer` has rejected an invalid value.
+    parts.method == Method::GET && matches!(flag(parts, LOCAL), Ok(true))
 }
 
-pub(super) fn has_parameter(parts: &Parts, name: &str) -> bool {
-    caprock_http::query::parse(parts.uri.query().unwrap_or_default()).contains_key(name)
+pub(super) fn flag(parts: &Parts, name: &str) -> Result<bool, Box<Reply>> {
+    let parameters = caprock_http::query::parse(parts.uri.query().unwrap_or_default());
+    caprock_http::query::flag(&parameters, name)
 }
 
 #[cfg(test)]
@@ -321,6 +324,7 @@ mod tests {
     fn local_copy_is_requested_by_a_query_parameter() {
         let parts = |uri: &str| Request::get(uri).body(()).unwrap().into_parts().0;
         assert!(wants_local_copy(&parts("http://x/state?local")));
+        assert!(!wants_local_copy(&parts("http://x/state?local=False")));
         assert!(!wants_local_copy(&parts("http://x/state")));
     }
 }

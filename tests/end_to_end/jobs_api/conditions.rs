@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::{Program, start};
+use super::{Program, service, start};
 
 const FAILED: &str = "precondition_failed";
 const CREATE: [(&str, &str); 1] = [("If-None-Match", "*")];
@@ -55,6 +55,22 @@ async fn secret_changes_only_while_its_condition_holds() -> Result<()> {
     assert_eq!(ops.code(put, &stale, &value).await?, FAILED);
     assert_eq!(ops.insist(put, &CREATE, &value).await["version"], 1);
     assert_eq!(ops.code(put, &stale, &value).await?, FAILED);
+    Ok(())
+}
+
+#[tokio::test]
+async fn secret_in_use_is_deleted_only_if_force_is_on() -> Result<()> {
+    let cluster = start(1, 0).await?;
+    let ann = Program("ann", cluster.masters[0].address());
+    ann.insist("PUT /secrets/key", &[], &json!("a")).await;
+    let mut job = service("true");
+    job["secrets"] = json!({"KEY": "key"});
+    ann.insist("POST /jobs", &[], &job).await;
+    for (force, status) in [("False", 409), ("0", 409), ("None", 400), ("True", 200)] {
+        let request = format!("DELETE /secrets/key?force={force}");
+        let answer = ann.send(&request, &[], &Value::Null).await?;
+        assert_eq!(answer.status, status, "{force}: {}", answer.text());
+    }
     Ok(())
 }
 

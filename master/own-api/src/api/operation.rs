@@ -92,10 +92,9 @@ impl Operation<'_> {
             self.parameter("query", Field::optional(WAIT, seconds, text));
         }
         if route.confirmation == Confirmation::QuorumIfAvailable {
-            // The parameter counts with any value.
-            let only_true = json!({"type": "boolean", "const": true});
+            let boolean = self.components.of_request::<bool>();
             let text = "Accepts only the leader's verdict.";
-            self.parameter("query", Field::optional("leader", only_true, text));
+            self.parameter("query", Field::optional("leader", boolean, text));
         }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use caprock_http::{Reply, reply};
+use caprock_http::{Reply, query, reply};
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{self, DeserializeOwned, Deserializer, IntoDeserializer, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
@@ -199,12 +199,10 @@ impl<'de> Deserializer<'de> for Values<'_> {
         self.convert(|text| visitor.visit_str(text))
     }
 
-    /// The name of a flag alone means true.
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Invalid> {
-        self.convert(|text| match text.to_lowercase().as_str() {
-            "" | "true" | "1" => visitor.visit_bool(true),
-            "false" | "0" => visitor.visit_bool(false),
-            _ => Err(Invalid("expected true or false".to_owned())),
+        self.convert(|text| match query::boolean(text) {
+            Some(value) => visitor.visit_bool(value),
+            None => Err(Invalid("expected true or false".to_owned())),
         })
     }
 
@@ -247,7 +245,6 @@ impl<'de> Deserializer<'de> for Values<'_> {
 
 #[cfg(test)]
 mod tests {
-    use caprock_http::query;
     use caprock_jobs::JobId;
     use caprock_jobs::view::Stream;
     use serde::Deserialize;

@@ -16,7 +16,7 @@ const MAPPED_TASKS_MAX: usize = 40;
 
 pub(super) fn show(reader: &Reader) -> Built {
     let snapshot = &reader.snapshot();
-    let is_mapped = reader.parameter("map").is_some();
+    let is_mapped = reader.flag("map")?;
     let row = |agent| AgentRow {
         reader,
         snapshot,

@@ -46,7 +46,8 @@ struct ShownJob {
 pub(super) async fn show(reader: Reader) -> Built<Shown> {
     let Some(id) = reader.parameter("id").map(str::to_owned) else {
         let jobs = listed(&reader).await?;
-        let page = move |it: &Reader| listing::page(rows(&jobs, it), &it.parameters);
+        let with_runs = reader.flag("runs")?;
+        let page = move |it: &Reader| listing::page(rows(&jobs, it, with_runs), &it.parameters);
         let page = reader.build(page).await?;
         return Ok(Shown { page, job: None });
     };
@@ -98,7 +99,11 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
     reader.build(build).await
 }
 
-fn rows<'a>(jobs: &'a [Summary], reader: &'a Reader) -> impl Iterator<Item = JobRow<'a>> {
+fn rows<'a>(
+    jobs: &'a [Summary],
+    reader: &'a Reader,
+    with_runs: bool,
+) -> impl Iterator<Item = JobRow<'a>> {
     let schedules = jobs.iter().filter(|job| job.is_scheduled());
     let mut runs: BTreeMap<JobId, Vec<&Summary>> = schedules.map(|it| (it.id, vec![])).collect();
     for job in jobs {
@@ -109,7 +114,7 @@ fn rows<'a>(jobs: &'a [Summary], reader: &'a Reader) -> impl Iterator<Item = Job
     jobs.iter().filter_map(move |job| {
         let is_shown = match (reader.parameter("schedule"), job.started_by) {
             (Some(wanted), schedule) => schedule.is_some_and(|id| id.to_string() == wanted),
-            (None, Some(id)) => reader.parameter("runs").is_some() || !runs.contains_key(&id),
+            (None, Some(id)) => with_runs || !runs.contains_key(&id),
             (None, None) => true,
         };
         let runs = runs.get(&job.id).cloned().unwrap_or_default();

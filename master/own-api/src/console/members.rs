@@ -18,12 +18,12 @@ use super::{Built, Console, Reader, teams};
 /// Describes the members, even without a leader. The other members are queried only with `?probe`
 /// or if this member is not ready, because their responses then distinguish an election from a lost
 /// quorum.
-pub(super) async fn show(reader: &Reader) -> Value {
+pub(super) async fn show(reader: &Reader, wants_probes: bool) -> Value {
     let console = &reader.console;
     let own = console.admin.status();
     let own_id = console.member.id;
     let problem = own.not_ready.as_deref().filter(|text| !text.is_empty());
-    let probes = problem.is_some() || reader.parameter("probe").is_some();
+    let probes = problem.is_some() || wants_probes;
     let answers = join_all(
         own.members
             .iter()

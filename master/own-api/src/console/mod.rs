@@ -148,6 +148,10 @@ impl Reader {
         self.parameters.get(name).map(String::as_str)
     }
 
+    fn flag(&self, name: &str) -> Built<bool> {
+        query::flag(&self.parameters, name)
+    }
+
     fn allows_all(&self, action: Action) -> bool {
         self.caller.allows_all(action)
     }

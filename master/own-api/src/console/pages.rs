@@ -49,7 +49,8 @@ pub(crate) async fn transfer_leadership(
 }
 
 pub(crate) async fn members(reader: Reader) -> Page {
-    Ok(respond(super::members::show(&reader).await))
+    let probe = reader.flag("probe")?;
+    Ok(respond(super::members::show(&reader, probe).await))
 }
 
 pub(crate) async fn overview(reader: Reader) -> Page {

@@ -21,11 +21,9 @@ const LAUNCHES_KIND: &str = "task";
 #[serde(deny_unknown_fields)]
 pub(crate) struct Parameters {
     /// Returns the oldest events after this index instead of the newest.
-    #[schemars(with = "Option<u64>")]
-    after: Option<String>,
+    after: Option<u64>,
     /// Returns only events before this index.
-    #[schemars(with = "Option<u64>")]
-    before: Option<String>,
+    before: Option<u64>,
     /// The maximum age, such as `12h`.
     since: Option<String>,
     /// The minimum age, such as `1h`.
@@ -48,14 +46,13 @@ pub(crate) struct Parameters {
     /// Text that an event must contain.
     search: Option<String>,
     /// The maximum number of events.
-    #[schemars(with = "Option<usize>", extend("minimum" = 1, "maximum" = LIMIT_MAX))]
-    limit: Option<String>,
+    #[schemars(extend("minimum" = 1, "maximum" = LIMIT_MAX))]
+    limit: Option<usize>,
     /// The epoch to which `after` belongs. In another, the status is 409.
-    #[schemars(with = "Option<u64>")]
-    epoch: Option<String>,
+    epoch: Option<u64>,
     /// Streams one page per line.
-    #[schemars(with = "Option<bool>")]
-    follow: Option<String>,
+    #[serde(default)]
+    follow: bool,
 }
 
 fn describe_kinds() -> String {
@@ -91,6 +88,8 @@ pub(super) enum InvalidQuery {
     },
     #[error("'follow' cannot be combined with 'before' or 'until'")]
     BoundedStream,
+    #[error("Invalid value for 'limit': expecting 1 to {LIMIT_MAX}")]
+    Limit,
 }
 
 #[derive(Debug, Default)]
@@ -115,7 +114,6 @@ pub(super) struct Query {
 
 impl Query {
     pub fn new(given: Parameters, now: Millis) -> Result<Self, InvalidQuery> {
-        let number = |name, value| parse((name, "a number"), value, |it| it.parse::<u64>().ok());
         let time = |name, value| {
             parse((name, "a duration, such as 12h"), value, |it| {
                 let age = parse_duration(it).ok().filter(|age| age.0 >= 0)?;
@@ -136,11 +134,9 @@ impl Query {
             given.severity,
             |it| Severity::from_str(it, true).ok(),
         );
-        let limit = parse(("limit", &format!("1 to {LIMIT_MAX}")), given.limit, |it| {
-            it.parse::<usize>()
-                .ok()
-                .filter(|n| (1..=LIMIT_MAX).contains(n))
-        });
+        if given.limit.is_some_and(|it| !(1..=LIMIT_MAX).contains(&it)) {
+            return Err(InvalidQuery::Limit);
+        }
         // These attributes hold the ID and the name of the object.
         let objects = [
             (["agent_id", "hostname"], given.agent),
@@ -150,8 +146,8 @@ impl Query {
         ];
         let objects = objects.into_iter().filter_map(|(of, it)| Some((of, it?)));
         let query = Self {
-            after: number("after", given.after)?,
-            before: number("before", given.before)?,
+            after: given.after,
+            before: given.before,
             since_ms: time("since", given.since)?,
             until_ms: time("until", given.until)?,
             kinds: kinds?.unwrap_or_default(),
@@ -159,9 +155,9 @@ impl Query {
             objects: objects.collect(),
             team: given.team,
             search: given.search.map(|it| it.to_lowercase()),
-            limit: limit?,
-            epoch: number("epoch", given.epoch)?,
-            follow: given.follow.is_some_and(|it| it != "false" && it != "0"),
+            limit: given.limit,
+            epoch: given.epoch,
+            follow: given.follow,
         };
         match query.follow && (query.before.is_some() || query.until_ms.is_some()) {
             true => Err(InvalidQuery::BoundedStream),
@@ -354,11 +350,13 @@ mod tests {
 
     #[test]
     fn invalid_parameters_are_named() {
-        for query in ["limit=0", "kind=tasks", "since=-1h", "after=x"] {
+        for query in ["limit=0", "kind=tasks", "since=-1h"] {
             let LooseQuery(given) = LooseQuery::parse(query).unwrap();
             let error = Query::new(given, Millis(0)).unwrap_err().to_string();
             assert!(error.contains(query.split('=').next().unwrap()), "{error}");
         }
-        assert!(LooseQuery::<Parameters>::parse("snice=1h").is_err());
+        for query in ["snice=1h", "after=x", "follow=None"] {
+            assert!(LooseQuery::<Parameters>::parse(query).is_err(), "{query}");
+        }
     }
 }

@@ -87,8 +87,8 @@ pub(crate) struct SecretName {
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Deletion {
     /// Deletes the secret although a job uses it.
-    #[schemars(with = "Option<bool>")]
-    force: Option<String>,
+    #[serde(default)]
+    force: bool,
 }
 
 /// The body of a request that sets a secret.
@@ -295,8 +295,7 @@ impl Request {
             let text = format!("There is no secret '{name}': see 'caprock secret list'");
             return Err(refuse(StatusCode::NOT_FOUND, text));
         }
-        let is_forced = force.is_some_and(|it| it != "false");
-        if !is_forced && !is_retry {
+        if !force && !is_retry {
             self.check_unused(&approved).await?;
         }
         self.propose(&approved, entry).await?;
