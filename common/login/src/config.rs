@@ -51,6 +51,9 @@ pub(crate) struct Provider {
     /// A person needs an e-mail address in one of these domains.
     #[serde(default, deserialize_with = "required")]
     pub required_domains: Option<BTreeSet<String>>,
+    /// One of these organizations must manage a person's Google account.
+    #[serde(default, deserialize_with = "required")]
+    pub required_hosted_domains: Option<BTreeSet<String>>,
     /// A person needs one of these groups.
     #[serde(default, deserialize_with = "required")]
     pub required_groups: Option<BTreeSet<String>>,
@@ -101,7 +104,7 @@ where
     let names = BTreeSet::<String>::deserialize(deserializer)?;
     match names.is_empty() || !names.iter().all(|it| is_name(it)) {
         true => Err(D::Error::custom(
-            "required_domains and required_groups take a list of names: add one, or remove the key",
+            "required domains and groups take a list of names: add one, or remove the key",
         )),
         false => Ok(Some(names)),
     }
@@ -150,8 +153,9 @@ impl Config {
         for issuer in self.issuers() {
             fetch::secure_url(issuer)?;
         }
-        let domains = self.provider.iter().flat_map(|it| &it.required_domains);
-        for domain in domains.flatten() {
+        let providers = self.provider.iter();
+        let domains = providers.flat_map(|it| [&it.required_domains, &it.required_hosted_domains]);
+        for domain in domains.flatten().flatten() {
             ensure!(
                 !domain.contains(['@', '*', ' ', ',']),
                 "invalid required domain {domain:?}: write each one like example.com"

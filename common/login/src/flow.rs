@@ -20,6 +20,8 @@ use crate::{Caller, Callers, KeySource, Logins, Refusal, now};
 /// How long a step waits for the provider. With the wait for its keys, this is shorter than the
 /// timeout of the CLI.
 const WAIT: Duration = Duration::from_secs(8);
+/// How long a login waits for a userinfo that it can do without.
+const VERIFICATION_WAIT: Duration = Duration::from_secs(3);
 
 impl Logins {
     /// Performs one step of a person's login.
@@ -201,10 +203,17 @@ impl Flow {
         let own = id_token.ok_or_else(|| invalid(missing));
         let own = own.and_then(|token| Ok((token.clone(), provider.caller(&claims)?)));
         if !provider.lacks_claims(&claims) {
+            if own.is_ok() && provider.lacks_verification(&claims) {
+                self.verify_address(issued, &claims).await?;
+            }
             return own;
         }
         let completed = match self.userinfo(issued, &claims).await {
-            Ok(userinfo) => userinfo.and_then(|it| provider.complete(&claims, &it)),
+            Ok(None) => None,
+            Ok(Some(userinfo)) => {
+                provider.check_verification(&claims, &userinfo)?;
+                provider.complete(&claims, &userinfo)
+            }
             // The masters may never reach the endpoint, but an outage must not take groups away.
             Err(error) if own.as_ref().is_ok_and(|it| !self.has_groups(&it.1)) => {
                 tracing::warn!(%error, "logging a person in without groups");
@@ -220,6 +229,22 @@ impl Flow {
             Some(key) => Ok((key.sign(provider, &caller, completed)?, caller)),
             None => own,
         }
+    }
+
+    /// Asks the userinfo endpoint about the address of an ID token that is otherwise complete. Many
+    /// providers never report a verification, so their logins must not depend on that endpoint.
+    async fn verify_address(&self, issued: &Issued, claims: &Value) -> Result<(), Refusal> {
+        let error = match timeout(VERIFICATION_WAIT, self.userinfo(issued, claims)).await {
+            Ok(Ok(Some(it))) => return self.client.provider.check_verification(claims, &it),
+            Ok(Ok(None)) => return Ok(()),
+            Ok(Err(refusal)) => refusal.to_string(),
+            Err(elapsed) => elapsed.to_string(),
+        };
+        tracing::warn!(
+            error,
+            "cannot ask the userinfo whether an address is verified"
+        );
+        Ok(())
     }
 
     fn has_groups(&self, caller: &Caller) -> bool {

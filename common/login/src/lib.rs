@@ -115,6 +115,9 @@ impl Logins {
 
     /// Replaces the settings, and ends the logins whose settings have changed.
     fn apply(&self, config: Config) -> anyhow::Result<()> {
+        if let Some(provider) = &config.provider {
+            provider.warn_of_private_accounts();
+        }
         let before = self.settings.load_full();
         let has_same_trust = before.config.authorities == config.authorities;
         let mut issuers = BTreeMap::new();
@@ -148,7 +151,11 @@ impl Logins {
     pub fn selects_people(&self) -> bool {
         let settings = self.settings.load();
         let provider = settings.config.provider.as_ref();
-        provider.is_some_and(|it| it.required_domains.is_some() || it.required_groups.is_some())
+        provider.is_some_and(|it| {
+            it.required_domains.is_some()
+                || it.required_hosted_domains.is_some()
+                || it.required_groups.is_some()
+        })
     }
 
     /// Returns why no token can match a name that has the prefix of a person, group or pipeline.

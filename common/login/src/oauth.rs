@@ -10,10 +10,11 @@ use oauth2::basic::{
 };
 use oauth2::{
     AsyncHttpClient, AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
-    DeviceAuthorizationUrl, EndpointNotSet, EndpointSet, ErrorResponse, ExtraTokenFields,
-    HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken,
-    RequestTokenError, Scope, StandardDeviceAuthorizationResponse, StandardRevocableToken,
-    StandardTokenResponse, TokenResponse, TokenUrl,
+    DeviceAuthorizationUrl, DeviceCodeErrorResponse, DeviceCodeErrorResponseType, EndpointNotSet,
+    EndpointSet, ErrorResponse, ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge,
+    PkceCodeVerifier, RedirectUrl, RefreshToken, RequestTokenError, Scope,
+    StandardDeviceAuthorizationResponse, StandardRevocableToken, StandardTokenResponse,
+    TokenResponse, TokenUrl,
 };
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +85,9 @@ enum Style {
     Header,
     HeaderAndForm,
     Form,
+    /// In the form, without the secret. Entra ID treats a login on a device as that of a public
+    /// client, and refuses its requests if they have one (AADSTS700025).
+    Public,
 }
 
 /// The state of a login on another device, which the client keeps.
@@ -111,12 +115,14 @@ impl Client {
         let mut client = OAuth::<EndpointNotSet, EndpointNotSet>::new(id)
             .set_auth_uri(AuthUrl::from_url(authorization))
             .set_token_uri(TokenUrl::from_url(token));
-        if let Some(secret) = &self.provider.client_secret {
+        if let Some(secret) = &self.provider.client_secret
+            && style != Style::Public
+        {
             client = client.set_client_secret(ClientSecret::new(secret.0.clone()));
         }
         Ok(match style {
             Style::Header | Style::HeaderAndForm => client,
-            Style::Form => client.set_auth_type(AuthType::RequestBody),
+            Style::Form | Style::Public => client.set_auth_type(AuthType::RequestBody),
         })
     }
 
@@ -131,6 +137,11 @@ impl Client {
             true => styles,
             false => &[Style::Form],
         }
+    }
+
+    /// Returns the style to try after the provider has refused the client with its secret.
+    fn without_secret(&self) -> Option<Style> {
+        self.provider.client_secret.as_ref().map(|_| Style::Public)
     }
 
     fn scopes(&self) -> Vec<Scope> {
@@ -217,7 +228,10 @@ impl Client {
         refresh_token: Option<&RefreshToken>,
     ) -> Result<Exchanged, Refusal> {
         let (http, mut first) = (&self.issuer.client, None);
-        for &style in self.styles(&[Style::Header, Style::Form]) {
+        let styles = self.styles(&[Style::Header, Style::Form]).iter().copied();
+        // A refresh token does not tell from which kind of login it comes.
+        let is_refresh = matches!(grant, Grant::Refresh(_));
+        for style in styles.chain(self.without_secret().filter(|_| is_refresh)) {
             let oauth = self.oauth(style)?;
             let issued = match grant {
                 Grant::Device(device) => return self.poll(device, style).await,
@@ -240,10 +254,19 @@ impl Client {
             };
             let error = match issued {
                 Ok(issued) => {
-                    self.issuer.note_client(None);
+                    // A public client proves nothing about the secret.
+                    if style != Style::Public {
+                        self.issuer.note_client(None);
+                    }
                     return Ok(Exchanged::Issued(issued));
                 }
                 Err(RequestTokenError::ServerResponse(error)) if is_about_client(&error) => error,
+                Err(RequestTokenError::ServerResponse(error))
+                    if style == Style::Public
+                        && *error.error() != BasicErrorResponseType::InvalidGrant =>
+                {
+                    error
+                }
                 Err(error) => return Err(refusal(error)),
             };
             first = first.or(Some(error));
@@ -255,19 +278,37 @@ impl Client {
         Err(refusal(RequestTokenError::ServerResponse(error)))
     }
 
-    /// Polls once: the library's loop is abandoned when it wants to sleep.
     async fn poll(&self, device: &str, usual: Style) -> Result<Exchanged, Refusal> {
         let device = serde_json::from_str::<Device>(device).ok();
         // The library adds to the interval, which must not overflow.
         let device = device.filter(|it| u32::try_from(it.started.interval().as_secs()).is_ok());
         let device = device.ok_or_else(|| invalid("invalid device: start the login again"))?;
+        let mut first = None;
+        for style in std::iter::once(device.style.unwrap_or(usual)).chain(self.without_secret()) {
+            let refused = DeviceCodeErrorResponseType::Basic(BasicErrorResponseType::InvalidClient);
+            match self.poll_once(&device, style).await {
+                Err(RequestTokenError::ServerResponse(error)) if *error.error() == refused => {
+                    first = first.or(Some(error));
+                }
+                other => return other.map_err(refusal),
+            }
+        }
+        let error = first.expect("at least one style was tried");
+        Err(refusal(RequestTokenError::ServerResponse(error)))
+    }
+
+    /// The library's loop is abandoned when it wants to sleep.
+    async fn poll_once(
+        &self,
+        device: &Device,
+        style: Style,
+    ) -> Result<Exchanged, RequestTokenError<Refusal, DeviceCodeErrorResponse>> {
         let (sender, mut pauses) = tokio::sync::mpsc::channel(1);
         let sleep = move |pause: std::time::Duration| {
             sender.try_send(pause).ok();
             std::future::pending()
         };
-        let style = device.style.unwrap_or(usual);
-        let oauth = self.oauth(style)?;
+        let oauth = self.oauth(style).map_err(RequestTokenError::Request)?;
         let mut request = oauth.exchange_device_access_token(&device.started);
         if style == Style::HeaderAndForm {
             request = request.add_extra_param("client_id", &self.provider.client_id);
@@ -277,7 +318,7 @@ impl Client {
         }
         tokio::select! {
             issued = request.request_async(&self.issuer.client, sleep, None) => {
-                issued.map(Exchanged::Issued).map_err(refusal)
+                issued.map(Exchanged::Issued)
             }
             Some(pause) = pauses.recv() => {
                 let slower_by_seconds = pause.saturating_sub(device.started.interval()).as_secs();

@@ -14,6 +14,9 @@ use crate::{Caller, Refusal};
 const MAX_AGE_SECONDS: u64 = 15 * 60;
 const EMAIL: &str = "email";
 const EMAIL_VERIFIED: &str = "email_verified";
+/// The domain of the organization that manages a Google account. A private account has none.
+const HOSTED_DOMAIN: &str = "hd";
+const GOOGLE: &str = "https://accounts.google.com";
 /// The claims in which providers name the client that a token was issued to.
 const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "cid", "appid"];
 /// How providers call an ID token, in the header's `typ` and in the claims `typ` and `token_use`.
@@ -69,14 +72,69 @@ impl Provider {
     /// Returns the claims that decide who a person is, by their names or pointers.
     fn needed_claims(&self) -> impl Iterator<Item = &str> {
         let for_domain = self.required_domains.as_ref().map(|_| EMAIL);
+        let hosted = self.required_hosted_domains.as_ref().map(|_| HOSTED_DOMAIN);
         [self.name_claim(), self.groups_claim()]
             .into_iter()
             .chain(for_domain)
+            .chain(hosted)
     }
 
     /// Returns whether the userinfo endpoint could add something to these claims.
     pub fn lacks_claims(&self, claims: &Value) -> bool {
         self.needed_claims().any(|name| !has(claims, name))
+    }
+
+    fn relies_on_address(&self) -> bool {
+        self.needed_claims().any(|it| it == EMAIL)
+    }
+
+    /// Returns whether only the userinfo endpoint can tell that the address is unverified.
+    pub fn lacks_verification(&self, claims: &Value) -> bool {
+        self.relies_on_address() && !has(claims, EMAIL_VERIFIED)
+    }
+
+    /// Refuses the address of an ID token if the userinfo marks it as unverified.
+    pub fn check_verification(&self, claims: &Value, userinfo: &Value) -> Result<(), Refusal> {
+        let Some(address) = text_of(&claims[EMAIL]) else {
+            return Ok(());
+        };
+        match text_of(&userinfo[EMAIL]) {
+            Some(other) if !other.eq_ignore_ascii_case(&address) => Ok(()),
+            _ => self.check_address(&address, userinfo),
+        }
+    }
+
+    fn check_address(&self, name: &str, claims: &Value) -> Result<(), Refusal> {
+        let verified = text_of(&claims[EMAIL_VERIFIED]);
+        if self.relies_on_address() && verified.is_some_and(|it| !it.eq_ignore_ascii_case("true")) {
+            let text = format!("the provider has not verified the address of {name}");
+            return Err(Refusal::Invalid(text));
+        }
+        Ok(())
+    }
+
+    fn check_hosted_domain(&self, name: &str, claims: &Value) -> Result<(), Refusal> {
+        let domain = text_of(&claims[HOSTED_DOMAIN]).unwrap_or_default();
+        if allows_domain(self.required_hosted_domains.as_ref(), &domain) {
+            return Ok(());
+        }
+        Err(Refusal::Invalid(format!(
+            "{name} may not log in: the masters' --oidc requires an account that the organization \
+             manages (the claim '{HOSTED_DOMAIN}'); use your work account"
+        )))
+    }
+
+    /// This is only a warning, because an organization without managed accounts has no other way.
+    pub fn warn_of_private_accounts(&self) {
+        if self.issuer == GOOGLE
+            && self.required_domains.is_some()
+            && self.required_hosted_domains.is_none()
+        {
+            tracing::warn!(
+                "required_domains in --oidc also admits private Google accounts with such an \
+                 address; add required_hosted_domains"
+            );
+        }
     }
 
     /// Returns what [`Self::caller`] reads, from the ID token or else from the userinfo. It is
@@ -109,11 +167,8 @@ impl Provider {
                  change name_claim in the masters' --oidc"
             ))
         })?;
-        let is_verified = text_of(&claims[EMAIL_VERIFIED]).is_none_or(|it| it == "true");
-        if !is_verified && self.needed_claims().any(|it| it == EMAIL) {
-            let text = format!("the provider has not verified the address of {name}");
-            return Err(Refusal::Invalid(text));
-        }
+        self.check_address(&name, claims)?;
+        self.check_hosted_domain(&name, claims)?;
         let groups = claim(claims, groups_claim).filter(|it| !it.is_null());
         // Entra ID sends a link instead of more than 200 groups.
         if !claims["_claim_names"][groups_claim].is_null() {
@@ -161,8 +216,7 @@ impl Provider {
 
     fn allows_address(&self, address: &str) -> bool {
         let (_, domain) = address.rsplit_once('@').unwrap_or_default();
-        let required = self.required_domains.as_ref();
-        required.is_none_or(|all| all.iter().any(|it| it.eq_ignore_ascii_case(domain)))
+        allows_domain(self.required_domains.as_ref(), domain)
     }
 
     /// Returns why no person can have this name, which is given without its prefix.
@@ -175,6 +229,10 @@ impl Provider {
             _ => None,
         }
     }
+}
+
+fn allows_domain(required: Option<&BTreeSet<String>>, domain: &str) -> bool {
+    required.is_none_or(|all| all.iter().any(|it| it.eq_ignore_ascii_case(domain)))
 }
 
 fn has(claims: &Value, name: &str) -> bool {

@@ -146,6 +146,22 @@ async fn claims_decide_the_principal_or_the_refusal() {
 }
 
 #[tokio::test]
+async fn hosted_domain_admits_only_the_accounts_that_the_organization_manages() {
+    let (fake, logins) = (Fake::start().await, Logins::default());
+    let file = json!({"provider": {"issuer": fake.url, "client_id": "caprock",
+        "required_hosted_domains": ["Example.com"]}});
+    logins.load(Some(&file.to_string())).unwrap();
+    for (claims, is_accepted) in [
+        (json!({"hd": "example.com"}), true),
+        (json!({"hd": "example.org"}), false),
+        (json!({}), false),
+    ] {
+        let verified = logins.verify(&fake.token(&claims)).await;
+        assert_eq!(verified.is_ok(), is_accepted, "{claims}");
+    }
+}
+
+#[tokio::test]
 async fn person_needs_a_required_domain_and_a_required_group() {
     let (fake, logins) = (Fake::start().await, Logins::default());
     let load = |domains: Value| {

@@ -204,6 +204,66 @@ async fn userinfo_of_another_subject_is_not_used() {
 }
 
 #[tokio::test]
+async fn address_is_refused_only_if_the_userinfo_marks_it_as_unverified() {
+    let habits: [(Habit, bool); 5] = [
+        (|_, _, body| body["email_verified"] = false.into(), false),
+        (
+            |provider, request, body| {
+                omits_groups(provider, request, body);
+                body["email_verified"] = "false".into();
+            },
+            false,
+        ),
+        (|_, _, body| body["email_verified"] = true.into(), true),
+        (
+            |_, _, body| {
+                body["email"] = "new@example.com".into();
+                body["email_verified"] = false.into();
+            },
+            true,
+        ),
+        (
+            |_, request, body| {
+                if request.path == "/userinfo" {
+                    body["status"] = 503.into();
+                }
+            },
+            true,
+        ),
+    ];
+    for (number, (habit, is_accepted)) in habits.into_iter().enumerate() {
+        let provider = Provider::start(habit).await;
+        for step in [code(), refresh("1")] {
+            assert_eq!(provider.tokens(step).await.is_ok(), is_accepted, "{number}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn device_logs_in_and_refreshes_as_a_public_client_if_the_secret_is_refused() {
+    let provider = Provider::start(|_, request, body| {
+        let has_secret = request.has_basic || request.form.contains_key("client_secret");
+        if request.path == "/token" && has_secret != request.form.contains_key("code") {
+            *body = json!({"error": "invalid_client", "status": 401});
+        }
+    });
+    let provider = provider.await;
+    let started = provider.step(json!({"step": "device"})).await;
+    let Ok(LoginProgress::Confirm { device, .. }) = started else {
+        panic!("{started:?}");
+    };
+    for step in [
+        json!({"step": "poll", "device": device}),
+        refresh("1"),
+        code(),
+    ] {
+        assert_eq!(provider.tokens(step).await.unwrap().principal, ANN);
+    }
+    provider.tokens(refresh("expired")).await.unwrap_err();
+    assert!(provider.logins.failures().is_empty());
+}
+
+#[tokio::test]
 async fn outage_of_the_userinfo_neither_takes_groups_away_nor_ends_the_login() {
     let provider = Provider::start(omits_groups).await;
     provider.tokens(code()).await.unwrap();
