@@ -2,6 +2,9 @@
 //!
 //! It sees only scalars that the parser has already delimited, and passes each one on as one
 //! scalar. A value therefore cannot add a field or a list element, and maps keep their order.
+//!
+//! A file without variables passes through it unchanged. A way around it would compile the YAML
+//! parser a second time for every field of a job.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -31,15 +34,21 @@ const NAMED_BY_USERS: [&str; 7] = [
 
 thread_local! {
     /// The parser takes no `DeserializeSeed` for a file with several documents.
-    static VALUES: RefCell<Rc<Values>> = RefCell::default();
+    static VALUES: RefCell<Option<Rc<Values>>> = RefCell::default();
 }
 
-/// Parses the jobs of a file with variables. An entry that has only `variables` is `None`.
-pub(super) fn parse(text: &str, values: &Rc<Values>) -> Result<Vec<(usize, Entry)>, Mistake> {
-    VALUES.set(Rc::clone(values));
+/// Parses the jobs of a file. An entry that has only `variables` is `None`.
+pub(super) fn parse(
+    text: &str,
+    values: Option<&Rc<Values>>,
+) -> Result<Vec<(usize, Entry)>, Mistake> {
+    VALUES.set(values.cloned());
     let entries = yaml::parse(text);
     VALUES.take();
-    entries.map_err(|mistake| values.locate(text, mistake))
+    entries.map_err(|mistake| match values {
+        Some(values) => values.locate(text, mistake),
+        None => mistake,
+    })
 }
 
 /// A job, or nothing if the entry only declares variables.
@@ -61,8 +70,10 @@ impl<'de> Visitor<'de> for EntryVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Entry, A::Error> {
+        let values = VALUES.with_borrow(Option::clone);
         let state = State {
-            values: VALUES.with_borrow(Rc::clone),
+            has_variables: values.is_some(),
+            values: values.unwrap_or_default(),
             ..State::default()
         };
         let map = Filling::value(map, &state);
@@ -80,6 +91,7 @@ impl<'de> Visitor<'de> for EntryVisitor {
 
 #[derive(Default)]
 struct State {
+    has_variables: bool,
     values: Rc<Values>,
     /// The keys from the job down to the current value.
     path: RefCell<Vec<String>>,
@@ -137,7 +149,10 @@ macro_rules! forward {
 macro_rules! convert {
     ($target:expr, $($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            self.inner.deserialize_any(Filling::new(visitor, self.state, $target))
+            match self.state.has_variables {
+                true => self.inner.deserialize_any(Filling::new(visitor, self.state, $target)),
+                false => self.inner.$method(visitor),
+            }
         }
     )*};
 }
@@ -163,10 +178,13 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Filling<'_, D> {
     /// The enums of a job are choices among words.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
-        _name: &'static str,
-        _variants: &'static [&'static str],
+        name: &'static str,
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
+        if !self.state.has_variables {
+            return self.inner.deserialize_enum(name, variants, visitor);
+        }
         visitor.visit_enum(serde::de::value::StringDeserializer::new(
             String::deserialize(self)?,
         ))
@@ -194,8 +212,12 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Filling<'_, V> {
     }
 
     pass! { visit_bool(bool) visit_i64(i64) visit_u64(u64) visit_f64(f64) }
+    pass! { visit_i128(i128) visit_u128(u128) }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
+        if !self.state.has_variables {
+            return self.inner.visit_str(text);
+        }
         let (state, is_element) = (self.state, matches!(self.target, Target::Element));
         let fill = || state.fill(text, is_element).map_err(E::custom);
         let target = match state.is_at_switch() && text.contains(OPENING) {

@@ -117,15 +117,13 @@ type Variables<'a> = Option<(&'a Declarations, &'a Rc<Values>)>;
 
 /// Returns the entries of a file with their first lines. One that has only `variables` is `None`.
 fn entries(text: &str, variables: Variables<'_>) -> Result<Vec<(usize, Option<Found>)>, Mistake> {
-    let Some((declared, values)) = variables else {
-        let jobs = yaml::parse(text)?.into_iter();
-        return Ok(jobs.map(|(line, job)| (line, Some(job))).collect());
-    };
-    let entries = filling::parse(text, values)?.into_iter();
+    let entries = filling::parse(text, variables.map(|it| it.1))?.into_iter();
     let entries: Vec<_> = entries.map(|(line, entry)| (line, entry.0)).collect();
     // A placeholder in an unknown field is not counted, and that field is the better error.
     let mut jobs = entries.iter().filter_map(|(_, job)| job.as_ref());
-    if jobs.all(|job| job.unknown.is_empty()) {
+    if let Some((declared, values)) = variables
+        && jobs.all(|job| job.unknown.is_empty())
+    {
         declared.check_used(values)?;
     }
     Ok(entries)
