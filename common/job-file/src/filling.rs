@@ -22,7 +22,7 @@ use crate::variables::{FIELD, OPENING};
 use crate::yaml::{self, Mistake};
 
 /// The maps whose keys are names that users choose.
-const NAMED_BY_USERS: [&str; 7] = [
+pub(super) const NAMED_BY_USERS: [&str; 7] = [
     "env",
     "labels",
     "secrets",

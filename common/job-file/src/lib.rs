@@ -4,8 +4,9 @@
 //! `caprock-jobs`, which cannot read files.
 //!
 //! Reading order: this file; `yaml` and `literals` (the syntax); `variables`, `values` and
-//! `filling` (variables); `foreign` (files of other systems); `schema`.
+//! `filling` (variables); `doubts` (warnings); `foreign` (files of other systems); `schema`.
 
+mod doubts;
 mod filling;
 mod foreign;
 mod literals;
@@ -51,7 +52,7 @@ impl<'de> Deserialize<'de> for Found {
 #[derive(Debug, Default)]
 pub struct Parsed {
     pub specs: Vec<Spec>,
-    /// What is probably a mistake in the use of their variables.
+    /// What is probably a mistake in their YAML, or in the use of their variables.
     pub warnings: Vec<String>,
 }
 
@@ -72,10 +73,16 @@ fn read(path: &Path) -> anyhow::Result<(String, String)> {
     })
 }
 
-/// Parses the jobs in a text, with the defaults of its variables. Errors begin with `:LINE: `.
-pub fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
+/// Parses the jobs in a text, with the defaults of its variables. Errors begin with `:LINE: `,
+/// and warnings with `:`.
+pub fn parse_text(text: &str, user: &str) -> anyhow::Result<Parsed> {
     let files = [(String::new(), text.to_owned())];
-    Ok(parse_all(&files, user, &Settings::default())?.specs)
+    parse_all(&files, user, &Settings::default())
+}
+
+#[cfg(test)]
+fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
+    Ok(parse_text(text, user)?.specs)
 }
 
 fn parse_all(
@@ -100,7 +107,11 @@ fn parse_all(
         let values = declared.as_ref().map(|it| it.bind(settings).map(Rc::new));
         let values = values.transpose().map_err(|it| in_file(file, it.into()))?;
         let jobs = parse_jobs(&file.1, user, declared.as_ref().zip(values.as_ref()));
-        parsed.specs.extend(jobs.map_err(|it| in_file(file, it))?);
+        let jobs = jobs.map_err(|it| in_file(file, it))?;
+        for doubt in doubts::find(&file.1, &jobs) {
+            parsed.warnings.push(format!("{}{doubt}", file.0));
+        }
+        parsed.specs.extend(jobs);
         if let Some(values) = values {
             used.extend(values.used());
             let warnings = values.take_warnings().into_iter();
@@ -108,7 +119,7 @@ fn parse_all(
             parsed.warnings.extend(warnings);
         }
     }
-    parsed.warnings.extend(settings.unused(&used));
+    parsed.warnings.extend(settings.warnings(&used));
     Ok(parsed)
 }
 

@@ -9,6 +9,8 @@ use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
 
+use crate::doubts::NULLS;
+
 /// The fields of a job in which the type is guessed.
 #[derive(Deserialize)]
 pub(super) struct Untyped {
@@ -74,7 +76,7 @@ impl Untyped {
                 match &it.value {
                     // An alias may use the same value in a field that accepts no quotes.
                     Node::Literal(unquoted) => unquoted.as_deref() != written,
-                    Node::Null => matches!(written, Some("~" | "null" | "Null" | "NULL")),
+                    Node::Null => written.is_some_and(|it| NULLS.contains(&it)),
                     Node::Text | Node::List(_) | Node::Map(_) => false,
                 }
             });

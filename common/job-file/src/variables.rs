@@ -24,7 +24,11 @@ type Entries = BTreeMap<String, Spanned<Option<String>>>;
 
 /// The values that the user has set.
 #[derive(Debug, Default)]
-pub struct Settings(BTreeMap<String, Setting>);
+pub struct Settings {
+    values: BTreeMap<String, Setting>,
+    /// The warnings about the YAML of variable files.
+    doubts: Vec<String>,
+}
 
 #[derive(Debug)]
 struct Setting {
@@ -58,6 +62,9 @@ impl Settings {
         }
         let entries: Option<Entries> =
             yaml::parse_map(text).map_err(|it| anyhow!("{file}:{}: {}", it.line, it.text))?;
+        for doubt in crate::doubts::find(text, &[]) {
+            self.doubts.push(format!("{file}{doubt}"));
+        }
         for (name, entry) in entries.unwrap_or_default() {
             let origin = format!("{file}:{}", yaml::line(&entry));
             let Some(value) = entry.value else {
@@ -70,12 +77,17 @@ impl Settings {
 
     fn set(&mut self, name: &str, value: &str, origin: String) {
         let value = value.to_owned();
-        self.0.insert(name.to_owned(), Setting { value, origin });
+        self.values
+            .insert(name.to_owned(), Setting { value, origin });
     }
 
     /// Rejects a value that no file has a variable for, which is usually a misspelling.
     pub(super) fn check_declared(&self, declared: &BTreeSet<&str>) -> anyhow::Result<()> {
-        match self.0.iter().find(|it| !declared.contains(it.0.as_str())) {
+        match self
+            .values
+            .iter()
+            .find(|it| !declared.contains(it.0.as_str()))
+        {
             Some((name, Setting { origin, .. })) => {
                 bail!("{origin}: {}", undeclared(name, declared.iter().copied()))
             }
@@ -83,11 +95,13 @@ impl Settings {
         }
     }
 
-    /// Warns of each `--var` that changes nothing. A variable file may serve several job files.
-    pub(super) fn unused(&self, used: &BTreeSet<String>) -> impl Iterator<Item = String> {
-        let flags = self.0.iter().filter(|(_, it)| it.origin == FLAG);
+    /// Warns of doubtful YAML, and of each `--var` that changes nothing. A variable file may serve
+    /// several job files.
+    pub(super) fn warnings(&self, used: &BTreeSet<String>) -> impl Iterator<Item = String> {
+        let flags = self.values.iter().filter(|(_, it)| it.origin == FLAG);
         let unused = flags.filter(move |(name, _)| !used.contains(*name));
-        unused.map(|(name, _)| format!("{FLAG}: no job uses the variable '{name}'"))
+        let unused = unused.map(|(name, _)| format!("{FLAG}: no job uses the variable '{name}'"));
+        self.doubts.iter().cloned().chain(unused)
     }
 }
 
@@ -166,7 +180,7 @@ impl Declarations {
         let mut values = Values::new(self.names());
         let mut defaults = BTreeMap::new();
         for (name, Declaration { default, line }) in &self.0 {
-            let Some(Setting { value, origin }) = settings.0.get(name) else {
+            let Some(Setting { value, origin }) = settings.values.get(name) else {
                 defaults.extend(
                     default
                         .as_deref()
@@ -191,7 +205,7 @@ impl Declarations {
 
     fn check_required(&self, settings: &Settings) -> Result<(), Mistake> {
         let required = self.0.iter().filter(|(_, it)| it.default.is_none());
-        let missing = required.filter(|(name, _)| !settings.0.contains_key(*name));
+        let missing = required.filter(|(name, _)| !settings.values.contains_key(*name));
         let mut missing = Vec::from_iter(missing.map(|(name, it)| (it.line, name.as_str())));
         missing.sort_unstable();
         let Some(((line, name), others)) = missing.split_first() else {

@@ -82,7 +82,7 @@ function jobOf({
 /**
  * @param {Target} target
  * @param {Draft} draft
- * @param {(values: Record<string, string>) => unknown} read
+ * @param {(values: Record<string, string>) => Promise<{jobs: unknown, warnings?: string[]}>} read
  * @param {...Child} fields
  */
 function form({ team }, draft, read, ...fields) {
@@ -90,7 +90,8 @@ function form({ team }, draft, read, ...fields) {
     const values = submitted(event);
     rejection = "";
     try {
-      await review(await read(values), team, draft.discard);
+      const { jobs, warnings } = await read(values);
+      await review(jobs, team, draft.discard, warnings);
     } catch (error) {
       rejection = messageOf(error);
     }
@@ -132,7 +133,7 @@ function fieldsForm(target, choices) {
   return form(
     target,
     draft,
-    jobOf,
+    (values) => Promise.resolve({ jobs: jobOf(values) }),
     h(
       "div.fields",
       null,
@@ -223,10 +224,10 @@ function fileForm(definition, draft, target, choices) {
   const onchange = (/** @type {Event} */ event) => openFile(event, draft);
   const user = defaultUser(target);
   const read = async (/** @type {Record<string, string>} */ { text }) => {
-    /** @type {{jobs: Definition[]}} */
-    const { jobs } = await send("POST", "console/job-file", { text, user: "" });
+    /** @type {{jobs: Definition[], warnings?: string[]}} */
+    const { jobs, warnings } = await send("POST", "console/job-file", { text, user: "" });
     for (const job of jobs) job.user ||= (await presentUser(job, target)) ?? user;
-    return jobs;
+    return { jobs, warnings };
   };
   const hint = `YAML or JSON, as for caprock job submit. New jobs without a user run as ${user}.`;
   return form(

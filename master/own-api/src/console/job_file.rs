@@ -22,6 +22,8 @@ pub(crate) struct File {
 #[derive(Serialize)]
 pub(super) struct Converted {
     jobs: Vec<Spec>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 pub(super) fn convert(body: &Body<File>) -> Built<Converted> {
@@ -30,7 +32,11 @@ pub(super) fn convert(body: &Body<File>) -> Built<Converted> {
         return Err(Box::new(reply::bad_request(text)));
     }
     let File { text, user } = body.expecting(r#"{"text": ..., "user": ...}"#)?;
-    let jobs = job_file::parse(&text, &user);
-    let jobs = jobs.map_err(|error| reply::bad_request(format!("Job file{error}")))?;
-    Ok(Converted { jobs })
+    let parsed = job_file::parse_text(&text, &user);
+    let parsed = parsed.map_err(|error| reply::bad_request(format!("Job file{error}")))?;
+    let warnings = parsed.warnings.iter().map(|it| format!("Job file{it}"));
+    Ok(Converted {
+        jobs: parsed.specs,
+        warnings: warnings.collect(),
+    })
 }

@@ -53,15 +53,17 @@ function describe(plan) {
  * @param {unknown} jobs one job or a list
  * @param {string | undefined} team is absent in a cluster without teams
  * @param {() => void} onAccepted
+ * @param {string[]} warnings are about the file that the jobs come from
  * @throws if the master rejects them
  */
-export async function review(jobs, team, onAccepted) {
+export async function review(jobs, team, onAccepted, warnings = []) {
   /** @type {Plan[]} */
   const plans = await send("POST", withQuery("job-plan", { team }), jobs);
   const subject = plans.length === 1 ? qualified(plans[0]) : plural(plans.length, "job");
+  const notices = warnings.map((text) => notice("warning", text));
   confirm({
     title: `Submit ${subject}`,
-    text: h("div.stack", null, plans.map(describe)),
+    text: h("div.stack", null, notices, plans.map(describe)),
     verb: "Submit",
     done: `Submitted ${subject}.`,
     run: async () => {
