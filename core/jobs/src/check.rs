@@ -99,7 +99,13 @@ fn check_fields(spec: &Spec) -> Result<(), Problem> {
 
 /// Returns what a valid job says without meaning it.
 pub fn warnings(spec: &Spec) -> Vec<Problem> {
-    [effects::warnings(spec), placeholders::warnings(spec)].concat()
+    let step = spec
+        .schedule
+        .as_deref()
+        .and_then(crate::spec::cron::step_warning);
+    let field = "schedule";
+    let step = Vec::from_iter(step.map(|text| Problem { field, text }));
+    [effects::warnings(spec), placeholders::warnings(spec), step].concat()
 }
 
 /// Checks the time limit and its warning. The limit may still be missing, because it can come from

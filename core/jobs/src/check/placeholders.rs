@@ -49,15 +49,24 @@ fn visit<'a>(spec: &Spec, path: &mut Vec<&'a str>, value: &'a Value, warn: &mut 
         }
         Value::String(text) => {
             let own = path.strip_prefix(&["sidecars"]).unwrap_or(&path[..]);
+            let is_file = matches!(own, ["files", ..]);
+            let place = || match &path[1..] {
+                [] => String::new(),
+                inner => format!(" in '{}'", inner.join(".")),
+            };
             if matches!(own, ["env" | "files", _, "template"] | ["args", "template"]) {
+                if let Some(placeholder) = after_dollars(text).find_map(placeholder_in) {
+                    warn(format!(
+                        "the '$' before '{{{{ {placeholder} }}}}'{} stays text: remove it, or \
+                         write {{{{ \"$\" }}}} if you mean it",
+                        place()
+                    ));
+                }
                 return;
             }
-            if let Some((text, placeholder)) = leftover(spec, text, matches!(own, ["files", ..])) {
-                let place = match &path[1..] {
-                    [] => String::new(),
-                    inner => format!(" in '{}'", inner.join(".")),
-                };
-                let remedy = remedy(own, placeholder);
+            let found = leftover(spec, text, is_file).map(|(text, it)| (text, remedy(own, it)));
+            if let Some((text, remedy)) = found.or_else(|| near_miss(own, text, is_file)) {
+                let place = place();
                 warn(format!(
                     "the placeholder '{text}'{place} stays text: {remedy}"
                 ));
@@ -98,6 +107,43 @@ fn leftover<'a>(
     let (_, rest) = text.split_once("${var.").filter(|_| !is_file)?;
     let name: String = rest.split_once('}')?.0.chars().take(60).collect();
     Some((format!("${{var.{name}}}"), None))
+}
+
+/// Returns what stands between each `${{` and its `}}`.
+fn after_dollars(text: &str) -> impl Iterator<Item = &str> {
+    let opened = text.split("${{").skip(1);
+    opened.filter_map(|rest| Some(rest.split_once("}}")?.0))
+}
+
+/// Returns the first placeholder that is written as for another system, with a remedy.
+fn near_miss(path: &[&str], text: &str, is_file: bool) -> Option<(String, String)> {
+    let correct = |inside: &str| {
+        let (kind, name) = inside.split('|').next()?.trim().split_once('.')?;
+        let meant = match kind.to_ascii_lowercase().trim_end_matches('s') {
+            // `leftover` has decided about the right spellings.
+            _ if kind == "var" || placeholder_in(inside).is_some() => return None,
+            "var" | "variable" => return Some(remedy(path, None)),
+            "secret" => Placeholder::Secret(name),
+            "port" => Placeholder::Port(name),
+            "host_port" => Placeholder::HostPort(name),
+            _ => return None,
+        };
+        let remedy = remedy(path, Some(meant));
+        Some(format!("it is spelled {{{{ {meant} }}}}; {remedy}"))
+    };
+    // A file may be a workflow of GitHub, or another program's template.
+    if text.contains("{%") || is_file && braced(text).any(|it| correct(it).is_none()) {
+        return None;
+    }
+    let is_expression = |inside: &&str| {
+        inside.trim_start().starts_with(char::is_alphabetic) && !text.contains("variables:")
+    };
+    let misspelled = braced(text).find_map(|inside| Some((inside, correct(inside)?)));
+    let (inside, remedy) = match misspelled {
+        Some(found) => found,
+        None => (after_dollars(text).find(is_expression)?, remedy(path, None)),
+    };
+    Some((format!("{{{{ {:.60} }}}}", inside.trim()), remedy))
 }
 
 fn remedy(path: &[&str], placeholder: Option<Placeholder<'_>>) -> String {
@@ -258,6 +304,21 @@ mod tests {
                 "{{ port.http }}",
             ),
             (json!({"args": ["--port=$(PORT0)"]}), "{{ port.0 }}"),
+            (
+                json!({"env": {"A": "${{ secrets.db }}"}}),
+                "spelled {{ secret.db }}",
+            ),
+            (
+                json!({"files": {"a": "p={{ Secret.db }}"}}),
+                "spelled {{ secret.db }}",
+            ),
+            (json!({"command": "b {{ ports.http }}"}), "write $PORT_HTTP"),
+            (json!({"args": ["{{ vars.tag }}"]}), "${{ var.NAME }}"),
+            (json!({"image": "a:${{ github.sha }}"}), "${{ var.NAME }}"),
+            (
+                json!({"env": {"A": {"template": "${{ secret.db }}"}}}),
+                "the '$' before",
+            ),
             (json!({"env": {"A": url}}), "write {{ secret.key | url }}"),
         ] {
             let text = said(&fields);

@@ -104,6 +104,33 @@ pub fn schedule_warning(pattern: &str) -> Option<String> {
     })
 }
 
+/// Explains a step that exceeds its field, as in `*/90`. It is no error, because stored schedules
+/// are parsed again at each run.
+pub(crate) fn step_warning(pattern: &str) -> Option<String> {
+    const FIELDS: [(u32, &str, &str); 6] = [
+        (60, "seconds", "minute"),
+        (60, "minutes", "hour"),
+        (24, "hours", "day"),
+        (31, "days", "month"),
+        (12, "months", "year"),
+        (7, "days", "week"),
+    ];
+    let has_seconds = pattern.split_whitespace().count() > 5;
+    let mut fields = pattern
+        .split_whitespace()
+        .zip(&FIELDS[usize::from(!has_seconds)..]);
+    fields.find_map(|(field, (size, units, period))| {
+        let mut steps = field
+            .split(',')
+            .filter_map(|it| it.split_once('/')?.1.parse::<u32>().ok());
+        let step = steps.find(|step| step > size)?;
+        Some(format!(
+            "'{field}' does not mean every {step} {units}, because a step starts again in each \
+             {period}: use a step of up to {size}, or list the times"
+        ))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -206,6 +233,25 @@ mod tests {
             let error = Timetable::parse(pattern, TimeZone::UTC).unwrap_err();
             assert!(error.to_string().contains(remedy), "{error}");
         }
+    }
+
+    #[test]
+    fn step_that_exceeds_its_field_gets_a_warning_and_still_runs() {
+        for (pattern, expected) in [
+            ("*/90 * * * *", "90 minutes"),
+            ("0 3,0-23/48 * * *", "48 hours"),
+            ("0 0 */45 * *", "45 days"),
+            ("0 0 1 */18 *", "18 months"),
+            ("0 0 * * */14", "each week"),
+            ("0/90 * * * * *", "90 seconds"),
+        ] {
+            assert!(step_warning(pattern).unwrap().contains(expected));
+        }
+        for pattern in ["*/60 */24 * */12 *", "0 */30 * * * *", "@daily"] {
+            assert_eq!(step_warning(pattern), None);
+        }
+        let found = starts("*/90 * * * *", "UTC", "2026-01-01T00:00:00Z", 2);
+        assert_eq!(found, "01:00 02:00");
     }
 
     #[test]
