@@ -21,9 +21,10 @@ use caprock_jobs::{JobId, Rules};
 use caprock_master_access::{Caller, Selection};
 use caprock_master_api::headers::idempotency_key;
 use caprock_master_driver::jobs::{LastKnown, Trace};
-use caprock_master_state::audit::{Kind, Requester};
+use caprock_master_state::audit::Requester;
 use caprock_master_state::idempotency::Claim;
 use caprock_model::Millis;
+use caprock_proto::caprock::registry::AuditRecord;
 use caprock_registry::{JOBS_REVISION, RECEIPTS_REVISION};
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -31,6 +32,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::JobContext;
+use super::actions::Audited;
 use crate::api::{
     self, Answer, Body, Condition, FromRef, Head, Input, Json, NoQuery, Operation, Path, Query,
 };
@@ -40,7 +42,7 @@ const NOT_READY: &str = "The job runner is not ready because there is no leader,
 const TOO_OLD: &str = "A master runs an older release that does not support jobs: submit them when \
                        all masters are upgraded";
 
-type Changed<T> = Result<(Vec<String>, T), Rejection>;
+type Changed<T> = Result<(Vec<Audited>, T), Rejection>;
 
 /// A request about jobs. Its public methods are the handlers.
 pub(crate) struct Request {
@@ -117,7 +119,7 @@ impl Request {
         let text = format!("set the policy {}", serde_json::json!(rules));
         let set = self.change(move |jobs, _| {
             jobs.set_rules(rules)?;
-            Ok((vec![text], jobs.queue()))
+            Ok((vec![Audited::Other(text)], jobs.queue()))
         });
         set.await
     }
@@ -138,7 +140,7 @@ impl Request {
             .map_err(|it| rejected(&it))
     }
 
-    /// Makes a change, unless its idempotency key has been used. `work` returns the texts for the
+    /// Makes a change, unless its idempotency key has been used. `work` returns the facts for the
     /// audit trail and the response, which are written to the log together with the change.
     async fn change<T: Serialize + Send + 'static>(
         &self,
@@ -148,19 +150,21 @@ impl Request {
         let (sender, caller) = (Arc::clone(&requester), self.caller.clone());
         let once = move |jobs: &mut Guarded<'_>, now| {
             // Only the runner is sure to have seen the outcome of its earlier writes.
-            match requester
+            if requester
                 .claim()
                 .is_some_and(|it| it.is_used(&master.published))
             {
-                true => Err(not_ready()),
-                false => work(jobs, now).map_err(|it| rejected(&it)),
+                return Err(not_ready());
             }
+            let (changes, answer) = work(jobs, now).map_err(|it| rejected(&it))?;
+            let spec_of = |id| jobs.changeable_spec(id);
+            let record = |it: &Audited| it.record(&requester, caller.principal(), spec_of);
+            Ok((Vec::from_iter(changes.iter().map(record)), answer))
         };
-        let trace = move |changed: &Answer<(Vec<String>, T)>| {
-            let (texts, answer) = changed.as_ref().ok()?;
-            let record = |text: &String| sender.record(caller.principal(), Kind::Job, text);
+        let trace = move |changed: &Answer<(Vec<AuditRecord>, T)>| {
+            let (records, answer) = changed.as_ref().ok()?;
             Some(Trace {
-                audit: texts.iter().map(record).collect(),
+                audit: records.clone(),
                 receipt: sender
                     .claim()
                     .map(|it| it.receipt(Json::of(answer).text().to_owned())),

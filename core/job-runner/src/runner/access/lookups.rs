@@ -100,6 +100,13 @@ impl Guarded<'_> {
         }
     }
 
+    /// Returns the definition of a job that the caller may change, for its audit record.
+    pub fn changeable_spec(&self, id: JobId) -> Option<&Spec> {
+        self.jobs()
+            .spec(id)
+            .filter(|spec| self.judge().may_change(spec))
+    }
+
     /// Returns the user of the service or schedule with a qualified name, which an update keeps if
     /// it names no user.
     pub fn user_to_keep(&self, name: &str) -> Option<String> {

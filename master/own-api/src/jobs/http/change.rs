@@ -6,7 +6,7 @@ use caprock_jobs::api::{Affected, Amendment, Cancelled, Detach, Move, Rollback, 
 
 use super::{Request, Target, parse};
 use crate::api::{Answer, Body, Json, OptionalBody};
-use crate::jobs::actions;
+use crate::jobs::actions::Audited;
 
 type Acted = Answer<Json<Affected>>;
 
@@ -16,8 +16,9 @@ impl Request {
         let id = self.job_to_change(job).await?;
         self.change(move |jobs, now| {
             let answer = jobs.cancel(now, id, by_name, &precondition)?;
-            let text = (answer.already_finished.is_none()).then(|| format!("cancelled {id}"));
-            Ok((Vec::from_iter(text), answer))
+            let done =
+                (answer.already_finished.is_none()).then(|| Audited::job("cancelled", id, ""));
+            Ok((Vec::from_iter(done), answer))
         })
         .await
     }
@@ -82,7 +83,10 @@ impl Request {
         self.change(move |jobs, now| {
             let renames_volumes = |address: &str| agents.renames_volumes(address);
             let answer = jobs.move_to(now, (id, &team), &precondition, &renames_volumes)?;
-            Ok((vec![format!("moved {id} to {team}")], answer))
+            Ok((
+                vec![Audited::job("moved", id, &format!(" to {team}"))],
+                answer,
+            ))
         })
         .await
     }
@@ -94,7 +98,7 @@ impl Request {
         let action = action?;
         self.change(move |jobs, now| {
             let answer = jobs.act(now, id, action, &edit)?;
-            Ok((vec![actions::describe(action, id)], answer))
+            Ok((vec![Audited::action(action, id)], answer))
         })
         .await
     }

@@ -20,6 +20,7 @@ use caprock_process::json_keys;
 
 use super::{Request, rejected};
 use crate::api::{Answer, Body, Condition, Json, MayCreate, NoQuery, Query, State};
+use crate::jobs::actions::Audited;
 use crate::jobs::{limits, networks};
 
 /// This many jobs of one submission get an audit record of their own, and so an event. More would
@@ -175,14 +176,14 @@ fn invalid(text: impl Into<String>) -> Box<Reply> {
     Box::new(ErrorCode::InvalidJob.mark(reply::bad_request(text)))
 }
 
-fn describe_submission(ids: &[JobId]) -> Vec<String> {
+fn describe_submission(ids: &[JobId]) -> Vec<Audited> {
     let (each, rest) = ids.split_at(ids.len().min(RECORDED_JOBS_MAX));
-    let mut texts: Vec<String> = each.iter().map(|id| format!("submitted {id}")).collect();
+    let mut changes = Vec::from_iter(each.iter().map(|id| Audited::job("submitted", *id, "")));
     if !rest.is_empty() {
         let rest: Vec<String> = rest.iter().map(ToString::to_string).collect();
-        texts.push(format!("submitted {}", rest.join(", ")));
+        changes.push(Audited::Other(format!("submitted {}", rest.join(", "))));
     }
-    texts
+    changes
 }
 
 /// Parses a request body that holds one job or a list of jobs.

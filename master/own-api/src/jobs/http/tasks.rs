@@ -7,6 +7,7 @@ use caprock_model::sizes::truncated;
 
 use super::{Request, Target, parse};
 use crate::api::{Answer, Body, Json, OptionalBody};
+use crate::jobs::actions::Audited;
 
 /// A longer list of indexes is shortened in the audit trail.
 const AUDITED_BYTES_MAX: usize = 256;
@@ -22,7 +23,7 @@ impl Request {
         let CancelTasks { indexes } = parse("cancel", body)?;
         self.change(move |jobs, now| {
             let cancelled = jobs.cancel_tasks(now, id, &indexes, &edit)?;
-            Ok(changed("partly cancelled", id, cancelled))
+            Ok(changed("partly_cancelled", id, cancelled))
         })
         .await
     }
@@ -44,14 +45,16 @@ impl Request {
     }
 }
 
-/// Returns the text for the audit trail, and the response.
-fn changed(verb: &str, id: JobId, indexes: Option<IndexSet>) -> (Vec<String>, ChangedTasks) {
-    let text = indexes.as_ref().map(|indexes| {
+/// Returns the facts for the audit trail, and the response.
+fn changed(
+    action: &'static str,
+    id: JobId,
+    indexes: Option<IndexSet>,
+) -> (Vec<Audited>, ChangedTasks) {
+    let done = indexes.as_ref().map(|indexes| {
         let indexes = indexes.to_string();
-        format!(
-            "{verb} {id} at index {}",
-            truncated(&indexes, AUDITED_BYTES_MAX)
-        )
+        let indexes = truncated(&indexes, AUDITED_BYTES_MAX);
+        Audited::job(action, id, &format!(" at index {indexes}"))
     });
-    (Vec::from_iter(text), ChangedTasks { id, indexes })
+    (Vec::from_iter(done), ChangedTasks { id, indexes })
 }
