@@ -71,6 +71,40 @@ async fn service_moves_into_a_team_that_owns_its_host_and_reads_its_audit_trail(
     Ok(())
 }
 
+/// An admin could not learn who has run a command in a task (hashicorp/nomad#7759).
+#[tokio::test]
+async fn team_finds_the_sessions_kills_and_crashes_of_its_job() -> Result<()> {
+    let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;
+    let script = "set -e
+        caprock team create shop --users $ME && caprock team create blog --users $ME
+        caprock team add shop ann --as admin
+        caprock job submit $ANN --name web --command 'exec sleep 999'
+        caprock job submit --team blog --name shaky --service --backoff 5m --command 'exit 8'
+        caprock job submit $ANN --name shaky --service --backoff 5m --command 'exit 7'";
+    cluster.output(script).await?;
+    #[rustfmt::skip]
+    let steps = [
+        ("caprock task exec web.1.0.1 echo inside", "inside"),
+        ("caprock cluster audit --job web $ANN", "ran a command in task web.1.0.1"),
+        ("caprock task kill web.1.0.1 --yes", ""),
+        ("caprock cluster audit --job web $ANN", "killed web.1.0.1"),
+        ("caprock cluster events --job web $ANN", "killed task web.1.0.1"),
+        ("caprock cluster events --job shaky@blog", "status 8"),
+        ("caprock cluster events --job shaky $ANN", "status 7"),
+    ];
+    for (script, expected) in steps {
+        cluster.until(script, expected).await;
+    }
+    for (script, foreign) in [
+        ("caprock cluster events --job shaky $ANN", "status 8"),
+        ("caprock cluster audit --team blog", "web.1.0.1"),
+    ] {
+        let text = cluster.output(script).await?;
+        ensure!(!text.contains(foreign), "{text}");
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn member_without_root_mounts_only_the_directory_that_an_agent_lists() -> Result<()> {
     let mut cluster = cluster_with_admins(&["admin"], &[]).await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::bail;
 use caprock_client::{AccessProblem, ClientError, Operator};
 use caprock_master::audit::Shown;
+use caprock_master_api::headers::{self, EVICTED_BEFORE};
 use caprock_model::team::{DEFAULT, qualify};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -110,10 +111,18 @@ async fn read(
         let value = value.map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
         query.extend(value.map(|value| format!("{name}={value}")));
     }
-    let answer = operator
-        .get_path(&format!("/audit?{}", query.join("&")))
-        .await?;
-    Ok(serde_json::from_slice(&answer)?)
+    let path = format!("/audit?{}", query.join("&"));
+    let answer = operator.get_response(&path).await?;
+    let records: Vec<Shown> = serde_json::from_slice(answer.body())?;
+    // A poll that finds nothing does not advance, so it would repeat the warning.
+    if !flags.follow || !records.is_empty() {
+        let evicted = headers::text(answer.headers(), &EVICTED_BEFORE).unwrap_or_default();
+        for (kind, time) in evicted.split(',').filter_map(|it| it.split_once('=')) {
+            let (kind, time) = (output::visible(kind), output::utc(time.parse()?));
+            eprintln!("warning: {kind} records before {time} may be missing: the history is full");
+        }
+    }
+    Ok(records)
 }
 
 /// Prints each record as it arrives, and keeps retrying while the cluster has no leader.

@@ -47,6 +47,9 @@ pub const SCHEDULER_LEFT: HeaderName = HeaderName::from_static("caprock-schedule
 pub const SUBSCRIBE_ERROR: HeaderName = HeaderName::from_static("caprock-subscribe-error");
 /// The value of [`SUBSCRIBE_ERROR`] for a framework that was removed.
 pub const FRAMEWORK_REMOVED: &str = "framework-removed";
+/// In the response to `GET /audit`, each kind whose earlier records may have been evicted, with the
+/// time in milliseconds: `job=1798272547000,task=1798272549000`.
+pub const EVICTED_BEFORE: HeaderName = HeaderName::from_static("caprock-evicted-before");
 /// The query parameter with the seconds for which a read may wait for a change.
 pub const WAIT: &str = "wait";
 /// The maximum length of an idempotency key.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use caprock_master_access::admission::{Admission, Kind, Permit};
 use caprock_master_keys::secrets::{self, SecretStore};
 use caprock_master_keys::snapshot_file;
-use caprock_master_state::events;
+use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
@@ -243,12 +243,14 @@ impl Admin for AdminService {
         request: Request<AddMemberRequest>,
     ) -> Result<Response<MembersResponse>, Status> {
         let AddMemberRequest { member_id, address } = request.into_inner();
-        let change = format!("added {member_id} at {address}");
+        let change = MemberChange::Added {
+            address: address.clone(),
+        };
         self.store
             .add_learner(member_id, address)
             .await
             .map_err(|error| member_error(&error))?;
-        events::note_member(&self.store, change).await;
+        events::note_member(&self.store, member_id, change).await;
         Ok(self.members())
     }
 
@@ -266,7 +268,7 @@ impl Admin for AdminService {
         if let Err(error) = self.store.promote(member_id, force).await {
             return Err(member_error(&self.with_mismatch(error).await));
         }
-        events::note_member(&self.store, format!("promoted {member_id}")).await;
+        events::note_member(&self.store, member_id, MemberChange::Promoted).await;
         Ok(self.members())
     }
 
@@ -279,7 +281,7 @@ impl Admin for AdminService {
             .remove(member_id, force)
             .await
             .map_err(|error| member_error(&error))?;
-        events::note_member(&self.store, format!("removed {member_id}")).await;
+        events::note_member(&self.store, member_id, MemberChange::Removed).await;
         Ok(self.members())
     }
 }

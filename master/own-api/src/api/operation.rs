@@ -176,7 +176,7 @@ impl Operation<'_> {
     }
 
     /// Adds a header of the response with the status 200.
-    pub(super) fn returns_header(self, name: &str, description: &str) -> Self {
+    pub fn returns_header(self, name: &str, description: &str) -> Self {
         let header = json!({"description": description, "schema": {"type": "string"}});
         self.fields["responses"]["200"]["headers"][name] = header;
         self

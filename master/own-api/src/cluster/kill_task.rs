@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use caprock_http::reply;
-use caprock_master_access::owners::TaskOwner;
 use caprock_master_access::{Approved, Caller};
 use caprock_master_driver::{Answer, DriverHandle, answer};
 use caprock_master_state::events::Notice;
@@ -60,8 +59,7 @@ fn admit(
     kill: RequestKill,
 ) -> api::Answer<(Approved<RequestKill>, AuditRecord)> {
     let (kill, framework, task) = caller.approve_kill(kill, registry)?;
-    let (id, owner) = (&task.id, TaskOwner::of(framework, task));
-    let owner = owner.get();
+    let id = &task.id;
     if framework.unreachable_tasks.contains_key(id) {
         let text = format!(
             "The agent of task {id} is unreachable: wait until it returns, or remove it with \
@@ -77,14 +75,7 @@ fn admit(
     let hostname = agent.map_or(task.agent_id.as_str(), |agent| &agent.info.hostname);
     let name = &framework.info.name;
     let message = format!("killed task {id} of {name} on {hostname}");
-    let notice = Notice::new("task", "killed", message)
-        .with("task_id", id)
-        .with("task", &task.info.name())
-        .with("user", owner.user)
-        .with("team", owner.team.unwrap_or_default())
-        .with("agent_id", &task.agent_id)
-        .with("hostname", hostname)
-        .of_framework(framework.id.as_str(), &framework.info);
+    let notice = Notice::new("task", "killed", message).of_task(registry, task);
     // Kills have their own history, so that a flood of task failures does not evict them.
     Ok((kill, notice.stored_as("kill").record(caller.principal())))
 }

@@ -4,7 +4,7 @@ use caprock_http::reply;
 use caprock_master_access::Caller;
 use caprock_master_monitoring::peer_identity::probe;
 use caprock_master_state::audit::Requester;
-use caprock_master_state::events;
+use caprock_master_state::events::{self, MemberChange};
 use caprock_raft_store::TransferError;
 use futures::future::join_all;
 use http::request::Parts;
@@ -106,8 +106,8 @@ pub(super) async fn transfer(
     // This member cannot write to the log after the transfer.
     let request = Request::from_parts(parts.clone(), ());
     let requester = Requester::of(&request, console.member.id);
-    let text = format!("requested a transfer of leadership to {to}");
-    let note = Box::pin(events::note_member(&console.store, text));
+    let change = MemberChange::AskedToLead;
+    let note = Box::pin(events::note_member(&console.store, to, change));
     let requester = requester.authenticated_as(caller.principal().map(str::to_owned));
     requester.scope(note).await;
     let transferred = console.store.transfer_leadership(Some(to)).await;

@@ -20,6 +20,7 @@ use tonic::Status;
 use tonic::transport::Endpoint;
 
 use super::{Kind, clipped};
+use crate::events::Notice;
 use crate::machine::{Leading, RegistryStore};
 use crate::published::Published;
 
@@ -60,8 +61,12 @@ impl SessionLog {
             through: clipped(&origin.through),
             run: clipped(&origin.run),
         });
-        let text = describe(&registry, session)?;
+        let task = task_of(&registry, session);
+        let text = describe(session, task)?;
         let mut record = super::record(&session.principal, origin, Kind::Session, &text);
+        // The team's admin reads the record, and finds it by its job.
+        let notice = Notice::new("session", "changed", "");
+        record.event = task.map(|task| notice.of_task(&registry, task).details());
         record.time_ms = record.time_ms.min(session.time_ms);
         // This command changes nothing, and members of every version apply it.
         let command = Command::RecordUpdates(RecordUpdates::default());
@@ -117,7 +122,7 @@ impl SessionLog {
     }
 }
 
-fn describe(registry: &Registry, session: &SessionRecord) -> Result<String, Status> {
+fn describe(session: &SessionRecord, task: Option<&Task>) -> Result<String, Status> {
     let action = match Type::from_str_name(&session.call) {
         Some(Type::LaunchNestedContainerSession) if session.terminal => "opened a terminal in",
         Some(Type::LaunchNestedContainerSession) => "ran a command in",
@@ -127,7 +132,7 @@ fn describe(registry: &Registry, session: &SessionRecord) -> Result<String, Stat
         Some(Type::AttachContainerOutput) => "attached to the output of",
         _ => return Err(Status::invalid_argument("this call opens no session")),
     };
-    let place = match task_of(registry, session) {
+    let place = match task {
         Some(task) => format!("task {} of {}", task.id, task.framework_id),
         None => format!("container {}", session.container.join(".").escape_debug()),
     };

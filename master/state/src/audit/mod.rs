@@ -5,6 +5,7 @@
 
 mod describe;
 pub mod exec_sessions;
+mod teams;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use http::Request;
 use crate::idempotency::Claim;
 use crate::machine::RegistryStore;
 pub use describe::Kind;
+pub use teams::is_deletion_of_team;
 
 /// The prefix of the audit record kinds that hold only events.
 pub const KIND_PREFIX: &str = "event/";
@@ -215,6 +217,7 @@ pub(crate) fn encode_annotated(
         for (kind, text) in describe::changes(command) {
             entry.audit.push(AuditRecord {
                 team: team.to_owned(),
+                event: teams::details(command),
                 ..record(&entry.principal, entry.origin.clone(), kind, &text)
             });
         }

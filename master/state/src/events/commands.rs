@@ -1,6 +1,6 @@
 //! Describes the leader's commands as events, with host names and framework names instead of IDs.
 
-use caprock_model::{AgentId, FrameworkId};
+use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::event_details::Severity;
@@ -23,7 +23,9 @@ pub(crate) fn annotate(registry: &Registry, entry: &mut Entry) {
     ) {
         entry.failure_time_ms = clock::wall().0;
     }
-    let notice = of_agent(registry, command).or_else(|| of_framework(registry, command));
+    let notice = of_agent(registry, command)
+        .or_else(|| of_framework(registry, command))
+        .or_else(|| of_kill(registry, command));
     match (notice, entry.audit.last_mut()) {
         (Some(notice), Some(record)) => record.event = Some(notice.details()),
         (Some(notice), None) => entry.audit.push(notice.record(None)),
@@ -41,6 +43,18 @@ pub(crate) fn annotate(registry: &Registry, entry: &mut Entry) {
             let notice = Notice::new(kind, "changed", "").of_agent(registry, agent);
             record.event = Some(notice.details());
         }
+    }
+}
+
+/// Names the task that an operator has killed, so that its team's admin reads the audit record.
+fn of_kill(registry: &Registry, command: &Command) -> Option<Notice> {
+    match command {
+        Command::RequestKill(kill) if kill.requested_by.is_some() => {
+            let framework = FrameworkId::from(kill.framework_id.as_str());
+            let task = registry.task(&framework, &TaskId::from(kill.task_id.as_str()))?;
+            Some(Notice::new("task", "killed", "").of_task(registry, task))
+        }
+        _ => None,
     }
 }
 

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use caprock_model::AgentId;
+use caprock_model::{AgentId, team};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::{AuditRecord, EventDetails, RecordUpdates};
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_raft_store::ProposeError;
-use caprock_registry::Registry;
+use caprock_registry::{Registry, Task};
 
 use super::KIND_PREFIX;
 use crate::audit::{self, Requester, clipped};
@@ -65,10 +65,27 @@ impl Notice {
         self.with("framework_id", id)
             .with("framework", &info.name)
             .with("framework_user", &info.user)
-            .with(
-                "team",
-                caprock_model::team::of_framework(info).unwrap_or_default(),
-            )
+            .with("team", team::of_framework(info).unwrap_or_default())
+    }
+
+    /// Names a task with its owner, its job, its framework and its agent.
+    pub fn of_task(mut self, registry: &Registry, task: &Task) -> Self {
+        if let Some(framework) = registry.framework(&task.framework_id) {
+            let (info, labels) = (&framework.info, task.info.labels());
+            self = self
+                .of_framework(framework.id.as_str(), info)
+                .with("user", task.info.user().as_ref().unwrap_or(&info.user))
+                .with(
+                    "team",
+                    team::of_task(info, labels.as_ref()).unwrap_or_default(),
+                );
+        }
+        if let Some((id, name)) = registry.job_of_task(task) {
+            self = self.with("job_id", &id).with("job", name);
+        }
+        self.with("task_id", &task.id)
+            .with("task", &task.info.name())
+            .of_agent(registry, task.agent_id.as_str())
     }
 
     pub fn stored_as(self, history: &'static str) -> Self {
@@ -76,7 +93,7 @@ impl Notice {
     }
 
     /// Returns the details for an audit record that describes the same change.
-    pub(crate) fn details(self) -> EventDetails {
+    pub fn details(self) -> EventDetails {
         self.details
     }
 
