@@ -9,6 +9,7 @@ use caprock_http::server::{AnyBody, Service, Uncharged, any_body};
 use caprock_http::{accept, reply};
 use caprock_master_access::{self as access, Access};
 use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
+use caprock_master_keys::bearer::{self, TokenAccess};
 use caprock_master_mesos_api::mesos_agents::MesosAgents;
 use caprock_master_state::announcement;
 use caprock_master_state::audit::Requester;
@@ -133,7 +134,7 @@ impl Port {
     async fn answer_grpc(&self, request: Request<Incoming>) -> Response<tonic::body::Body> {
         let requester = Requester::of(&request, self.member);
         let (mut parts, body) = request.into_parts();
-        caprock_master_keys::bearer::admit(&self.http.secrets, &mut parts).await;
+        bearer::admit(&self.http.secrets, &mut parts, TokenAccess::Known).await;
         let principal = match access::check_grpc(&self.access, &parts) {
             Ok(principal) => principal,
             Err(status) => return status.into_http(),

@@ -2,33 +2,36 @@
 
 use caprock_auth::credentials;
 use caprock_auth::names::PERSON;
-use caprock_http::path;
 use caprock_login::{Caller, Refusal, is_cluster_token};
 use caprock_master_access::Bearer;
 use caprock_master_state::audit::Run;
 use caprock_master_state::machine::Leading;
 use caprock_model::team::DEFAULT;
-use http::Method;
 use http::request::Parts;
 
 use crate::secrets::SecretStore;
 use crate::secrets::identity::{self, is_task_token};
 
-/// What a person whom the cluster does not know may read. These paths show nothing but the caller's
-/// own objects, whereas others describe the machines to every principal.
-const OPEN_TO_STRANGERS: [&str; 4] = ["/login", "/console/session", "/jobs", "/teams"];
+/// What a route declares about tokens.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TokenAccess {
+    /// The cluster must know a person, and the team of a task must allow its jobs to use the API.
+    #[default]
+    Known,
+    /// The route shows nothing but the caller's own objects, so any person may read it.
+    AnyPerson,
+    /// The route checks the token of a task itself, and needs no permission of the team.
+    AnyTask,
+}
 
 /// Verifies the bearer token of a request, if it has one, and notes the result in the request.
-pub async fn admit(secrets: &SecretStore, parts: &mut Parts) {
+pub async fn admit(secrets: &SecretStore, parts: &mut Parts, access: TokenAccess) {
     let Some(token) = credentials::token(&parts.headers, "bearer") else {
         return;
     };
-    let path = path::normalize(parts.uri.path(), "master").unwrap_or_default();
-    let is_open = parts.method == Method::GET && OPEN_TO_STRANGERS.contains(&&*path);
-    let is_discovery = path.split('/').nth(1) == Some("services");
+    let is_open = access == TokenAccess::AnyPerson;
     let mut bearer = if is_task_token(token) {
-        // Service discovery checks the token itself, and needs no permission of the team.
-        if is_discovery {
+        if access == TokenAccess::AnyTask {
             return;
         }
         Box::pin(when_current(secrets, || of_task(secrets, token))).await

@@ -11,6 +11,7 @@ use caprock_master_api::NO_LEADER;
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_driver::answer::mark_state;
 use caprock_master_driver::jobs::LastKnown;
+use caprock_master_keys::bearer::{self, TokenAccess};
 use caprock_master_keys::secrets::identity;
 use caprock_master_own_api::api::{self, Answer, Confirmation, Declaration};
 use caprock_master_own_api::routes::{self, Accepted, Found};
@@ -33,6 +34,7 @@ impl Server {
     pub(super) async fn answer_own(&self, mut parts: Parts, body: RequestBody) -> Answer<Reply> {
         let found = routes::find(&parts.method, parts.uri.path())?;
         let route: &'static Declaration = &found.route.declaration;
+        bearer::admit(&self.secrets, &mut parts, route.tokens).await;
         route.row.rule.check_origin(&parts.extensions)?;
         if let Some(pipeline) = parts.extensions.get::<Pipeline>() {
             pipeline.settled().await;
@@ -59,7 +61,9 @@ impl Server {
         route: &Declaration,
         parts: &mut Parts,
     ) -> Answer<Option<String>> {
-        if !route.accepts_task_tokens || !self.authenticator.requires(route.row.rule.realm) {
+        if route.tokens != TokenAccess::AnyTask
+            || !self.authenticator.requires(route.row.rule.realm)
+        {
             return Ok(None);
         }
         let task = identity::authenticate(&self.secrets, &parts.headers);

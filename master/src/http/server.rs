@@ -17,6 +17,7 @@ use caprock_master_api::headers::{FORWARDED_BY, adopt_standard_key};
 use caprock_master_api::route::{self, Endpoint, NoRoute, Route};
 use caprock_master_api::table::ROUTES;
 use caprock_master_driver::answer::mark_current;
+use caprock_master_keys::bearer::{self, TokenAccess};
 use caprock_master_keys::secrets::SecretStore;
 use caprock_master_mesos_api::legacy;
 use caprock_master_mesos_api::operator::{self, OperatorApi};
@@ -74,7 +75,6 @@ impl Server {
         adopt_standard_key(&mut parts.headers);
         let is_from_console = console::password_login::is_from_console(&parts.headers);
         console::password_login::resolve(&self.authenticator, &self.published, &mut parts.headers);
-        caprock_master_keys::bearer::admit(&self.secrets, &mut parts).await;
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
         let mut answer = self
             .answer(parts, body)
@@ -97,6 +97,7 @@ impl Server {
             Err(NoRoute::Unknown) => return self.answer_own(parts, body).boxed().await,
             of_mesos => of_mesos?,
         };
+        bearer::admit(&self.secrets, &mut parts, TokenAccess::Known).await;
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
         let route = of_method.as_ref().map_or(first, |route| *route);
         route.rule.check_origin(&parts.extensions)?;

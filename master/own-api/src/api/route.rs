@@ -5,6 +5,7 @@ use std::sync::Arc;
 use caprock_auth::policy::{self, Acl, Realm};
 use caprock_http::Reply;
 use caprock_master_access::admission::Kind;
+use caprock_master_keys::bearer::TokenAccess;
 use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
@@ -24,7 +25,7 @@ pub struct Declaration {
     pub confirmation: Confirmation,
     /// Whether a request with `wait` is held until its response changes.
     pub(crate) waits: bool,
-    pub accepts_task_tokens: bool,
+    pub tokens: TokenAccess,
     /// Whether it uses credentials although its realm needs none.
     pub(crate) identifies_caller: bool,
     pub signature: Signature,
@@ -74,7 +75,7 @@ pub(crate) fn local(
         retry: Retry::Unkeyed,
         confirmation: Confirmation::Quorum,
         waits: false,
-        accepts_task_tokens: false,
+        tokens: TokenAccess::Known,
         identifies_caller: false,
         signature: Signature {
             takes_caller: false,
@@ -142,7 +143,12 @@ impl Declaration {
     }
 
     pub(crate) fn accepts_task_tokens(mut self) -> Self {
-        self.accepts_task_tokens = true;
+        self.tokens = TokenAccess::AnyTask;
+        self
+    }
+
+    pub(crate) fn accepts_unknown_people(mut self) -> Self {
+        self.tokens = TokenAccess::AnyPerson;
         self
     }
 

@@ -21,7 +21,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         local(GET, "/console/session", Public, Open,
             "The caller's principal, and whether the console needs a login")
-            .to(password_login::show),
+            .accepts_unknown_people().to(password_login::show),
         local(POST, "/console/session", Public, Open,
             "Exchange a password for a session of the console")
             .slot(Kind::CostlyCall).to(password_login::log_in),

@@ -43,7 +43,8 @@ fn change(
 pub(super) fn routes() -> Vec<Route> {
     vec![
         leader(GET, "/jobs", Query, Filter(&[ViewTasks]), "List jobs")
-            .named("listJobs").slot(Kind::JobRead).waits().to(Request::list),
+            .named("listJobs").slot(Kind::JobRead).waits().accepts_unknown_people()
+            .to(Request::list),
         change(POST, "/jobs", SUBMIT,
             "Submit jobs. Replacing a job also needs `run_tasks` for that job's user")
             .named("submitJobs").retry(Retry::SameJobs).to(Request::submit),

@@ -91,6 +91,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use caprock_master_api::route;
+    use caprock_master_keys::bearer::TokenAccess;
 
     use super::*;
     use crate::api::Declaration;
@@ -108,6 +109,14 @@ mod tests {
     fn every_route_is_described_unless_it_is_of_the_console() {
         assert_all("name the operation", |route| {
             route.id.is_some() != route.row.path.starts_with("/console/")
+        });
+    }
+
+    #[test]
+    fn only_reads_accept_the_tokens_of_unknown_callers() {
+        assert_all("a change needs a known caller", |route| {
+            route.tokens == TokenAccess::Known
+                || route.row.methods.iter().all(http::Method::is_safe)
         });
     }
 

@@ -16,7 +16,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         leader(GET, "/teams", Query, Filter(&[ManageTeams, ViewTasks]),
             "List teams. Members see their own")
-            .named("listTeams").to(teams::list),
+            .named("listTeams").accepts_unknown_people().to(teams::list),
         leader(POST, "/teams", Jobs, Require(ManageTeams), "Create a team")
             .named("createTeam").idempotent().to(teams::create),
         leader(PUT, "/teams/{team}", Jobs, Require(ManageTeams),
@@ -43,7 +43,8 @@ pub(super) fn routes() -> Vec<Route> {
 
         local(GET, "/login", Public, Open,
             "The caller's principal and groups, and whether there is a login provider")
-            .named("getLogin").identifies_caller().without_slot().to(login::show),
+            .named("getLogin").identifies_caller().without_slot().accepts_unknown_people()
+            .to(login::show),
         local(POST, "/login", Public, Open, "Perform one step of a login through the provider")
             .named("logIn").without_slot().to(login::log_in),
         local(PUT, "/login", Public, Open,
