@@ -1,13 +1,11 @@
 //! Errors between a client and the cluster.
 
-/// The text of a master's 503 response while there is no leader, which Mesos defines.
-const NO_LEADER_RESPONSE: &str = "No leader elected";
-/// The start of `last` in [`ClientError::Unreachable`] if masters respond but have no leader. A
-/// variant of its own would break the programs that match on all of them.
-const NO_LEADER: &str = "the cluster has no leader";
+mod texts;
+
+use caprock_model::ErrorCode;
 
 fn describe_unreachable(tried: &str, last: &str) -> String {
-    match last.starts_with(NO_LEADER) {
+    match texts::is_leaderless_cluster(last) {
         true => last.to_owned(),
         false => format!("no master is available (tried {tried}): {last}"),
     }
@@ -63,8 +61,9 @@ impl ClientError {
             false => format!("; unavailable: {}", others.join(", ")),
         };
         let last = format!(
-            "{NO_LEADER} (responding: {}{others}). It needs a quorum, which is a majority of \
+            "{} (responding: {}{others}). It needs a quorum, which is a majority of \
              masters that reach each other. Running tasks continue; see 'caprock quorum status'",
+            texts::LEADERLESS_CLUSTER,
             leaderless.join(", ")
         );
         let tried = all.join(", ");
@@ -73,36 +72,47 @@ impl ClientError {
 
     /// Creates the error of one master that knows no leader.
     pub(crate) fn leaderless(address: String) -> Self {
+        Self::of_response(address, 503, Some(ErrorCode::NoLeader), String::new())
+    }
+
+    /// Creates the error of a response, with the code from its header.
+    pub(crate) fn of_response(
+        address: String,
+        status: u16,
+        code: Option<ErrorCode>,
+        text: String,
+    ) -> Self {
+        let text = texts::with_code(code, text);
         Self::Status {
             address,
-            status: 503,
-            text: NO_LEADER_RESPONSE.to_owned(),
+            status,
+            text,
+        }
+    }
+
+    /// Returns the code of an error response: `NoLeader`, `TlsRequired`, `ServiceNotFound`, or else
+    /// the general code of its status.
+    pub fn code(&self) -> Option<ErrorCode> {
+        match self {
+            Self::Status { status, text, .. } => Some(texts::code_of(*status, text)),
+            _ => None,
         }
     }
 
     /// Returns whether a master has responded that there is no leader.
     pub(crate) fn is_leaderless(&self) -> bool {
-        matches!(self, Self::Status { status: 503, text, .. } if text.contains(NO_LEADER_RESPONSE))
+        self.code() == Some(ErrorCode::NoLeader)
     }
 
     /// Returns the authentication, authorization or TLS problem behind this error, if any.
     pub fn access_problem(&self) -> Option<AccessProblem> {
-        match self {
-            ClientError::Status { status: 401, .. } => Some(AccessProblem::Unauthenticated),
-            ClientError::Status { status, text, .. } => match status {
-                400 if text.contains("https://") && text.contains("TLS") => {
-                    Some(AccessProblem::TlsRequired)
-                }
-                403 if !self.is_stream_lost() => Some(AccessProblem::Forbidden),
-                _ => None,
-            },
-            // The variants carry the cause of a failed handshake only as text.
-            ClientError::Unreachable { last: cause, .. }
-            | ClientError::Broken { reason: cause, .. } => {
-                let cause = cause.to_ascii_lowercase();
-                let is_rejected = cause.contains("certificate") || cause.contains("unknownca");
-                is_rejected.then_some(AccessProblem::Certificate)
-            }
+        if let Self::Unreachable { last: cause, .. } | Self::Broken { reason: cause, .. } = self {
+            return texts::is_about_certificate(cause).then_some(AccessProblem::Certificate);
+        }
+        match self.code()? {
+            ErrorCode::Unauthenticated => Some(AccessProblem::Unauthenticated),
+            ErrorCode::TlsRequired => Some(AccessProblem::TlsRequired),
+            ErrorCode::Forbidden if !self.is_stream_lost() => Some(AccessProblem::Forbidden),
             _ => None,
         }
     }
@@ -121,13 +131,53 @@ impl ClientError {
     /// Returns whether the master does not know the stream that a call belongs to. The leader may
     /// have changed, or another scheduler may have taken over the framework. Subscribe again.
     pub fn is_stream_lost(&self) -> bool {
-        match self {
-            ClientError::Status { status, text, .. } => {
-                let (status, text) = (*status, text.as_str());
-                status == 403 && text.contains("not subscribed")
-                    || status == 400 && text.contains("didn't match the stream ID")
-            }
-            _ => false,
-        }
+        matches!(self, Self::Status { status, text, .. } if texts::is_stream_lost(*status, text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(status: u16, code: &str, text: &str) -> ClientError {
+        ClientError::of_response(
+            "m:1".to_owned(),
+            status,
+            ErrorCode::named(code),
+            text.to_owned(),
+        )
+    }
+
+    #[test]
+    fn code_decides_whatever_the_text_is_and_older_masters_need_none() {
+        assert!(response(503, "no_leader", "an election is running").is_leaderless());
+        assert!(response(503, "", "No leader elected").is_leaderless());
+        assert!(!response(503, "of_a_later_release", "busy").is_leaderless());
+        let plaintext = response(400, "tls_required", "encrypt it");
+        assert_eq!(plaintext.access_problem(), Some(AccessProblem::TlsRequired));
+    }
+
+    #[test]
+    fn names_that_an_error_quotes_decide_nothing() {
+        let invalid = response(
+            400,
+            "invalid_job",
+            "job 'TLS': fetch: 'https://' has no host",
+        );
+        assert_eq!(invalid.access_problem(), None);
+        assert!(!response(403, "", "Not authorized to use 'not subscribed'").is_stream_lost());
+        assert!(response(403, "", "Framework is not subscribed").is_stream_lost());
+        let is_denied = |last: &str| {
+            let (tried, last) = (String::new(), last.to_owned());
+            ClientError::Unreachable { tried, last }
+                .access_problem()
+                .is_some()
+        };
+        assert!(!is_denied(
+            "the connection to certificate:5050 broke: refused"
+        ));
+        assert!(is_denied(
+            "the connection to m:1 broke: its certificate has expired"
+        ));
     }
 }

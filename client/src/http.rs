@@ -8,9 +8,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, hea
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-use crate::ClientError;
 use crate::failover::Request;
 use crate::tls::{self, HTTPS};
+use crate::{ClientError, ErrorCode};
 
 /// Media type of the endpoints that are not protobuf.
 pub const JSON: &str = "application/json";
@@ -201,13 +201,16 @@ pub async fn expect_status(
         return Ok(response);
     }
     let status = response.status().as_u16();
+    let code = response.headers().get(ErrorCode::HEADER);
+    let code = code.and_then(|name| ErrorCode::named(name.to_str().ok()?));
     let text = body_of(address, response).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
-    Err(ClientError::Status {
-        address: address.to_owned(),
+    Err(ClientError::of_response(
+        address.to_owned(),
         status,
+        code,
         text,
-    })
+    ))
 }
 
 fn broken(address: &str, error: &(dyn std::error::Error + 'static)) -> ClientError {

@@ -41,6 +41,7 @@ pub mod tls;
 
 pub use admin::Admin;
 pub use agent::Agent;
+pub use caprock_model::ErrorCode;
 pub use error::{AccessProblem, ClientError};
 pub use executor::Executor;
 pub use failover::Failover;

@@ -44,10 +44,10 @@ use bytes::Bytes;
 use caprock_http::limits::Limits;
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, reply};
-use caprock_master_api::NO_LEADER;
 use caprock_master_api::headers::{
     self, DELAY_MS, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, STREAM_ID, TERM, VOUCHED_ACCEPT,
 };
+use caprock_master_api::no_leader;
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::MediaType;
 use caprock_proto::media::TRACKED_SUBSCRIBE;
@@ -260,15 +260,17 @@ fn remove_internal_headers(headers: &mut HeaderMap) {
 }
 
 fn unavailable(error: &ForwardError) -> Reply {
-    let text = match error {
-        ForwardError::NoLeader if !open_files::has_room_for(Rank::Client) => open_files::refusal(),
-        ForwardError::NoLeader => NO_LEADER.to_owned(),
+    let text = |text| reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
+    let mut reply = match error {
+        ForwardError::NoLeader if !open_files::has_room_for(Rank::Client) => {
+            text(open_files::refusal())
+        }
+        ForwardError::NoLeader => no_leader(),
         ForwardError::Broken(error) => {
             tracing::info!(%error, "no response from the leader to a forwarded request");
-            "The leader did not answer; the request may have been carried out".to_owned()
+            text("The leader did not answer; the request may have been carried out".to_owned())
         }
     };
-    let mut reply = reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
     let headers = reply.headers_mut();
     headers.insert(RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_SECONDS));
     reply

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
-use caprock_client::{ClientError, Operator};
+use caprock_client::{ClientError, ErrorCode, Operator};
 use caprock_discovery::view::{Instance, Port, Service, Services, Summary};
 use caprock_model::team;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -100,11 +100,11 @@ fn get<T: DeserializeOwned>(path: &str, query: &QueryFlags) -> anyhow::Result<T>
 
 async fn fetch<T: DeserializeOwned>(operator: Operator, path: &str) -> anyhow::Result<T> {
     let body = with_age(&operator, Box::pin(operator.get_path(path))).await;
-    let body = body.map_err(|error| match error {
-        ClientError::Status {
-            status: 404, text, ..
-        } if text.contains("service") => anyhow!(text.trim().to_owned()),
-        other => other.into(),
+    let body = body.map_err(|error| match (error.code(), error) {
+        (Some(ErrorCode::ServiceNotFound), ClientError::Status { text, .. }) => {
+            anyhow!(text.trim().to_owned())
+        }
+        (_, other) => other.into(),
     })?;
     serde_json::from_slice(&body).context("cannot read the response of the master")
 }

@@ -3,8 +3,9 @@
 //! Handlers build plain text errors, as Mesos does, and the server converts them on their way out.
 //! `application/json` is not enough, because released clients send it and print the body as text.
 
+pub use caprock_model::ErrorCode;
 use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE};
-use http::{HeaderMap, HeaderValue, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Response};
 use http_body_util::BodyExt;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -30,52 +31,11 @@ pub struct Problem {
     pub detail: String,
 }
 
-/// The stable name of an error. Later releases may add codes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum ErrorCode {
-    InvalidRequest,
-    InvalidJob,
-    Unauthenticated,
-    Forbidden,
-    NotFound,
-    JobNotFound,
-    TeamNotFound,
-    MethodNotAllowed,
-    Conflict,
-    QueueFull,
-    IdempotencyKeyReused,
-    PreconditionFailed,
-    TooLarge,
-    TooManyRequests,
-    Internal,
-    AgentUnreachable,
-    Unavailable,
-}
-
-impl ErrorCode {
-    /// Gives an error a more specific code than its status has.
-    pub fn mark(self, mut reply: Reply) -> Reply {
-        reply.extensions_mut().insert(self);
-        reply
-    }
-
-    fn of_status(status: StatusCode) -> Self {
-        match status.as_u16() {
-            401 => Self::Unauthenticated,
-            403 => Self::Forbidden,
-            404 | 410 => Self::NotFound,
-            405 => Self::MethodNotAllowed,
-            409 => Self::Conflict,
-            412 => Self::PreconditionFailed,
-            413 => Self::TooLarge,
-            429 => Self::TooManyRequests,
-            502 | 504 => Self::AgentUnreachable,
-            503 => Self::Unavailable,
-            500.. => Self::Internal,
-            _ => Self::InvalidRequest,
-        }
-    }
+/// Gives an error a more specific code than its status has.
+pub fn mark(code: ErrorCode, mut reply: Reply) -> Reply {
+    let name = HeaderValue::from_str(&code.name()).expect("a code is visible ASCII");
+    reply.headers_mut().insert(ErrorCode::HEADER, name);
+    reply
 }
 
 /// Returns whether a request asks for errors as JSON. A wildcard does not.
@@ -98,10 +58,11 @@ pub(crate) async fn convert(response: Response<AnyBody>) -> Response<AnyBody> {
     let title = status.canonical_reason().unwrap_or("Error").to_owned();
     let detail = tokio::time::timeout(DETAIL_TIMEOUT, text_of(body)).await;
     let detail = detail.unwrap_or_default();
-    let code = parts.extensions.get().copied();
+    let code = parts.headers.get(ErrorCode::HEADER);
+    let code = code.and_then(|name| ErrorCode::named(name.to_str().ok()?));
     let problem = Problem {
         status: status.as_u16(),
-        code: code.unwrap_or_else(|| ErrorCode::of_status(status)),
+        code: code.map_or(ErrorCode::of_status(status.as_u16()), ErrorCode::in_json),
         detail: if detail.is_empty() {
             title.clone()
         } else {
@@ -131,6 +92,8 @@ async fn text_of(mut body: AnyBody) -> String {
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+
     use super::*;
 
     #[test]
@@ -149,8 +112,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn specific_code_in_the_header_leaves_the_released_one_in_json() {
+        let marked = mark(
+            ErrorCode::NoLeader,
+            reply::empty(StatusCode::SERVICE_UNAVAILABLE),
+        );
+        let converted = convert(marked.map(any_body)).await;
+        assert_eq!(converted.headers()["caprock-error-code"], "no_leader");
+        assert!(
+            text_of(converted.into_body())
+                .await
+                .contains(r#""code":"unavailable""#)
+        );
+    }
+
+    #[tokio::test]
     async fn error_is_converted_once_and_keeps_its_headers() {
-        let marked = ErrorCode::QueueFull.mark(reply::too_many("wait\n"));
+        let marked = mark(ErrorCode::QueueFull, reply::too_many("wait\n"));
         let twice = convert(convert(marked.map(any_body)).await).await;
         assert_eq!(twice.headers()["retry-after"], "1");
         assert_eq!(

@@ -9,10 +9,20 @@ mod reference;
 pub mod route;
 pub mod table;
 
+use caprock_http::problem::{self, ErrorCode};
+use caprock_http::{Reply, reply};
+use http::StatusCode;
+
 pub use reference::api_reference;
 
 /// The text of the 503 response when there is no leader (Mesos: src/master/http.cpp `redirect`).
 pub const NO_LEADER: &str = "No leader elected";
+
+/// Builds the response of a master or a gateway that knows no leader.
+pub fn no_leader() -> Reply {
+    let reply = reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER);
+    problem::mark(ErrorCode::NoLeader, reply)
+}
 
 /// The advice for securing a cluster that runs commands for anonymous callers.
 pub const AUTHENTICATION_FIX: &str = "start the masters with --tls require, or with --credentials, \

@@ -126,6 +126,7 @@ async fn refuse_plain_text(mut tcp: TcpStream) -> io::Result<()> {
         true => go_away(TEXT.trim_end()),
         false => format!(
             "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n\
+             Caprock-Error-Code: tls_required\r\n\
              Content-Length: {}\r\nConnection: close\r\n\r\n{TEXT}",
             TEXT.len()
         )

@@ -6,7 +6,7 @@ use caprock_gateway::SmallCall;
 use caprock_http::{Reply, reply};
 use caprock_master_api::headers::{FORWARDED_BY, NOT_LEADER};
 use caprock_master_api::route::Endpoint;
-use caprock_master_api::{NO_LEADER, route};
+use caprock_master_api::{no_leader, route};
 use caprock_master_state::config::{FollowerMode, MasterConfig};
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_process::hostname;
@@ -137,7 +137,7 @@ async fn answer_forwarded(store: &RegistryStore, config: &MasterConfig, proof: P
 
 /// Returns the response after which a gateway looks for the leader again.
 pub fn not_leader() -> Box<Reply> {
-    let mut reply = reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER);
+    let mut reply = no_leader();
     reply
         .headers_mut()
         .insert(NOT_LEADER, HeaderValue::from_static("1"));
@@ -163,7 +163,7 @@ pub fn redirect(leadership: &Leadership, path_and_query: Option<&str>) -> Reply 
             return reply::text(StatusCode::SERVICE_UNAVAILABLE, NOT_RECOVERED);
         }
         Leadership::Unknown | Leadership::Stopped => {
-            return reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER);
+            return no_leader();
         }
     };
     redirect_to(&hostname::named_address(&leader.address), path_and_query)

@@ -1,6 +1,6 @@
 //! Finds the team in which a request acts.
 
-use caprock_http::problem::ErrorCode;
+use caprock_http::problem::{self, ErrorCode};
 use caprock_http::{Reply, reply};
 use caprock_model::team::{self, Teams};
 use http::StatusCode;
@@ -60,7 +60,7 @@ pub fn check_exists(teams: &Teams, team: Option<&str>) -> Result<(), Box<Reply>>
     match team.filter(|_| teams.get(team).is_none()) {
         Some(name) => {
             let unknown = reply::text(StatusCode::NOT_FOUND, Teams::unknown(name).0);
-            Err(Box::new(ErrorCode::TeamNotFound.mark(unknown)))
+            Err(Box::new(problem::mark(ErrorCode::TeamNotFound, unknown)))
         }
         None => Ok(()),
     }

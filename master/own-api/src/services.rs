@@ -5,6 +5,7 @@ use std::sync::Arc;
 use caprock_auth::acl::{Action, Owner};
 use caprock_discovery::view::{Service, Services, Summary, TargetGroup};
 use caprock_discovery::{Catalog, Entry};
+use caprock_http::problem::{self, ErrorCode};
 use caprock_http::{Reply, reply};
 use caprock_job_runner::job::services::{last_failure, unfinished};
 use caprock_jobs::Either;
@@ -256,10 +257,12 @@ impl Request {
             (Some("text"), "") => {
                 reply::bad_request("format=text needs a service, as in /services/web\n")
             }
-            (None | Some("json" | "text"), _) if entries.is_empty() => not_found(format!(
-                "No service named '{}' has tasks: see 'caprock service list'\n",
-                self.target.qualified_name()
-            )),
+            (None | Some("json" | "text"), _) if entries.is_empty() => {
+                let name = self.target.qualified_name();
+                let text =
+                    format!("No service named '{name}' has tasks: see 'caprock service list'\n");
+                problem::mark(ErrorCode::ServiceNotFound, not_found(text))
+            }
             (None | Some("json"), _) => {
                 let instances = selected.map(|entry| &entry.instance);
                 let instances = instances.filter(|it| port.is_none() || it.port(port).is_some());

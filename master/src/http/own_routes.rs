@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use caprock_http::server::Pipeline;
-use caprock_http::{Reply, body, cutoff, reply};
+use caprock_http::{Reply, body, cutoff};
 use caprock_master_access::leadership::{Decision, Proof};
 use caprock_master_access::revocation::Grant;
-use caprock_master_api::NO_LEADER;
 use caprock_master_api::headers::FORWARDED_BY;
+use caprock_master_api::no_leader;
 use caprock_master_driver::answer::mark_state;
 use caprock_master_driver::jobs::LastKnown;
 use caprock_master_keys::bearer::{self, TokenAccess};
@@ -130,7 +130,7 @@ impl Server {
                         biased;
                         answer = self.gateway.forward(parts.clone(), bytes).boxed() => answer,
                         () = self.until_last_known(route, &parts) => {
-                            reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER)
+                            no_leader()
                         }
                     };
                     // The leader may have failed so recently that this member has not noticed.

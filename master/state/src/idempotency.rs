@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_http::problem::ErrorCode;
+use caprock_http::problem::{self, ErrorCode};
 use caprock_http::tally::{Place, Tally};
 use caprock_http::{Reply, accept, reply};
 use caprock_master_api::headers::idempotency_key;
@@ -130,9 +130,10 @@ impl Claim {
     /// Returns the response to a key that has been used: the first response again, or 409.
     pub fn replay(&self, first: &Remembered, is_same: bool, request: &HeaderMap) -> Reply {
         match &first.rejection {
-            _ if !is_same => {
-                ErrorCode::IdempotencyKeyReused.mark(reply::text(StatusCode::CONFLICT, KEY_REUSED))
-            }
+            _ if !is_same => problem::mark(
+                ErrorCode::IdempotencyKeyReused,
+                reply::text(StatusCode::CONFLICT, KEY_REUSED),
+            ),
             Some(text) => reply::text(StatusCode::CONFLICT, &**text),
             None if first.response.is_empty() => reply::empty(self.status),
             None => reply::ok(request, accept::JSON, first.response.to_vec()),

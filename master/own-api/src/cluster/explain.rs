@@ -10,7 +10,7 @@ use caprock_explain::{Answer, ClusterView, Question, explain, explain_task, simu
 use caprock_http::{Reply, reply};
 use caprock_leader::task_facts;
 use caprock_master_access::{Caller, Viewer};
-use caprock_master_api::NO_LEADER;
+use caprock_master_api::no_leader;
 use caprock_master_driver::DriverHandle;
 use caprock_master_state::published::Published;
 use caprock_model::{FrameworkId, Resources, Role, TaskId};
@@ -95,8 +95,7 @@ impl Reader {
         build: impl FnOnce(&ClusterView, &Visible<'_>) -> Built<T> + Send + 'static,
     ) -> Built<T> {
         let cluster = self.driver.cluster_view().await;
-        let cluster =
-            cluster.ok_or_else(|| reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER))?;
+        let cluster = cluster.ok_or_else(no_leader)?;
         let built = tokio::task::spawn_blocking(move || {
             let registry = self.published.registry();
             let visible = Visible {

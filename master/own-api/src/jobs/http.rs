@@ -11,7 +11,7 @@ mod tasks;
 
 use std::sync::Arc;
 
-use caprock_http::problem::ErrorCode;
+use caprock_http::problem::{self, ErrorCode};
 use caprock_http::{Reply, reply};
 use caprock_job_runner::Refusal;
 use caprock_job_runner::access::{Edit, Guarded, Rejection};
@@ -219,9 +219,10 @@ fn rejected(rejection: &Rejection) -> Box<Reply> {
     let text = |status| reply::text(status, rejection.to_string());
     match rejection {
         Rejection::Forbidden(_) => Box::new(text(StatusCode::FORBIDDEN)),
-        Rejection::UnknownTeam(_) => {
-            Box::new(ErrorCode::TeamNotFound.mark(text(StatusCode::NOT_FOUND)))
-        }
+        Rejection::UnknownTeam(_) => Box::new(problem::mark(
+            ErrorCode::TeamNotFound,
+            text(StatusCode::NOT_FOUND),
+        )),
         Rejection::Unmet(it) => unmet(it),
         Rejection::Refused(it) => refused(it),
     }
@@ -236,7 +237,10 @@ fn refused(refusal: &Refusal) -> Box<Reply> {
             (StatusCode::BAD_REQUEST, ErrorCode::InvalidJob)
         }
     };
-    Box::new(code.mark(reply::text(status, refusal.to_string())))
+    Box::new(problem::mark(
+        code,
+        reply::text(status, refusal.to_string()),
+    ))
 }
 
 fn unmet(unmet: &Unmet) -> Box<Reply> {

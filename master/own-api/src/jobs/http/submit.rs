@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_http::problem::ErrorCode;
+use caprock_http::problem::{self, ErrorCode};
 use caprock_http::{Reply, reply};
 use caprock_job_file::Found;
 use caprock_job_runner::access::Judge;
@@ -173,7 +173,10 @@ fn warning_about_output(teams: &Teams, spec: &Spec) -> Option<String> {
 }
 
 fn invalid(text: impl Into<String>) -> Box<Reply> {
-    Box::new(ErrorCode::InvalidJob.mark(reply::bad_request(text)))
+    Box::new(problem::mark(
+        ErrorCode::InvalidJob,
+        reply::bad_request(text),
+    ))
 }
 
 fn describe_submission(ids: &[JobId]) -> Vec<Audited> {
