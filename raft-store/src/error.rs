@@ -338,7 +338,7 @@ pub enum MemberError {
         key: crate::MissingKey,
     },
     /// Another change is in progress.
-    #[error("another membership change is in progress; try again when it has finished")]
+    #[error("another membership change is in progress, and has to finish first")]
     InProgress,
     /// The change may or may not have been made.
     #[error("the outcome of the change is unknown: {reason}")]

@@ -184,10 +184,10 @@ impl Node {
         let report = self.followers.replicas.reports().remove(&member_id);
         let report = report.filter(|report| report.state != ReplicationState::Current);
         let reason = match (problem, report) {
-            (Unusable::Behind, Some(report)) => format!("it {report}; wait until it has caught up"),
-            (Unusable::Behind, None) => format!("it {problem}; wait until it has caught up"),
+            (Unusable::Behind, Some(report)) => format!("it {report}, and has to catch up first"),
+            (Unusable::Behind, None) => format!("it {problem}, and has to catch up first"),
             (Unusable::Silent, _) => format!(
-                "it {problem}, so its vote would be missing; start it and try again, or use --force"
+                "it {problem}, so its vote would be missing; start it, or promote it with --force"
             ),
             (Unusable::Differs, _) => format!("it {problem}; remove it"),
             (Unusable::LacksKey(key), _) if key.needs_restart() => {

@@ -17,8 +17,6 @@ use crate::{IdentityError, JoinToken, LocalCertificate, Request, sha256};
 
 /// The metadata key in which a follower returns the leader's address.
 pub const LEADER: &str = "caprock-leader";
-/// The message of a master that knows no leader.
-pub const NO_LEADER: &str = "there is no leader at the moment";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay between attempts to join.
@@ -103,12 +101,17 @@ impl Masters {
             if !asked.insert(address.clone()) {
                 continue;
             }
-            let answer = async { call(self.connect(&address).await?, request.clone()).await };
+            let answer = async {
+                let client = self.connect(&address).await?;
+                Ok::<_, Status>(call(client, request.clone()).await)
+            };
             let answer = tokio::time::timeout(CALL_TIMEOUT, answer);
-            let status = match answer.await {
-                Ok(Ok(answer)) => return Ok(answer.into_inner()),
-                Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("the request timed out"),
+            let (is_response, status) = match answer.await {
+                Ok(Ok(Ok(answer))) => return Ok(answer.into_inner()),
+                // A status has a source only if the connection has failed.
+                Ok(Ok(Err(status))) => (std::error::Error::source(&status).is_none(), status),
+                Ok(Err(status)) => (false, status),
+                Err(_) => (false, Status::deadline_exceeded("the request timed out")),
             };
             if let Some(leader) = status.metadata().get(LEADER)
                 && let Ok(leader) = leader.to_str()
@@ -119,8 +122,8 @@ impl Masters {
             if is_final(&status) {
                 return Err(IdentityError::Refused(status.message().to_owned()));
             }
-            // This says more than that a later master is down.
-            if status.message() == NO_LEADER {
+            // A response that names no other leader says more than that a later master is down.
+            if is_response && !status.metadata().contains_key(LEADER) {
                 leaderless = Some(last.clone());
             }
         }

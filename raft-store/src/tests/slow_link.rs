@@ -92,7 +92,7 @@ async fn snapshot_resumes_after_each_reset_while_the_log_grows() {
         until("progress", || snapshot().is_some_and(|it| it.0 >= reached)).await;
         let refusal = store.promote(2, false).await.unwrap_err();
         assert!(
-            refusal.to_string().contains("wait until it has caught up"),
+            refusal.to_string().contains("has to catch up first"),
             "{refusal}"
         );
         for _ in 0..21 {

@@ -170,15 +170,6 @@ fn text(error: &ClientError) -> String {
     }
 }
 
-/// Removes the leader's advice to wait or retry, because the command does both by itself.
-fn without_retry_advice(text: &str) -> &str {
-    let is_retry = |advice: &str| advice.contains("try again") || advice.starts_with("wait until");
-    match text.rsplit_once("; ") {
-        Some((reason, advice)) if is_retry(advice) => reason,
-        _ => text,
-    }
-}
-
 /// Prints what the command is waiting for, on each change and periodically.
 #[derive(Default)]
 struct Progress {
@@ -187,7 +178,6 @@ struct Progress {
 
 impl Progress {
     fn tell(&mut self, text: &str) {
-        let text = without_retry_advice(text);
         let known = self.reported.as_ref();
         let pause = |reported: &str| if reported == text { REPEAT } else { GAP };
         if known.is_some_and(|(reported, at)| at.elapsed() < pause(reported)) {
@@ -195,24 +185,5 @@ impl Progress {
         }
         eprintln!("waiting: {text}");
         self.reported = Some((text.to_owned(), Instant::now()));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn progress_omits_only_the_advice_to_retry() {
-        for text in [
-            "reason",
-            "reason; start it and try again, or use --force",
-            "reason; try again when it has finished",
-            "reason; wait until it has caught up",
-        ] {
-            assert_eq!(without_retry_advice(text), "reason");
-        }
-        let other = "reason; remove it";
-        assert_eq!(without_retry_advice(other), other);
     }
 }

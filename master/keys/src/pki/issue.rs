@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use caprock_master_state::audit::{self, Requester};
 use caprock_master_state::machine::Leading;
-use caprock_pki::client::{LEADER, NO_LEADER, role_to_proto};
+use caprock_pki::client::{LEADER, role_to_proto};
 use caprock_pki::{IdentityError, sha256};
 use caprock_process::clock;
 use caprock_proto::caprock::identity::{Issued, TrustBundle};
@@ -128,7 +128,7 @@ pub(crate) fn check_leads(pki: &Pki) -> Result<(), Status> {
     }
     let mut status = Status::unavailable(match &now {
         Leadership::Following(leader) => format!("member {} leads", leader.member_id),
-        _ => NO_LEADER.to_owned(),
+        _ => "there is no leader at the moment".to_owned(),
     });
     if let Some(leader) = now.leader()
         && let Ok(address) = leader.address.parse()
