@@ -12,6 +12,7 @@ mod change;
 mod drains;
 mod edits;
 mod forbidden;
+mod growth;
 mod guarded;
 mod host_paths;
 mod judge;

@@ -82,6 +82,11 @@ pub enum Forbidden {
     Role(Invalid),
     #[error("Not authorized to use role '{0}': it belongs to the team '{1}', and the job to '{2}'")]
     RoleOfOtherTeam(String, String, String),
+    #[error(
+        "Not authorized to grow in role '{0}', which no longer belongs to the job's team: keep the \
+         job's size, or submit it with one of the team's roles"
+    )]
+    GrowthInFormerRole(String),
     #[error("Not authorized to create volumes in role '{0}': ask for the ACL action '{1}'")]
     Volumes(String, Action),
     #[error(

@@ -9,6 +9,7 @@ use caprock_model::team::{self, Teams};
 use caprock_registry::Registry;
 
 use super::change::{Change, Request};
+use super::growth::can_hold_more;
 use super::{Forbidden, Rejection, owns_environment};
 use crate::runner::Jobs;
 use crate::runner::requests::submit::invalid;
@@ -219,7 +220,7 @@ impl Judge<'_> {
             return Err(Forbidden::Priority(*priority));
         }
         self.check_environment(before, spec)?;
-        self.check_role(jobs, spec)?;
+        self.check_role(jobs, before, spec)?;
         let role = jobs.roles.role_of(spec);
         let mut actions = [Action::ReserveResources, Action::CreateVolumes].into_iter();
         match actions.find(|action| spec.is_stateful() && denies(*action, role)) {
@@ -241,14 +242,23 @@ impl Judge<'_> {
     }
 
     /// Checks that the role belongs to the job's team, so that the team's quota binds the job. A
-    /// service keeps a role that has passed to another team.
-    fn check_role(&self, jobs: &Jobs, spec: &Spec) -> Result<(), Forbidden> {
+    /// service keeps a role that has passed to another team, but cannot grow in it.
+    fn check_role(&self, jobs: &Jobs, before: Option<&Spec>, spec: &Spec) -> Result<(), Forbidden> {
         let (role, team) = (jobs.roles.role_of(spec), spec.team());
         let replaced = jobs.jobs.spec_replaced_by(spec);
-        let owner = match replaced.is_some_and(|it| jobs.roles.role_of(it) == role) {
-            true => team,
-            false => self.rights.teams().of_role(role),
-        };
+        let mut owner = self.rights.teams().of_role(role);
+        if let Some(replaced) =
+            replaced.filter(|it| owner != team && jobs.roles.role_of(it) == role)
+        {
+            let is_larger = match before {
+                Some(before) => can_hold_more(spec, before),
+                None => can_hold_more(&jobs.jobs.as_update(spec.clone()), replaced),
+            };
+            if is_larger {
+                return Err(Forbidden::GrowthInFormerRole(role.to_owned()));
+            }
+            owner = team;
+        }
         let is_allowed = (team.is_none() && role == jobs.roles.default_role())
             || (self.rights).allows_in(Action::RegisterFrameworks, owner, Some(role));
         if !is_allowed {
@@ -344,6 +354,7 @@ impl Judge<'_> {
 /// Adds why a request that names no definition is judged like a submission.
 fn explained(change: &Change<'_>, forbidden: Forbidden) -> Forbidden {
     match change.before != change.after && change.is_growth() {
+        _ if matches!(forbidden, Forbidden::GrowthInFormerRole(_)) => forbidden,
         true if change.is_previous => Forbidden::GrowthOfPrevious(Box::new(forbidden)),
         true => Forbidden::Growth(Box::new(forbidden)),
         false => forbidden,

@@ -15,8 +15,8 @@ use caprock_registry::{Limits, Registry};
 
 use super::rollouts::web;
 use super::world::{World, spec};
-use crate::Action;
 use crate::runner::access::{Edit, Forbidden, Guarded, Judge, Rejection};
+use crate::{Action, Submission};
 
 /// `ann` is a submitter in `shop`, and `ben` in `blog`.
 fn teams() -> Arc<Teams> {
@@ -161,6 +161,39 @@ fn late_retry_gets_its_first_deployment_and_undoes_nothing() {
         [1, 1, 2, 1]
     );
     assert_eq!(world.detail(JobId(1)).spec.command, "ok 9002");
+}
+
+#[test]
+fn service_in_the_role_of_another_team_can_change_but_not_grow() {
+    let mut world = World::new(&[8]);
+    let of = |command, count| Spec {
+        role: Some("blog".to_owned()),
+        ..in_team("shop", web(command, count))
+    };
+    let earlier = Submission {
+        specs: vec![of("ok 9000", 2)],
+        ..Submission::default()
+    };
+    let id = world.jobs.submit(world.now, earlier).unwrap()[0];
+    let larger = Spec {
+        cpus: 2.5,
+        ..of("ok 9000", 2)
+    };
+    let mut kept_count = Spec {
+        cpus: of("", 1).cpus * 2.0,
+        ..of("ok 9000", 1)
+    };
+    kept_count.service.as_mut().unwrap().keep_count = true;
+    for spec in [of("ok 9000", 3), larger, kept_count] {
+        let refused = forbidden(submit(&mut world, "ann", spec));
+        assert!(matches!(refused, Forbidden::GrowthInFormerRole(_)));
+    }
+    let refused = forbidden(act(&mut world, "ann", id, Action::Scale(3)));
+    assert!(matches!(refused, Forbidden::GrowthInFormerRole(_)));
+
+    submit(&mut world, "ann", of("ok 9001", 2)).unwrap();
+    act(&mut world, "ann", id, Action::Scale(1)).unwrap();
+    submit(&mut world, "ann", in_team("shop", web("ok 9001", 3))).unwrap();
 }
 
 /// Scaling skipped the checks of a registration (hashicorp/nomad#9758).
