@@ -103,8 +103,19 @@ async fn person_has_only_the_rights_of_teams_and_loses_them_when_revoked() -> Re
     cluster
         .until("cat events && test ! -e closed", "SUBSCRIBED")
         .await;
+    fs::write(
+        cluster.path("lab.yaml"),
+        "{name: lab, command: sleep 9, identity: true}",
+    )?;
     cluster
-        .output("caprock user revoke oidc:Dora@example.com")
+        .output(&with_token("Dora", "job submit lab.yaml"))
+        .await?;
+    cluster
+        .output("caprock team update shop --jobs-submit-jobs")
+        .await?;
+    let revoke = "caprock user revoke oidc:Dora@example.com 2>&1";
+    cluster
+        .prints(revoke, "their team's jobs: 2 (lab@shop). Stop")
         .await?;
     cluster
         .fails(&with_token("Dora", "job list"), "has revoked")

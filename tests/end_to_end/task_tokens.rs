@@ -183,6 +183,9 @@ async fn job_submits_jobs_only_if_its_team_allows_it_and_gets_rs256_tokens() -> 
     cluster
         .prints("caprock job status step@shop", "succeeded")
         .await?;
+    cluster
+        .prints("caprock job list --all --submitter admin", "step")
+        .await?;
     let keys = format!("{CURL} https://$GATEWAY/.well-known/jwks.json");
     cluster.prints(&keys, "RS256").await?;
     cluster.prints("caprock secret list -o json", "[]").await

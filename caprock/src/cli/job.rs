@@ -57,7 +57,7 @@ pub enum JobCommand {
         /// Include finished jobs
         #[arg(long)]
         all: bool,
-        /// List only the jobs whose current definition this principal has submitted
+        /// List only the jobs whose current definition this principal or its jobs have submitted
         #[arg(long, value_name = "PRINCIPAL")]
         submitter: Option<String>,
         #[command(flatten)]

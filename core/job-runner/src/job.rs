@@ -141,6 +141,8 @@ pub struct Job {
     pub is_on_hold: bool,
     /// The authenticated submitter, if any.
     pub principal: Option<String>,
+    /// If the submitter is another job, the principal that has submitted the first such job.
+    pub on_behalf_of: Option<String>,
     /// The idempotency key of the last submission.
     pub key: String,
     /// The idempotency key of the last [`crate::Action`].
@@ -202,6 +204,7 @@ impl Job {
             phase: Phase::Active,
             is_on_hold: false,
             principal: None,
+            on_behalf_of: None,
             key: String::new(),
             action_key: String::new(),
             after: Vec::new(),

@@ -203,6 +203,8 @@ pub struct JobRecord {
     #[serde(default, skip_serializing_if = "is_default")]
     pub principal: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
+    pub on_behalf_of: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub key: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<DependencyRecord>,

@@ -99,7 +99,10 @@ async fn of_task(secrets: &SecretStore, token: &str) -> Result<Bearer, Refusal> 
     Ok(Bearer {
         principal: Ok(principal),
         warning: None,
-        run: Some(Run(format!("task {}", task.task_id))),
+        run: Some(Run {
+            description: format!("task {}", task.task_id),
+            job: Some(task.caller.job_id()),
+        }),
     })
 }
 
@@ -129,7 +132,10 @@ fn of_caller(secrets: &SecretStore, caller: &Caller, is_open: bool) -> Result<Be
     Ok(Bearer {
         principal: Ok(principal.clone()),
         warning,
-        run: caller.run.clone().map(Run),
+        run: caller.run.clone().map(|description| Run {
+            description,
+            job: None,
+        }),
     })
 }
 

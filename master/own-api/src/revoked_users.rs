@@ -1,9 +1,11 @@
 //! The JSON API behind `caprock user`, which ends the access of a person or a pipeline.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use caprock_auth::names::{self, PERSON, PIPELINE};
 use caprock_http::reply;
+use caprock_jobs::JobId;
 use caprock_master_access::Caller;
 use caprock_master_state::audit::{self, Requester};
 use caprock_process::clock;
@@ -18,6 +20,9 @@ use crate::api::{Answer, Json, NoQuery, Path, Query, State};
 use crate::jobs::JobContext;
 
 const PRINCIPAL_BYTES_MAX: usize = 255;
+/// The response to a revocation waits this long for the job runner.
+const JOBS_TIMEOUT: Duration = Duration::from_secs(3);
+const NAMED_JOBS_MAX: usize = 100;
 
 /// The people and pipelines whose tokens are refused.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -37,7 +42,7 @@ pub struct RevokedUser {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChangedUser {
     pub principal: String,
-    /// Why the name may be misspelled.
+    /// The user's jobs that can still change other jobs, or why the name may be misspelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
@@ -80,13 +85,42 @@ pub(crate) async fn revoke(
         revoked_ms: clock::wall().0,
         revoked_by: caller.principal().unwrap_or_default().to_owned(),
     });
-    commit(
-        &master,
-        &caller,
-        command,
-        ChangedUser { principal, warning },
-    )
-    .await
+    let response = |warning| ChangedUser {
+        principal: principal.clone(),
+        warning,
+    };
+    if !caller
+        .teams()
+        .iter()
+        .any(|team| team.policy.jobs_submit_jobs)
+    {
+        return commit(&master, &caller, command, response(warning)).await;
+    }
+    // The jobs are read afterwards, so that the runner cannot delay the revocation, and so that the
+    // list includes the last submission. A retry gets only the general warning.
+    let list = format!("'caprock job list --submitter {principal}'");
+    let general = format!("jobs with 'identity' may still change their team's jobs: see {list}");
+    let general = Vec::from_iter(warning.iter().cloned().chain([general])).join("; ");
+    let committed = commit(&master, &caller, command, response(Some(general))).await?;
+    let name = principal.clone();
+    let read = (master.jobs).read_as(&caller, None, move |jobs, _| jobs.submitting_jobs_of(&name));
+    let Ok(Some(jobs)) = tokio::time::timeout(JOBS_TIMEOUT, read).await else {
+        return Ok(committed);
+    };
+    Ok(Json::of(&response(describe_jobs(&jobs, &list).or(warning))))
+}
+
+fn describe_jobs(jobs: &[(JobId, String)], list: &str) -> Option<String> {
+    let (named, rest) = jobs.split_at(jobs.len().min(NAMED_JOBS_MAX));
+    let mut names = Vec::from_iter(named.iter().map(|(id, name)| format!("{id} ({name})")));
+    names.extend((!rest.is_empty()).then(|| format!("and {} more", rest.len())));
+    (!jobs.is_empty()).then(|| {
+        format!(
+            "these jobs of the user keep running, and can still change their team's jobs: {}. Stop \
+             them with 'caprock job cancel ID'; {list} lists all jobs of the user",
+            names.join(", ")
+        )
+    })
 }
 
 pub(crate) async fn restore(

@@ -236,6 +236,7 @@ impl Jobs {
         let spec = within_team_limits(parent.spec_of_runs(), &self.teams);
         let child = Job {
             principal: parent.principal.clone(),
+            on_behalf_of: parent.on_behalf_of.clone(),
             started_by: Some(id),
             ..Job::new(Arc::new(spec), now)
         };

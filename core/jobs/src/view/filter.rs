@@ -15,7 +15,7 @@ pub struct Filter {
     /// The job has this name, which may include its team.
     pub name: Option<String>,
     pub user: Option<String>,
-    /// This principal has submitted the job's current definition.
+    /// This principal has submitted the job's current definition, itself or through its jobs.
     pub submitter: Option<String>,
     /// The job has each of these labels, given as `KEY=VALUE`, or as `KEY` for any value.
     pub labels: Vec<String>,

@@ -21,7 +21,7 @@ use caprock_jobs::{JobId, Rules};
 use caprock_master_access::{Caller, Selection};
 use caprock_master_api::headers::idempotency_key;
 use caprock_master_driver::jobs::{LastKnown, Trace};
-use caprock_master_state::audit::Requester;
+use caprock_master_state::audit::{Requester, Run};
 use caprock_master_state::idempotency::Claim;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::AuditRecord;
@@ -178,7 +178,13 @@ impl Request {
     /// Combines a precondition with the idempotency key of the request.
     fn edit(&self, precondition: Precondition) -> Answer<Edit> {
         let key = self.stored_key()?;
-        Ok(Edit { precondition, key })
+        let run = self.parts.extensions.get::<Run>();
+        let sender = run.and_then(|run| run.job).map(JobId);
+        Ok(Edit {
+            precondition,
+            key,
+            sender,
+        })
     }
 
     /// Returns the key to store in a job's record, which recognises a retry after its receipt has

@@ -40,7 +40,11 @@ tokio::task_local! {
 
 /// What a token says about the run of a pipeline, or the task, that sends a request.
 #[derive(Debug, Clone)]
-pub struct Run(pub String);
+pub struct Run {
+    pub description: String,
+    /// The ID of the task's job.
+    pub job: Option<u64>,
+}
 
 /// The sender of a request.
 #[derive(Debug, Default)]
@@ -94,7 +98,7 @@ impl Requester {
     /// Returns the same sender, with the run that its token names.
     pub fn with_run(&self, run: &Run) -> Self {
         let mut sender = self.with_claim(self.claim.clone());
-        sender.origin.get_or_insert_default().run = clipped(&run.0);
+        sender.origin.get_or_insert_default().run = clipped(&run.description);
         sender
     }
 

@@ -16,12 +16,17 @@ use super::{Guarded, Rejection};
 use crate::job::{Job, Phase};
 use crate::runner::{Action, Submission};
 
+/// The first log revision whose leaders keep `on_behalf_of` in the record of a job.
+const ON_BEHALF_REVISION: u32 = 9;
+
 /// What all edits have in common.
 #[derive(Clone, Debug, Default)]
 pub struct Edit {
     pub precondition: Precondition,
     /// The idempotency key. If it is empty, every attempt counts as a new request.
     pub key: String,
+    /// The job whose token the request has.
+    pub sender: Option<JobId>,
 }
 
 /// Each edit fails with a [`Rejection`], and has then changed nothing.
@@ -48,6 +53,10 @@ impl Guarded<'_> {
             .collect();
         let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs, &jobs.teams));
         let submitter = principal.clone();
+        let sender = edit.sender.and_then(|id| jobs.jobs.get(&id));
+        let sender = sender.filter(|_| jobs.mode.supports(ON_BEHALF_REVISION));
+        let on_behalf_of =
+            sender.and_then(|it| it.on_behalf_of.as_ref().or(it.principal.as_ref()).cloned());
         let ids = jobs.submit(
             now,
             Submission {
@@ -56,6 +65,9 @@ impl Guarded<'_> {
                 key,
             },
         )?;
+        for id in ids.iter().filter(|_| !is_retry) {
+            jobs.jobs[id].on_behalf_of.clone_from(&on_behalf_of);
+        }
         for change in count_changes.iter().filter(|_| !is_retry) {
             (jobs.jobs[&change.id].timeline.scaled_by).clone_from(&submitter);
         }

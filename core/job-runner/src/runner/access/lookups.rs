@@ -167,6 +167,21 @@ impl Guarded<'_> {
         Usage { totals, rights }
     }
 
+    /// Returns the unfinished jobs of a principal whose tokens can change the jobs of their team,
+    /// with their qualified names.
+    pub fn submitting_jobs_of(&self, principal: &str) -> Vec<(JobId, String)> {
+        let judge = self.judge();
+        let can_submit = |spec: &Spec| {
+            let team = judge.rights.teams().get(spec.team());
+            spec.identity.is_some() && team.is_some_and(|team| team.policy.jobs_submit_jobs)
+        };
+        let jobs = self.jobs().jobs.unfinished();
+        jobs.filter(|job| job.is_from(principal) && judge.sees(&job.spec))
+            .filter(|job| job.specs().any(|spec| can_submit(spec)))
+            .map(|job| (job.id, job.spec.qualified_name()))
+            .collect()
+    }
+
     /// Returns which unfinished jobs use which secrets.
     pub fn secret_uses(&self) -> SecretUses {
         let (specs, rights) = (

@@ -96,6 +96,7 @@ impl Job {
             id: self.id,
             phase: self.phase,
             principal: self.principal.clone(),
+            on_behalf_of: self.on_behalf_of.clone(),
             key: self.key.clone(),
             action_key: self.action_key.clone(),
             started_by: self.started_by,

@@ -8,7 +8,7 @@ use caprock_access::{Common, Rights};
 use caprock_jobs::JobId;
 use caprock_jobs::api::Precondition;
 use caprock_jobs::spec::Spec;
-use caprock_jobs::view::Detail;
+use caprock_jobs::view::{Detail, Filter};
 use caprock_model::team::{Permissions, Team, Teams};
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::{Limits, Registry};
@@ -132,6 +132,37 @@ fn only_those_who_may_change_a_service_inherit_its_user() {
         });
         assert_eq!(user.as_deref(), expected);
     }
+}
+
+#[test]
+fn jobs_that_jobs_submit_stay_those_of_the_person_until_another_replaces_them() {
+    let mut world = World::new(&[8]);
+    let named = |name: &str| Spec {
+        name: name.to_owned(),
+        ..in_team("shop", web("ok 9000", 1))
+    };
+    let mut sender = submit(&mut world, "ann", named("notebook")).ok();
+    for name in ["driver", "workers"] {
+        let edit = Edit {
+            sender,
+            ..Edit::default()
+        };
+        let submitted = by(&mut world, "ops", |jobs, now| {
+            jobs.submit(now, vec![named(name)], &edit)
+        });
+        sender = submitted.unwrap().ids.pop();
+        world.elect();
+    }
+    submit(&mut world, "ops", named("driver")).unwrap();
+    let filter = Filter {
+        submitter: Some("ann".to_owned()),
+        ..Filter::default()
+    };
+    let found = world.jobs.select(&filter, |_| true);
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|it| &it.name)),
+        ["notebook", "workers"]
+    );
 }
 
 /// A client finds its own deployment even if the receipt of its request has expired.

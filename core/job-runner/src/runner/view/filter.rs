@@ -21,7 +21,7 @@ fn matches(filter: &Filter, job: &Job) -> bool {
     };
     let has_name =
         |name: &String| caprock_model::team::resolve(name, spec.team()) == spec.qualified_name();
-    let is_from = |name: &str| job.principal.iter().any(|own| names::same(own, name));
+    let is_from = |name: &str| job.is_from(name);
     filter.name.as_ref().is_none_or(has_name)
         && filter.user.as_ref().is_none_or(|user| *user == spec.user)
         && filter.submitter.as_deref().is_none_or(is_from)
@@ -30,6 +30,16 @@ fn matches(filter: &Filter, job: &Job) -> bool {
             true => filter.all || !job.phase.is_finished(),
             false => filter.states.contains(&state(job, &counts(job))),
         }
+}
+
+impl Job {
+    /// Returns whether a principal has submitted the current definition, itself or through jobs.
+    pub(crate) fn is_from(&self, principal: &str) -> bool {
+        self.principal
+            .iter()
+            .chain(&self.on_behalf_of)
+            .any(|own| names::same(own, principal))
+    }
 }
 
 impl Jobs {

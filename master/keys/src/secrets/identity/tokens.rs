@@ -205,6 +205,10 @@ impl TaskCaller {
         team::stored(&self.0.team)
     }
 
+    pub fn job_id(&self) -> u64 {
+        self.0.job_id
+    }
+
     /// Returns the principal of its job, under which its requests are queued and limited.
     pub fn client_name(&self) -> String {
         format!("{}{}", names::JOB, team::qualify(&self.0.job, self.team()))

@@ -24,7 +24,7 @@ pub(crate) struct ListQuery {
     name: Option<String>,
     /// The job has this user.
     user: Option<String>,
-    /// This principal has submitted the job's current definition.
+    /// This principal has submitted the job's current definition, itself or through its jobs.
     submitter: Option<String>,
     /// The job has each of these labels: `KEY=VALUE` or `KEY`.
     label: Vec<String>,
