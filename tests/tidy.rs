@@ -366,6 +366,75 @@ fn only_the_verifier_of_tokens_creates_a_bearer() {
     );
 }
 
+/// Returns the lines of product code that match. The simulators' oracles are left out, because
+/// they are deliberately independent of the product.
+fn product_code_where(matches: impl Fn(&str, &str) -> bool) -> Vec<String> {
+    let mut found = Vec::new();
+    for (path, text) in sources() {
+        if is_test(&path) || path.starts_with("chaos/") {
+            continue;
+        }
+        for (number, line) in product_lines(&text) {
+            if !line.trim_start().starts_with("//") && matches(&path, line) {
+                found.push(format!("{path}:{number}"));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn only_the_contract_of_a_job_task_spells_its_names_and_splits_its_ids() {
+    let is_contract = |path: &str| {
+        let name = path.strip_prefix("core/model/src/");
+        name.is_some_and(|it| it.starts_with("job_task/") || ["exit.rs", "team.rs"].contains(&it))
+    };
+    let mut contract = sources();
+    contract.retain(|(path, _)| is_contract(path));
+    let mut names = names_between(&contract, ": &str = ", ';');
+    names.retain(|it| it.to_lowercase().contains("caprock"));
+    assert!(names.contains("\"caprock_job_version\""), "{names:?}");
+    let splits_id = |line: &str| {
+        let (receiver, arguments) = line.split_once("split").unwrap_or_default();
+        let mut words = receiver.split(|c: char| !c.is_alphanumeric());
+        arguments.contains("'.')") && words.any(|it| ["id", "task", "sidecar"].contains(&it))
+    };
+    assert!(splits_id("let job = task.id.rsplit('.').nth(2);"));
+    let problems = product_code_where(|path, line| {
+        let spells = line.contains('"') && names.iter().any(|it| line.contains(it));
+        !is_contract(path) && (spells || splits_id(line) || line.contains("\"jobs.{"))
+    });
+    assert_none(&problems, "use caprock_model::job_task in");
+}
+
+#[test]
+fn job_runner_is_a_special_framework_only_in_the_listed_places() {
+    let allowed = [
+        // Subscription, and the name and lifetime of the framework.
+        "core/discovery/src/holders.rs",
+        "core/leader/src/agents/impostors.rs",
+        "core/leader/src/frameworks/",
+        "core/leader/src/input.rs",
+        "core/registry/src/quarantine",
+        "master/driver/src/jobs/session.rs",
+        "master/own-api/src/console/effects.rs",
+        // Claims and allocation.
+        "core/explain/",
+        "core/leader/src/allocate/",
+        "core/leader/src/claims/",
+        "core/leader/src/limits.rs",
+        // Decoding, of tasks and of their references to secrets.
+        "core/agent/src/framework.rs",
+        "core/registry/src/framework.rs",
+        "core/registry/src/job_tasks.rs",
+        "master/keys/src/secrets/grpc.rs",
+    ];
+    let problems = product_code_where(|path, line| {
+        line.contains("is_job_runner") && !allowed.iter().any(|it| path.starts_with(it))
+    });
+    assert_none(&problems, "ask for the task's JobTask instead");
+}
+
 /// Returns the rows of the two tables in docs/internals/specification.md: the guarantees, and the
 /// deliberate faults that were shown to violate each.
 fn specification() -> (Vec<String>, Vec<String>) {

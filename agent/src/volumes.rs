@@ -14,7 +14,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use caprock_agent_core::{Volume, VolumeDisk, VolumeMount};
-use caprock_model::task::is_job_volume;
+use caprock_model::job_task::JobVolumeId;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
 
 use crate::container::account::Account;
@@ -225,7 +225,7 @@ fn give_to_task(path: &Path, mount: &VolumeMount, account: Option<&Account>) -> 
         return Ok(());
     }
     own(path, account)?;
-    if account.is_some_and(|it| it.uid != 0) && is_job_volume(&mount.volume.id) {
+    if account.is_some_and(|it| it.uid != 0) && JobVolumeId::parse(&mount.volume.id).is_some() {
         let mode = fs::metadata(path)?.permissions().mode();
         fs::set_permissions(path, fs::Permissions::from_mode(mode & !0o007))?;
     }

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use caprock_model::job_task::Signals;
 use caprock_runtime::Bundle;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
@@ -14,15 +15,6 @@ use crate::processes::{self, Process};
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(10);
 const END_POLL: Duration = Duration::from_millis(5);
 
-/// A task's variable that names the signal that replaces SIGTERM.
-const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
-/// A task's variable that names the signal that announces its time limit.
-const WARN_SIGNAL: &str = "CAPROCK_WARN_SIGNAL";
-/// A task's variable that names another one, which marks the processes that get that signal.
-const WARN_MARK: &str = "CAPROCK_WARN_MARK";
-/// The variables that this module reads from the launch information of a container.
-pub const VARIABLES: [&str; 3] = [STOP_SIGNAL, WARN_SIGNAL, WARN_MARK];
-
 /// Returns the signal that a container's environment chooses for a graceful stop, if any.
 pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
     stop_signal_in(&run.read_spec().ok()?.environment)
@@ -30,17 +22,11 @@ pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
 
 /// Returns the same for a container that has not started.
 pub fn stop_signal_in(environment: &[(String, String)]) -> Option<Signal> {
-    chosen(environment, STOP_SIGNAL)
+    named(Signals::decode(environment).stop?, false)
 }
 
-fn variable(environment: &[(String, String)], wanted: &str) -> Option<String> {
-    let (_, value) = environment.iter().rfind(|(name, _)| name == wanted)?;
-    Some(value.clone())
-}
-
-fn chosen(environment: &[(String, String)], wanted: &str) -> Option<Signal> {
-    let name = variable(environment, wanted)?;
-    match name.strip_prefix("SIG").unwrap_or(&name) {
+fn named(name: &str, is_warning: bool) -> Option<Signal> {
+    match name.strip_prefix("SIG").unwrap_or(name) {
         "HUP" => Some(Signal::HUP),
         "INT" => Some(Signal::INT),
         "QUIT" => Some(Signal::QUIT),
@@ -50,7 +36,7 @@ fn chosen(environment: &[(String, String)], wanted: &str) -> Option<Signal> {
         "WINCH" => Some(Signal::WINCH),
         "PWR" => Some(Signal::POWER),
         // Batch scripts may also ask for these as a warning.
-        _ if wanted != WARN_SIGNAL => None,
+        _ if !is_warning => None,
         "ABRT" => Some(Signal::ABORT),
         "ALRM" => Some(Signal::ALARM),
         "CONT" => Some(Signal::CONT),
@@ -128,7 +114,8 @@ pub fn send_to_programs(container: Processes, signal: Signal) {
 /// has started get the signal instead.
 pub fn send_warning(run: &RunDir, container: Processes) {
     let environment = run.read_spec().map(|it| it.environment).unwrap_or_default();
-    let Some(signal) = chosen(&environment, WARN_SIGNAL) else {
+    let chosen = Signals::decode(&environment);
+    let Some(signal) = chosen.warning.and_then(|name| named(name, true)) else {
         return;
     };
     let below = members::of(run, container.launcher);
@@ -137,8 +124,8 @@ pub fn send_warning(run: &RunDir, container: Processes) {
         return;
     }
     let is_wrapper = |pid| processes::is_shell_without_trap(pid, signal.as_raw());
-    let mains = match variable(&environment, WARN_MARK) {
-        Some(mark) => topmost(&below, |pid| processes::has_variable(pid, &mark)),
+    let mains = match chosen.warning_mark {
+        Some(mark) => topmost(&below, |pid| processes::has_variable(pid, mark)),
         None => vec![container.command],
     };
     let all = mains

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use caprock_agent_core::LaunchSpec;
 use caprock_model::ContainerId;
-use caprock_model::secrets::{IDENTITY_PREFIX, IDENTITY_VARIABLE, TOKEN_FILE};
+use caprock_model::job_task::PseudoSecret;
+use caprock_model::secrets::{IDENTITY_VARIABLE, TOKEN_FILE};
 use caprock_proto::caprock::secrets::{IdentityFiles, IdentityRequest, ResolveRequest};
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_runtime::Mount;
@@ -115,12 +116,8 @@ pub(super) fn mount(run: &RunDir) -> Option<Mount> {
 }
 
 fn asks_for_identity(variable: &Variable) -> bool {
-    let reference = variable
-        .secret
-        .as_ref()
-        .and_then(|it| it.reference.as_ref());
-    variable.name == IDENTITY_VARIABLE
-        && reference.is_some_and(|it| it.name.starts_with(IDENTITY_PREFIX))
+    let secret = variable.secret.as_ref().and_then(PseudoSecret::decode);
+    variable.name == IDENTITY_VARIABLE && matches!(secret, Some(PseudoSecret::Identity(_)))
 }
 
 impl Containerizer {

@@ -1,4 +1,4 @@
-//! Fills in the templates of a job's files and variables. [`caprock_model::template`] describes how
+//! Fills in the templates of a job's files and variables. [`caprock_model::job_task`] describes how
 //! they travel in a task.
 
 use std::collections::BTreeMap;
@@ -6,10 +6,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use caprock_agent_core::LaunchSpec;
-use caprock_model::template::{
-    ARGUMENT, DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, FILE_MODE, INPUT, Part, Placeholder,
-    REFERENCE,
-};
+use caprock_model::job_task::{PseudoSecret, Setting};
+use caprock_model::template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, Part, Placeholder};
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Secret, Volume, secret};
 
@@ -80,18 +78,15 @@ impl Templates {
             Some(())
         });
         take_variables(spec, |variable| {
-            let (position, template) = carried(variable, ARGUMENT)?;
-            let position = position.parse().ok()?;
-            templates.arguments.insert(position, template.to_owned());
-            Some(())
-        });
-        take_variables(spec, |variable| {
-            let (path, mode) = carried(variable, FILE_MODE)?;
-            // A framework can write such a variable too, and must not get a set-user-ID file.
-            let mode = u32::from_str_radix(mode, 8)
-                .ok()
-                .filter(|it| *it <= 0o777)?;
-            templates.modes.insert(path.to_owned(), mode);
+            match Setting::decode(variable)? {
+                Setting::Argument { position, template } => {
+                    templates.arguments.insert(position, template.to_owned());
+                }
+                Setting::FileMode { path, mode } => {
+                    templates.modes.insert(path.to_owned(), mode);
+                }
+                Setting::TemplateInput { .. } => return None,
+            }
             Some(())
         });
         let volumes = spec
@@ -107,8 +102,10 @@ impl Templates {
     /// Removes the secrets of the templates from a launch whose references have been resolved.
     pub fn take_secrets(&mut self, spec: &mut LaunchSpec) {
         take_variables(spec, |variable| {
-            let name = variable.name.strip_prefix(INPUT)?;
-            let value = variable.secret.as_ref()?.value.as_ref()?;
+            let Setting::TemplateInput { name, secret } = Setting::decode(variable)? else {
+                return None;
+            };
+            let value = secret.value.as_ref()?;
             self.secrets.insert(name.to_owned(), value.data.clone());
             Some(())
         });
@@ -202,13 +199,6 @@ fn as_text(value: Vec<u8>) -> Result<String, Cause> {
     text.filter(|it| !it.contains('\0')).ok_or(Cause::NotText)
 }
 
-/// Returns the subject and the setting of a variable that refers to the secret `kind`.
-fn carried<'a>(variable: &'a Variable, kind: &str) -> Option<(&'a str, &'a str)> {
-    let subject = variable.name.strip_prefix(kind)?.strip_prefix('=')?;
-    let reference = variable.secret.as_ref()?.reference.as_ref()?;
-    (reference.name == kind).then(|| (subject, reference.key()))
-}
-
 /// Removes the variables that `take` accepts.
 fn take_variables(spec: &mut LaunchSpec, mut take: impl FnMut(&mut Variable) -> Option<()>) {
     if let Some(environment) = &mut spec.command.environment {
@@ -221,8 +211,12 @@ fn secret_of(volume: &mut Volume) -> Option<&mut Secret> {
 }
 
 fn take_template(secret: &mut Secret) -> Option<String> {
-    let reference = secret.reference.take_if(|it| it.name == REFERENCE)?;
-    Some(reference.key.unwrap_or_default())
+    let PseudoSecret::Template(text) = PseudoSecret::decode(secret)? else {
+        return None;
+    };
+    let text = text.to_owned();
+    secret.reference = None;
+    Some(text)
 }
 
 #[cfg(test)]
@@ -236,11 +230,11 @@ mod tests {
 
     /// Returns the variable and the file that two templates become, given the secret `key`.
     fn filled([variable, file]: [&str; 2], key: &[u8]) -> Result<(String, Bytes), String> {
-        let template = |text| json!({"reference": {"name": REFERENCE, "key": text}});
+        let template = |text| json!({"reference": {"name": "caprock:template", "key": text}});
         let input = json!({"reference": {"name": "key@shop"}});
         let command = json!({"environment": {"variables": [
             {"name": "A", "secret": template(variable)},
-            {"name": format!("{INPUT}key"), "secret": input}]}});
+            {"name": "caprock:template=key", "secret": input}]}});
         let info = json!({"type": "MESOS", "volumes": [
             {"mode": "RO", "container_path": "f", "source": {"secret": template(file)}}]});
         let mut spec = launch_spec("c");
@@ -310,9 +304,9 @@ mod tests {
             json!({"name": format!("{kind}={subject}"), "secret": {"reference": reference}})
         };
         let variables = [
-            variable(ARGUMENT, "1", "--bind={{host_address}}"),
-            variable(FILE_MODE, "a=b", "755"),
-            variable(FILE_MODE, "su", "4755"),
+            variable("caprock:argument", "1", "--bind={{host_address}}"),
+            variable("caprock:file-mode", "a=b", "755"),
+            variable("caprock:file-mode", "su", "4755"),
         ];
         let command = json!({"arguments": ["{{a}}", ""], "environment": {"variables": variables}});
         let mut spec = launch_spec("c");
@@ -320,7 +314,7 @@ mod tests {
         let templates = Templates::take(&mut spec);
         assert_eq!(templates.modes, [("a=b".to_owned(), 0o755)].into());
         // The reference that remains cannot be resolved, which fails the task.
-        assert_eq!(Vec::from_iter(spec.secret_names()), [FILE_MODE]);
+        assert_eq!(Vec::from_iter(spec.secret_names()), ["caprock:file-mode"]);
         let location = Location {
             address: None,
             host_address: "10.0.0.1",

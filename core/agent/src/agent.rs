@@ -377,18 +377,6 @@ impl Agent {
         }
     }
 
-    pub(crate) fn is_job_runner(&self, framework: &FrameworkId) -> bool {
-        let found = self.frameworks.get(framework);
-        found.is_some_and(|it| it.is_job_runner)
-    }
-
-    /// Returns the priority of an executor's tasks, if they are those of a preemptible job.
-    pub(crate) fn eviction_priority(&self, executor: &Executor) -> Option<i32> {
-        let owner = self.frameworks.get(&executor.framework_id)?;
-        let mut tasks = executor.tasks.values();
-        tasks.find_map(|task| owner.eviction_priority(task))
-    }
-
     pub(crate) fn reply(&mut self, request: RequestId, reply: Reply) {
         self.emit(Effect::Reply { request, reply });
     }

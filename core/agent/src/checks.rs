@@ -76,10 +76,10 @@ impl Agent {
     /// Returns the rules for a task's health check. The output of a check is stored in the log, so
     /// it is left out if it could contain a secret of the task or of its pod.
     pub(crate) fn check_style(&self, framework: &FrameworkId, id: &TaskId) -> Style {
-        if !self.is_job_runner(framework) {
+        let owner = self.frameworks.get(framework);
+        if owner.and_then(|it| it.task(id)?.job.as_ref()).is_none() {
             return Style::Mesos;
         }
-        let owner = self.frameworks.get(framework);
         let executor = owner.and_then(|it| it.executors.get(it.placed.get(id)?));
         let mut tasks = executor.into_iter().flat_map(|it| it.tasks.values());
         let shows_output = tasks.all(|it| TaskInfo::clone(&it.info).secret_names().is_empty());

@@ -71,7 +71,7 @@ impl Agent {
         let spec = LaunchSpec {
             container: process.container.clone(),
             framework_id: framework.to_string(),
-            is_job: owner.is_job_runner,
+            is_job: task.job.is_some(),
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),
             user: Some(
@@ -226,10 +226,10 @@ impl Agent {
             .executors
             .get(&executor)
             .is_some_and(|it| it.eviction().is_some() || it.sidecar_failure.is_some());
-        let reports_killing =
-            owner.capabilities.task_killing_state || (is_news && owner.is_job_runner);
+        let is_job = owner.task(id).is_some_and(|it| it.job.is_some());
+        let reports_killing = owner.capabilities.task_killing_state || (is_news && is_job);
         // Any stop of a preemptible task may be one for which another job waits.
-        let priority = owner.task(id).and_then(|it| owner.eviction_priority(it));
+        let priority = owner.task(id).and_then(Task::eviction_priority);
         let Some(task) = owner.task_mut(id).filter(|task| !task.is_terminal()) else {
             return;
         };
@@ -381,9 +381,7 @@ impl Agent {
         let destroyed = self
             .executor(framework, executor)
             .and_then(|found| found.termination.clone());
-        let failed_check = task
-            .failed_check()
-            .filter(|_| self.is_job_runner(framework));
+        let failed_check = task.failed_check().filter(|_| task.job.is_some());
         let failed_check = failed_check.map(str::to_owned);
         let signalled = task.process.as_ref().and_then(|it| it.signalled.clone());
         let lost = wait_status.is_none() && cause.is_none();
@@ -391,7 +389,7 @@ impl Agent {
         let termination = destroyed
             .or(outside_cause)
             .or_else(|| lost.then(Termination::launcher_killed));
-        let (exit, exited_at) = match self.is_job_runner(framework) {
+        let (exit, exited_at) = match task.job.is_some() {
             true => self.exit_report(framework, executor, id, wait_status),
             false => Default::default(),
         };

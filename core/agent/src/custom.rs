@@ -61,7 +61,8 @@ impl Agent {
         let spec = LaunchSpec {
             container: found.container.clone(),
             framework_id: framework.to_string(),
-            is_job: owner.is_job_runner,
+            // Jobs have no custom executors.
+            is_job: false,
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),
             user: Some(

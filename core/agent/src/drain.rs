@@ -78,7 +78,7 @@ impl Agent {
         for found in self.frameworks.values() {
             let tasks = found.executors.values().flat_map(|it| it.tasks.values());
             for task in tasks.filter(|task| !task.is_terminal()) {
-                let is_last = found.drains_last(task);
+                let is_last = task.drains_last();
                 (has_last, has_others) = (has_last || is_last, has_others || !is_last);
             }
         }
@@ -105,7 +105,7 @@ impl Agent {
                     .tasks
                     .iter()
                     .filter(|(_, task)| !task.is_terminal())
-                    .filter(|(_, task)| found.drains_last(task) == last)
+                    .filter(|(_, task)| task.drains_last() == last)
                 {
                     let policy = max.map(|max| self.bounded_policy(executor.kind, task, max));
                     kills.push((framework.clone(), id.clone(), policy));

@@ -89,6 +89,11 @@ impl Termination {
 }
 
 impl Executor {
+    /// Returns the priority of its tasks, if they are those of a preemptible job.
+    pub(crate) fn eviction_priority(&self) -> Option<i32> {
+        self.tasks.values().find_map(|it| it.eviction_priority())
+    }
+
     /// Returns the executor's termination if it is being evicted.
     pub(crate) fn eviction(&self) -> Option<&Termination> {
         self.termination
@@ -178,7 +183,7 @@ impl Agent {
             let cpus = it.amounts(|_| true).get("cpus").0.max(1);
             (
                 !it.is_stopping(),
-                self.eviction_priority(it).unwrap_or(0),
+                it.eviction_priority().unwrap_or(0),
                 self.now.since(it.launched_at).0.saturating_mul(cpus),
             )
         });

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::task::{DRAIN_LAST_LABEL, PRIORITY_LABEL, label_of};
+use caprock_model::job_task::JobTask;
 use caprock_model::{Capabilities, ExecutorId, FrameworkId, TaskId, job_runner};
 use caprock_proto::mesos::v1::FrameworkInfo;
 
@@ -18,7 +18,7 @@ pub(crate) struct Framework {
     pub capabilities: Capabilities,
     /// Whether it is the job runner. No ACL limits the labels of other frameworks' tasks, so they
     /// have no effect.
-    pub is_job_runner: bool,
+    is_job_runner: bool,
     /// Whether the framework was removed. Its executors are then shut down and its updates dropped.
     pub terminating: bool,
     pub executors: BTreeMap<ExecutorId, Executor>,
@@ -48,15 +48,11 @@ impl Framework {
         self.info = Arc::new(info.clone());
     }
 
-    /// Returns the priority by which evictions are ordered, if the task of a job is preemptible.
-    pub fn eviction_priority(&self, task: &Task) -> Option<i32> {
-        let label = label_of(&task.info, PRIORITY_LABEL).filter(|_| self.is_job_runner);
-        label?.parse().ok()
-    }
-
-    /// Returns whether a drain stops this task after the agent's other tasks.
-    pub fn drains_last(&self, task: &Task) -> bool {
-        self.is_job_runner && label_of(&task.info, DRAIN_LAST_LABEL).is_some()
+    /// Completes a task that enters the agent, through a launch or from a checkpoint.
+    pub fn decode(&self, mut task: Task) -> Task {
+        let decode = || Box::new(JobTask::decode(task.info.labels.as_ref()));
+        task.job = self.is_job_runner.then(decode);
+        task
     }
 
     /// Returns whether its executors survive a restart of the agent.

@@ -399,13 +399,12 @@ impl Agent {
         let Some(found) = self.frameworks.get_mut(framework) else {
             return;
         };
+        let task = found.decode(Task::new(Arc::new(info), index, group_index));
         found.placed.insert(id.clone(), executor.clone());
         if let Some(executor) = found.executors.get_mut(executor) {
             executor.queue.push(id.clone());
             executor.summed = None;
-            executor
-                .tasks
-                .insert(id.clone(), Task::new(Arc::new(info), index, group_index));
+            executor.tasks.insert(id.clone(), task);
         }
         self.mark(Key::Task(framework.clone(), id));
     }

@@ -8,7 +8,7 @@
 //! exited.
 
 use caprock_model::exit::Intervention;
-use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL, label_of};
+use caprock_model::job_task::StartOrder;
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
 
@@ -20,18 +20,10 @@ use crate::view::ExecutorKind;
 impl Executor {
     /// Returns the tasks in the order in which they start, or nothing if they start together.
     pub(crate) fn start_order(&self) -> Vec<TaskId> {
-        let labels = self
-            .info
-            .labels
-            .iter()
-            .filter(|_| self.kind == ExecutorKind::Pods);
-        let mut labels = labels.flat_map(|labels| &labels.labels);
-        let order = labels.find(|label| label.key == START_ORDER_LABEL);
-        order
-            .into_iter()
-            .flat_map(|it| it.value().split(','))
-            .map(TaskId::from)
-            .collect()
+        match self.kind {
+            ExecutorKind::Pods => StartOrder::decode(&self.info).0,
+            ExecutorKind::Command | ExecutorKind::Custom => Vec::new(),
+        }
     }
 
     /// Returns whether a task of an ordered pod is being killed, which ends all of them.
@@ -83,7 +75,7 @@ impl Executor {
 }
 
 fn is_init(task: &Task) -> bool {
-    label_of(&task.info, INIT_LABEL).is_some()
+    StartOrder::is_init(&task.info)
 }
 
 fn is_stopping(task: &Task) -> bool {
@@ -163,7 +155,7 @@ impl Agent {
         let mut grace = grace.unwrap_or_default();
         // The longest grace periods of a drain and of a preemptible job are for all tasks together.
         let of_drain = self.drain.and_then(|drain| drain.config.max_grace_period);
-        let of_job = self.eviction_priority(found);
+        let of_job = found.eviction_priority();
         let of_job = of_job.map(|_| self.config.max_eviction_grace_period);
         let longest = of_drain.iter().map(DurationMs::from).chain(of_job).min();
         let now = self.now;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use caprock_model::exit::Consumption;
+use caprock_model::job_task::JobTask;
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::checkpoint;
@@ -14,6 +15,8 @@ const MAX_STATUSES: usize = 50;
 #[derive(Debug, Clone)]
 pub(crate) struct Task {
     pub info: Arc<TaskInfo>,
+    /// What the job runner states about the task, if it belongs to a job.
+    pub job: Option<Box<JobTask>>,
     pub launch_index: u64,
     /// The launch index of the task's group, or 0 for a task that was launched alone.
     pub group_index: u64,
@@ -73,6 +76,7 @@ impl Task {
     pub fn new(info: Arc<TaskInfo>, launch_index: u64, group_index: u64) -> Self {
         Self {
             info,
+            job: None,
             launch_index,
             group_index,
             delivered: false,
@@ -85,6 +89,16 @@ impl Task {
 
     pub fn is_terminal(&self) -> bool {
         is_terminal(self.state)
+    }
+
+    /// Returns the priority by which evictions are ordered, if the task of a job is preemptible.
+    pub fn eviction_priority(&self) -> Option<i32> {
+        self.job.as_ref()?.eviction_priority
+    }
+
+    /// Returns whether a drain stops this task after the agent's other tasks.
+    pub fn drains_last(&self) -> bool {
+        self.job.as_ref().is_some_and(|it| it.drains_last)
     }
 
     /// Returns why the health check fails, if it does.
@@ -133,6 +147,7 @@ impl Task {
     pub fn from_record(record: checkpoint::Task) -> Option<Self> {
         Some(Self {
             info: Arc::new(record.info?),
+            job: None,
             launch_index: record.launch_index,
             group_index: record.group_index,
             delivered: record.delivered,

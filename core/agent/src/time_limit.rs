@@ -3,7 +3,6 @@
 //! Mesos kills such a task without a signal that it could handle, and frameworks rely on that. The
 //! task of a job gets its grace period, and a warning beforehand if it has asked for one.
 
-use caprock_model::task::{WARNING_LABEL, label_of};
 use caprock_model::{ContainerId, DurationMs, Millis};
 
 use crate::agent::{Agent, ContainerOwner};
@@ -30,7 +29,7 @@ impl Agent {
             && let Some(id) = &owner.task
         {
             let task = self.task_in(container);
-            let of_job = task.filter(|_| self.is_job_runner(&owner.framework));
+            let of_job = task.filter(|it| it.job.is_some());
             let grace = of_job.map_or(DurationMs::ZERO, |task| self.kill_grace(task, None));
             self.kill_process(&owner.framework, id, grace, KillCause::CompletionTime);
         }
@@ -72,10 +71,10 @@ impl Agent {
 
     /// Returns when a process has to be warned, unless that has been done.
     fn warning_time(&self, container: &ContainerId) -> Option<Millis> {
-        let (owner, task) = (self.owners.get(container)?, self.task_in(container)?);
+        let task = self.task_in(container)?;
         let is_open = !task.is_terminal() && !task.process.as_ref()?.is_warned;
-        let before = label_of(&task.info, WARNING_LABEL)?.parse().ok()?;
+        let before = task.job.as_ref()?.warn_before?;
         let deadline = self.completion_deadline(container)?;
-        (is_open && self.is_job_runner(&owner.framework)).then(|| deadline - DurationMs(before))
+        is_open.then(|| deadline - before)
     }
 }

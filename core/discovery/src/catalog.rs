@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_model::job_task::JobTaskId;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_registry::{Agent, Framework, Map, Registry};
 
@@ -71,9 +72,9 @@ impl Catalog {
                 tasks.extend(new.tasks.iter().cloned());
             }
         }
-        let sidecars = tasks.iter().filter(|(it, _)| registry.is_job_runner(it));
-        let main_tasks = sidecars.filter_map(|(framework, task)| {
-            let main = (framework.clone(), task.as_str().rsplit_once('.')?.0.into());
+        // The readiness of a task depends on its sidecars.
+        let main_tasks = tasks.iter().filter_map(|(framework, task)| {
+            let main = (framework.clone(), JobTaskId::main_of(task)?.into());
             self.tasks.contains_key(&main).then_some(main)
         });
         tasks.extend(main_tasks.collect::<Vec<_>>());

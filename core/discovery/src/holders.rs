@@ -19,7 +19,6 @@ pub(crate) const BY_PRINCIPAL: &str = "by-principal";
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Holder {
     pub key: Key,
-    pub is_job_runner: bool,
     pub team: Option<String>,
     pub name: String,
     pub user: String,
@@ -34,17 +33,15 @@ pub(crate) fn of(registry: &Registry) -> BTreeMap<FrameworkId, Holder> {
     let mut claims = Claims::default();
     let holders = frameworks.into_iter().filter_map(|framework| {
         let info = &*framework.info;
-        let is_job_runner = framework.is_job_runner;
         let team = team::of_framework(info);
         let own = name::framework_key(&info.name);
         let key = match team {
-            _ if is_job_runner => vec![name::JOBS.to_owned()],
+            _ if framework.is_job_runner => vec![name::JOBS.to_owned()],
             Some(team) => [name::team_key(team), own].concat(),
             None => claims.name_for(own, info.principal.as_deref())?,
         };
         let holder = Holder {
             key,
-            is_job_runner,
             team: team.map(str::to_owned),
             name: info.name.clone(),
             user: info.user.clone(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::{TaskId, team};
+use caprock_model::job_task::{JobTaskId, is_confidential_label};
 use caprock_proto::mesos::v1::{NetworkInfo, TaskInfo, TaskState};
 use caprock_registry::readiness::{Check, Facts, Reason};
 use caprock_registry::{Agent, Framework, Task};
@@ -11,8 +11,6 @@ use crate::holders::Holder;
 use crate::name::{self, Key};
 use crate::view::{Instance, Port, State};
 
-/// The job runner sets this label on the instances of services.
-const SERVICE_LABEL: &str = "caprock_job_version";
 /// A task opts out of discovery by setting this label to `false`.
 pub(crate) const DISCOVERY_LABEL: &str = "caprock_discovery";
 /// Networks whose addresses are only valid on their agent.
@@ -59,18 +57,18 @@ impl Entry {
         if task.has_ended() {
             return None;
         }
+        let job = framework.job_task(task);
+        if job.as_ref().is_some_and(|it| !it.is_instance()) {
+            return None;
+        }
         let info = task.info.without_resources();
         let labels = labels(&info);
-        let is_job = holder.is_job_runner;
-        let opts_out = labels.get(DISCOVERY_LABEL).is_some_and(|it| it == "false");
-        if opts_out || (is_job && !labels.contains_key(SERVICE_LABEL)) {
+        let is_job = job.is_some();
+        if labels.get(DISCOVERY_LABEL).is_some_and(|it| it == "false") {
             return None;
         }
         let task_name = task_name(&info)?;
-        let team = match is_job {
-            true => team::of_task(&framework.info, info.labels.as_ref()),
-            false => holder.team.as_deref(),
-        };
+        let team = job.as_ref().map_or(&holder.team, |it| &it.team).as_deref();
         let key = match is_job {
             true => name::job_key(task_name, team),
             false => [&holder.key[..], &[name::label(task_name)]].concat(),
@@ -119,7 +117,7 @@ impl Entry {
             user: user(&info).unwrap_or(&holder.user).to_owned(),
             framework_user: (!is_job).then(|| holder.user.clone()),
             key,
-            job: is_job.then(|| job_id(&task.id)),
+            job: is_job.then(|| JobTaskId::parse(&task.id).map_or(u64::MAX, |it| it.job)),
             addresses,
             awaits_address,
             agent_address,
@@ -136,8 +134,7 @@ impl Entry {
 
 fn labels(info: &TaskInfo) -> BTreeMap<String, String> {
     let labels = info.labels.iter().flat_map(|labels| &labels.labels);
-    // Those who may discover a service need not know who has submitted it.
-    let labels = labels.filter(|label| label.key != caprock_model::task::PAYER_LABEL);
+    let labels = labels.filter(|label| !is_confidential_label(&label.key));
     let labels = labels.map(|label| (label.key.clone(), label.value().to_owned()));
     labels.collect()
 }
@@ -166,12 +163,6 @@ fn facts<'a>(framework: &'a Framework, task: &Task, info: &TaskInfo, is_job: boo
         check: check(task, info),
         sidecar: is_job.then(|| failing_sidecar(framework, task)).flatten(),
     }
-}
-
-/// Reads the job's ID from a task ID such as `web.17.0.1`.
-fn job_id(task: &str) -> u64 {
-    let id = task.split('.').nth(1).and_then(|id| id.parse().ok());
-    id.unwrap_or(u64::MAX)
 }
 
 fn user(info: &TaskInfo) -> Option<&str> {
@@ -219,11 +210,8 @@ fn check(task: &Task, info: &TaskInfo) -> Option<Check<'static>> {
     (info.health_check.is_some() || check.healthy.is_some()).then_some(check)
 }
 
-/// The ID of a sidecar is that of its main task, followed by `.NAME`.
 fn failing_sidecar<'a>(framework: &'a Framework, main: &Task) -> Option<(&'a str, Check<'a>)> {
-    let prefix = format!("{}.", main.id);
-    let later = framework.tasks.range(TaskId::from(prefix.as_str())..);
-    let sidecars = later.map_while(|(id, task)| Some((id.as_str().strip_prefix(&prefix)?, task)));
+    let sidecars = framework.sidecars_of(&main.id);
     let mut checks = sidecars.filter_map(|(name, task)| Some((name, last_check(task)?)));
     checks.find(|(_, check)| check.fails())
 }

@@ -1,5 +1,7 @@
 //! Names of tasks and frameworks, by the rules of Mesos-DNS (records/labels/labels.go).
 
+use caprock_model::job_task::JobTaskId;
+
 /// The name of the job runner's framework.
 pub(crate) const JOBS: &str = "jobs";
 const LABEL_MAX: usize = 63;
@@ -51,15 +53,9 @@ pub fn team_domain(team: Option<&str>) -> String {
 /// Returns the name of the instance to which a task of a service belongs, without the domain. The
 /// task has an ID such as `web.17.0.1`, and may be a sidecar.
 pub fn instance_name(task: &str, team: Option<&str>) -> Option<String> {
-    let (index, _) = index_and_attempt(task)?;
-    let service = job_key(task.split('.').next()?, team);
+    let JobTaskId { name, index, .. } = JobTaskId::parse(task)?;
+    let service = job_key(name, team);
     Some(format!("{index}.{}", text_of(&service)))
-}
-
-/// Reads the last two numbers of a task ID such as `web.17.0.1`.
-pub(crate) fn index_and_attempt(task: &str) -> Option<(u32, u32)> {
-    let mut numbers = task.split('.').skip(2).map(|it| it.parse().ok());
-    Some((numbers.next()??, numbers.next()??))
 }
 
 /// Returns the key of a name such as `search.marathon`.

@@ -3,6 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use caprock_model::job_task::JobTaskId;
+
 use crate::holders::BY_PRINCIPAL;
 use crate::name::{self, Key};
 use crate::view::{Port, State};
@@ -99,7 +101,7 @@ impl Cluster<'_> {
         let (wanted, service) = labels.split_first()?;
         let wanted: u32 = wanted.parse().ok()?;
         let tasks = self.catalog.in_dns(key_of(service)).filter_map(|entry| {
-            let (index, attempt) = name::index_and_attempt(&entry.instance.task_id)?;
+            let JobTaskId { index, attempt, .. } = JobTaskId::parse(&entry.instance.task_id)?;
             let rank = (entry.instance.state != State::Stopping, entry.job?, attempt);
             (index == wanted).then_some((rank, entry))
         });

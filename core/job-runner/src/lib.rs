@@ -45,4 +45,3 @@ pub use runner::{
     Action, Availability, Booking, Displaced, Effects, Fate, Jobs, KnownTask, Obstacle, Outlook,
     Refusal, RestoreError, Submission, Write, access, split_write,
 };
-pub use task::is_instance;

@@ -157,11 +157,8 @@ pub(crate) fn missed_run(at: Millis) -> String {
 }
 
 fn running_tasks(registry: &Registry) -> BTreeMap<JobId, usize> {
-    let runners = registry.frameworks();
-    let runners = runners.filter(|framework| framework.is_job_runner);
-    let tasks = runners.flat_map(|framework| framework.tasks.values());
     let mut counts = BTreeMap::new();
-    for task in tasks.filter(|task| !task.has_ended()) {
+    for task in registry.job_tasks().filter(|task| !task.has_ended()) {
         if let Some((_, job)) = job_of_task(task.id.as_str()) {
             *counts.entry(job).or_default() += 1;
         }

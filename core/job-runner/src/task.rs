@@ -9,18 +9,15 @@ mod templates;
 pub(crate) mod volumes;
 mod warning;
 
-use caprock_jobs::ids::VERSION_LABEL;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::spec::prologue::slurm;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::JobCall;
-use caprock_leader::STOP_DELAY_LABEL;
-use caprock_model::task::{DRAIN_LAST_LABEL, PAYER_LABEL, PRIORITY_LABEL, WARNING_LABEL, label_of};
-use caprock_model::{AgentId, Millis, Ranges, Resource, Resources, team};
+use caprock_model::job_task::{JobTask, JobTaskId};
+use caprock_model::{AgentId, Millis, Ranges, Resource, Resources};
 use caprock_proto::mesos::v1::{
-    DiscoveryInfo, KillPolicy, Label, Labels, Port, Ports, TaskInfo, TaskState, discovery_info,
-    environment,
+    DiscoveryInfo, KillPolicy, Port, Ports, TaskInfo, TaskState, discovery_info, environment,
 };
 
 use crate::job::{Job, Live};
@@ -28,22 +25,6 @@ use checks::health_check;
 use command::command;
 pub(crate) use resources::{demand, divisible, fixed_ports, take, without_ports};
 pub(crate) use warning::Warning;
-
-/// The label of a task that an earlier release started in the run of another index.
-const INDEX: &str = "caprock_job_index";
-/// The label with the versions of the secrets that an instance has started with.
-pub(crate) const SECRETS: &str = "caprock_job_secrets";
-/// The labels that a job cannot set, because the runner relies on them.
-const RESERVED_LABELS: [&str; 8] = [
-    SECRETS,
-    VERSION_LABEL,
-    INDEX,
-    group::RESOURCES,
-    DRAIN_LAST_LABEL,
-    PAYER_LABEL,
-    WARNING_LABEL,
-    team::LABEL,
-];
 
 /// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.
 type AssignedPorts = Vec<(Option<String>, u64)>;
@@ -56,19 +37,15 @@ pub(crate) struct Place {
     pub number: u32,
 }
 
-/// Returns the task ID. For example, `report.17.0.1` is the first attempt at index 0 of job 17.
-fn id(spec: &Spec, place: &Place) -> String {
-    let index = spec.task_index(place.index);
-    format!("{}.{}.{index}.{}", spec.name, place.job, place.number)
-}
-
-/// Returns whether one of the runner's tasks is the main task of a service's instance.
-pub fn is_instance(info: &TaskInfo) -> bool {
-    label_of(info, VERSION_LABEL).is_some()
-}
-
-fn number_in(info: &TaskInfo, label: &str) -> Option<u32> {
-    label_of(info, label)?.parse().ok()
+/// Returns the ID of an attempt's main task.
+fn id<'a>(spec: &'a Spec, place: &Place) -> JobTaskId<'a> {
+    JobTaskId {
+        name: &spec.name,
+        job: place.job.0,
+        index: spec.task_index(place.index),
+        attempt: place.number,
+        sidecar: None,
+    }
 }
 
 /// Returns the IDs of the tasks that a claim launches.
@@ -130,6 +107,7 @@ pub(crate) fn live(
     agent: Agent,
     now: Millis,
 ) -> Live {
+    let facts = JobTask::decode(info.labels.as_ref());
     let resources = resources_of(info) + sidecars;
     let published = info.discovery.as_ref().and_then(|info| info.ports.as_ref());
     let published = published.map_or(&[][..], |ports| &ports.ports);
@@ -161,68 +139,51 @@ pub(crate) fn live(
         silent_since: None,
         overdue: false,
         draining: false,
-        drains_last: label_of(info, DRAIN_LAST_LABEL).is_some(),
+        drains_last: facts.drains_last,
         misplaced: false,
-        index: number_in(info, INDEX).map_or(place.index, Index),
+        index: facts.index.map_or(place.index, Index),
         killed: None,
         stop: None,
-        version: number_in(info, VERSION_LABEL).unwrap_or(0),
-        secrets: label_of(info, SECRETS).map(Into::into),
-        payer: label_of(info, PAYER_LABEL).map(Into::into),
+        version: facts.version.unwrap_or(0),
+        secrets: facts.secret_stamps.into(),
+        payer: facts.payer.map(Into::into),
         seen_whole: true,
     }
 }
 
 /// Describes the task of a run on an agent.
-pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resources) -> TaskInfo {
+pub(crate) fn info(
+    job: &Job,
+    place: &Place,
+    agent: &AgentId,
+    resources: &Resources,
+    secret_stamps: Vec<String>,
+) -> TaskInfo {
     let (spec, version) = job.target(place.index);
     let ports = assign_ports(spec, resources);
-    let label = |(key, value): (&String, &String)| Label {
-        key: key.clone(),
-        value: Some(value.clone()),
-    };
-    let labels = spec
-        .labels
-        .iter()
-        .filter(|(key, _)| !RESERVED_LABELS.contains(&key.as_str()));
-    let mut labels: Vec<Label> = labels.map(label).collect();
-    labels.extend(team_label(spec));
-    if job.is_service() {
-        labels.push(label((&VERSION_LABEL.to_owned(), &version.to_string())));
-        labels.push(label((&PAYER_LABEL.to_owned(), &job.paying_user())));
-    }
     let index = Index(spec.task_index(place.index));
-    if spec.every_agent {
-        labels.push(label((&DRAIN_LAST_LABEL.to_owned(), &"true".to_owned())));
-    }
-    if let Some(before) = Warning::of(spec).map(|it| it.before.0) {
-        labels.push(label((&WARNING_LABEL.to_owned(), &before.to_string())));
-    }
-    if spec.preemptible {
-        labels.retain(|label| label.key != PRIORITY_LABEL);
-        labels.push(label((
-            &PRIORITY_LABEL.to_owned(),
-            &spec.priority.to_string(),
-        )));
-    }
-    if let Some(delay) = spec.stop_delay() {
-        labels.retain(|label| label.key != STOP_DELAY_LABEL);
-        let delay = format!("{}ms", delay.0.0);
-        labels.push(label((&STOP_DELAY_LABEL.to_owned(), &delay)));
-    }
+    let facts = JobTask {
+        version: job.is_service().then_some(version),
+        payer: job.is_service().then(|| job.paying_user()),
+        warn_before: Warning::of(spec).map(|it| it.before),
+        stop_delay: spec.stop_delay().map(|it| it.0),
+        secret_stamps,
+        group_resources: (!spec.sidecars.is_empty()).then(|| group::total(resources)),
+        ..shared_facts(spec)
+    };
     let health = spec
         .service
         .as_ref()
         .and_then(|service| service.health.as_ref());
     let mut info = TaskInfo {
         name: spec.name.clone(),
-        task_id: id(spec, place).into(),
+        task_id: id(spec, place).to_string().into(),
         agent_id: agent.to_proto(),
         resources: resources.to_protos(),
         command: Some(command(spec, (place.job, index), &ports)),
         container: container::info(spec, index, &ports),
         health_check: health.map(|health| health_check(spec, health, &ports)),
-        labels: (!labels.is_empty()).then_some(Labels { labels }),
+        labels: facts.encode(&spec.labels),
         max_completion_time: spec.time_limit.map(|limit| limit.0.to_proto()),
         kill_policy: spec.stop_grace.map(|grace| KillPolicy {
             grace_period: Some(grace.0.to_proto()),
@@ -238,10 +199,14 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     info
 }
 
-/// Returns the label by which masters and agents authorize access to a task or an executor.
-fn team_label(spec: &Spec) -> Option<Label> {
-    let (key, value) = (team::LABEL.to_owned(), Some(spec.team()?.to_owned()));
-    Some(Label { key, value })
+/// Returns the facts that a main task shares with its sidecars.
+fn shared_facts(spec: &Spec) -> JobTask {
+    JobTask {
+        team: spec.team().map(str::to_owned),
+        drains_last: spec.every_agent,
+        eviction_priority: spec.preemptible.then_some(spec.priority),
+        ..JobTask::default()
+    }
 }
 
 /// Publishes the names of the ports, for service discovery and for the next leader.
@@ -258,26 +223,5 @@ fn discovery(spec: &Spec, ports: &AssignedPorts) -> DiscoveryInfo {
         name: Some(spec.name.clone()),
         ports: Some(Ports { ports }),
         ..DiscoveryInfo::default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use caprock_jobs::ids::parse_id;
-
-    #[test]
-    fn task_ids_round_trip() {
-        let one = Place {
-            job: JobId(17),
-            index: Index(3),
-            number: 2,
-        };
-        let spec = Spec::new("nightly-report", "true");
-        assert_eq!(id(&spec, &one), "nightly-report.17.3.2");
-        assert_eq!(parse_id("nightly-report.17.3.2"), Some((JobId(17), 3, 2)));
-        for foreign in ["17.3.2", "web.1", "a.b.c.d", ""] {
-            assert_eq!(parse_id(foreign), None, "{foreign}");
-        }
     }
 }

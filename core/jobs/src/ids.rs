@@ -4,6 +4,7 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
+use caprock_model::job_task::JobTaskId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -89,31 +90,7 @@ macro_rules! as_number {
 as_number!(JobId);
 as_number!(Index);
 
-/// The label with the version of a service's task. The leader also recognizes service instances
-/// by it when it drains an agent.
-pub const VERSION_LABEL: &str = "caprock_job_version";
-
-/// Returns the job, the [`Spec::task_index`] and the number in a task ID, or `None` if the runner
-/// did not create it.
-pub fn parse_id(id: &str) -> Option<(JobId, u32, u32)> {
-    let mut parts = id.rsplitn(4, '.');
-    let number = parts.next()?.parse().ok()?;
-    let index = parts.next()?.parse().ok()?;
-    let job = parts.next()?.parse().ok()?;
-    parts.next()?;
-    Some((job, index, number))
-}
-
 /// Returns the name and the ID of the job of one of the runner's tasks, which may be a sidecar.
 pub fn job_of_task(id: &str) -> Option<(&str, JobId)> {
-    let main = main_task(id).unwrap_or(id);
-    Some((main.rsplitn(4, '.').last()?, parse_id(main)?.0))
-}
-
-/// Returns the ID of the main task, given that of a sidecar.
-pub fn main_task(sidecar: &str) -> Option<&str> {
-    let (main, _) = sidecar
-        .rsplit_once('.')
-        .filter(|_| parse_id(sidecar).is_none())?;
-    parse_id(main).map(|_| main)
+    JobTaskId::parse(id).map(|it| (it.name, JobId(it.job)))
 }

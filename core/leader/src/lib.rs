@@ -87,7 +87,6 @@ pub use input::{
 pub use migration::imported_report;
 pub use operator::caller::was_carried_out;
 pub use shared_order::SharedOrder;
-pub use tasks::stop_delay::STOP_DELAY_LABEL;
 pub use view::{
     FrameworkTaskEnds, LeaderView, Metrics, OfferView, OperationEnds, Refusals, TaskEnd, TaskEnds,
 };

@@ -18,7 +18,7 @@
 //! Reading order: [`ids`], [`time`], [`role`]; then [`resources`], the central type; [`task`],
 //! [`framework`], [`capabilities`]; [`attribute`] and [`constraints`]; [`inventory`], which master
 //! and agent use to compare state; and finally [`validate`]. [`template`] is the syntax of the
-//! templates in job files.
+//! templates in job files, and [`job_task`] is how the facts about a job's task are encoded.
 
 pub mod account;
 pub mod attribute;
@@ -33,6 +33,7 @@ pub mod framework;
 pub mod ids;
 pub mod inventory;
 pub mod job_runner;
+pub mod job_task;
 pub mod lending;
 pub mod log_line;
 pub mod marks;

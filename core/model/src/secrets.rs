@@ -9,10 +9,8 @@ use caprock_proto::mesos::v1::{
 
 pub use references::{HasSecrets, InvalidName, check_name};
 
-/// A task asks for an identity with a reference to a secret whose name starts with this. No such
-/// secret can exist, so an agent that does not know identities fails the task.
-pub const IDENTITY_PREFIX: &str = "caprock:identity:";
-/// The variable with that reference. The agent replaces it with the directory of the task's tokens.
+/// The variable with a [`crate::job_task::PseudoSecret::Identity`]. The agent replaces that with
+/// the directory of the task's tokens.
 pub const IDENTITY_VARIABLE: &str = "CAPROCK_TOKENS";
 /// The file in that directory with the token for Caprock's API.
 pub const TOKEN_FILE: &str = "token";

@@ -107,37 +107,10 @@ pub fn container_of(image: &str) -> ContainerInfo {
     }
 }
 
-/// Holds the priority of a preemptible task of the job runner.
-pub const PRIORITY_LABEL: &str = "caprock_priority";
-
-/// Holds how many milliseconds before its time limit a task of the job runner gets a warning.
-pub const WARNING_LABEL: &str = "caprock_warn_before_ms";
-
-/// Marks a task of the job runner that a drain stops after the agent's other tasks.
-pub const DRAIN_LAST_LABEL: &str = "caprock_drain_last";
-/// The label with the user whose usage totals include a service's task. The job cannot tell,
-/// because another user may submit it again while the task runs.
-pub const PAYER_LABEL: &str = "caprock_job_payer";
-
-/// The label of a default executor with the IDs of its tasks, separated by commas. They start in
-/// this order, and the last one is the main task, with which the others end.
-pub const START_ORDER_LABEL: &str = "caprock_start_order";
-
-/// Marks a task of such an executor that has to finish before the next one starts.
-pub const INIT_LABEL: &str = "caprock_init";
-
 /// Returns the value of a task's label.
 pub fn label_of<'a>(info: &'a TaskInfo, key: &str) -> Option<&'a str> {
     let mut labels = info.labels.iter().flat_map(|labels| &labels.labels);
     Some(labels.find(|label| label.key == key)?.value())
-}
-
-/// Returns whether a persistence ID is one of those that the job runner uses:
-/// `jobs.SERVICE.INDEX.VOLUME`. The leader lets no other scheduler create one.
-pub fn is_job_volume(id: &str) -> bool {
-    let mut parts = id.splitn(4, '.');
-    let is_index = |part: &str| part.parse::<u32>().is_ok();
-    parts.next() == Some("jobs") && parts.nth(1).is_some_and(is_index) && parts.next().is_some()
 }
 
 #[cfg(test)]

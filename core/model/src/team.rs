@@ -18,7 +18,7 @@ pub use table::{Permissions, Team, Teams};
 pub const DEFAULT: &str = "default";
 /// The label with the team of a framework, or of a task or an executor of a job. Only the leader
 /// sets it.
-pub const LABEL: &str = "caprock_team";
+pub(crate) const LABEL: &str = "caprock_team";
 const NAME_BYTES_MAX: usize = 63;
 
 /// Checks the name of a team. It is also a DNS label.

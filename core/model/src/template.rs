@@ -2,31 +2,13 @@
 //! `{{ port.http }}`. There are no loops or conditions, and a value is never parsed.
 //!
 //! The job runner fills in the ports and the index. If placeholders remain, it sends the template
-//! to the agent as a reference to the secret [`REFERENCE`], with the text as the reference's key.
-//! No such secret can exist, so an agent that does not know templates fails the task.
-//!
-//! Each secret of a template travels as an ordinary reference, in a variable whose name starts with
-//! [`INPUT`]. Masters therefore authorize it like any other, without reading the template.
-//!
-//! Mesos' API has no place for the mode of a file, or for an argument that the agent completes.
-//! They travel in variables with references to [`FILE_MODE`] and [`ARGUMENT`], which an agent that
-//! does not know them cannot resolve either.
+//! to the agent as a [`crate::job_task::PseudoSecret`].
 
 mod filter;
 
 use std::fmt;
 
 pub use filter::{Filter, UnknownFilter};
-
-/// The name of the secret that stands for a template.
-pub const REFERENCE: &str = "caprock:template";
-/// The prefix of the variables that carry the secrets of templates. No real variable contains `=`.
-pub const INPUT: &str = "caprock:template=";
-/// The name of the secret whose key is an octal mode. Its variable is this name, `=` and the path.
-pub const FILE_MODE: &str = "caprock:file-mode";
-/// The name of the secret whose key is the template of an argument. Its variable is this name, `=`
-/// and the argument's position.
-pub const ARGUMENT: &str = "caprock:argument";
 
 /// The variable with the value of [`Placeholder::DnsName`]. The leader sets it.
 pub const DNS_NAME_VARIABLE: &str = "CAPROCK_DNS_NAME";

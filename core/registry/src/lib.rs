@@ -43,6 +43,7 @@ mod freed_ports;
 mod history;
 mod idempotency;
 mod invariants;
+mod job_tasks;
 mod jobs;
 mod journal;
 mod ledger;

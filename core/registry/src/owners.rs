@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use caprock_model::account::{self, CLUSTER, Share};
 use caprock_model::job_runner::is_reserved_id;
+use caprock_model::job_task::JobTaskId;
 use caprock_model::{FrameworkId, TaskId};
 use serde::Deserialize;
 
@@ -66,14 +67,9 @@ pub(crate) enum Holder {
 }
 
 impl Holder {
-    /// Returns the holder of a task or an executor. For jobs, its ID is `NAME.JOB.INDEX.NUMBER`,
-    /// which the name of a sidecar may follow.
+    /// Returns the holder of a task or an executor. A job's executor has the ID of its main task.
     pub fn of_process(framework: &FrameworkId, id: &str) -> Self {
-        let job = || {
-            let parts = id.rsplit('.');
-            let mut numbers = parts.skip_while(|part| part.parse::<u64>().is_err());
-            numbers.nth(2)?.parse().ok()
-        };
+        let job = || JobTaskId::parse(id).map(|it| it.job);
         match is_reserved_id(framework).then(job).flatten() {
             Some(job) => Self::Job(job),
             None => Self::Framework(framework.clone()),

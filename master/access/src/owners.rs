@@ -3,7 +3,7 @@
 use caprock_auth::acl::Owner;
 use caprock_jobs::view::Summary;
 use caprock_model::TaskId;
-use caprock_model::task::is_job_volume;
+use caprock_model::job_task::JobVolumeId;
 use caprock_model::team::{self, Teams};
 use caprock_proto::mesos::v1::{FrameworkInfo, Resource};
 use caprock_registry::{Executor, Framework, Task};
@@ -37,9 +37,9 @@ pub fn team_of_resource<'a>(teams: &'a Teams, resource: &'a Resource) -> Option<
         .disk
         .as_ref()
         .and_then(|it| it.persistence.as_ref());
-    let of_service = volume.filter(|it| it.principal.is_none() && is_job_volume(&it.id));
-    match of_service.and_then(|it| it.id.split('.').nth(1)) {
-        Some(service) => team::split(service).1,
+    let of_service = volume.filter(|it| it.principal.is_none());
+    match of_service.and_then(|it| JobVolumeId::parse(&it.id)) {
+        Some(id) => id.team(),
         None => teams.of_role(role_of(resource)),
     }
 }

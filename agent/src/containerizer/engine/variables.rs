@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::container::signal;
+use caprock_model::job_task::Signals;
+
 use crate::containerizer::error::Error;
 
 /// The client refuses longer lines in an environment file.
@@ -28,7 +29,7 @@ impl Variables {
         for (name, value) in BTreeMap::from_iter(all) {
             let fits = !value.contains(['\n', '\r']) && name.len() + value.len() < LINE_BYTES_MAX;
             // The agent looks for a task's signals in the environment of its command.
-            if fits && !signal::VARIABLES.contains(&name.as_str()) {
+            if fits && !Signals::is_variable(&name) {
                 // Writing to a string cannot fail.
                 let _ = writeln!(divided.file, "{name}={value}");
             } else if affects_client(&name) {

@@ -9,6 +9,7 @@ use caprock_client::http::Http;
 use caprock_client::{Agent, Operator};
 use caprock_jobs::Index;
 use caprock_jobs::view::{Detail, NoLog, Task};
+use caprock_model::job_task::JobTaskId;
 
 use super::Client;
 use crate::block_on;
@@ -71,7 +72,8 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
                 let (framework, sidecar) = (&detail.framework_id, flags.sidecar.as_ref());
                 let mut output = Output::new(agent, framework, id, several);
                 if task.has_sidecars == Some(true) {
-                    let member = sidecar.map_or_else(|| id.clone(), |name| format!("{id}.{name}"));
+                    let member =
+                        sidecar.map_or_else(|| id.clone(), |name| JobTaskId::of_sidecar(id, name));
                     output = output.in_group(framework, id, &member);
                 }
                 if let Some(lines) = tail {

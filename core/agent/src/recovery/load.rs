@@ -139,7 +139,8 @@ impl Loaded {
     fn take_task(&mut self, key: &[u8], record: checkpoint::Task) {
         let framework = FrameworkId::from(record.framework_id.as_str());
         let executor = ExecutorId::from(record.executor_id.as_str());
-        let Some(task) = Task::from_record(record) else {
+        let owner = self.frameworks.get(&framework);
+        let Some(task) = Task::from_record(record).and_then(|it| Some(owner?.decode(it))) else {
             return self.discard(key, format!("a task of framework {framework}"));
         };
         let id = TaskId::from(&task.info.task_id);

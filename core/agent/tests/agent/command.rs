@@ -2,7 +2,6 @@
 
 use caprock_model::DurationMs;
 use caprock_model::exit::Intervention;
-use caprock_model::task::WARNING_LABEL;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
@@ -250,7 +249,7 @@ fn exceeding_max_completion_time_fails_the_task() {
 /// Returns a task with a time limit of ten seconds, which asks for a warning four seconds earlier.
 fn with_warning() -> TaskInfo {
     let label = Label {
-        key: WARNING_LABEL.to_owned(),
+        key: "caprock_warn_before_ms".to_owned(),
         value: Some("4000".to_owned()),
     };
     TaskInfo {

@@ -85,10 +85,7 @@ fn every_agent_instance_outlives_the_other_tasks_but_not_the_drain() {
 
     let mut rig = AgentRig::attached();
     let labelled = |id| {
-        let (key, value) = (
-            caprock_model::task::DRAIN_LAST_LABEL.into(),
-            Some("true".into()),
-        );
+        let (key, value) = ("caprock_drain_last".into(), Some("true".into()));
         let mut task = task(id);
         let labels = vec![Label { key, value }];
         task.labels = Some(Labels { labels });

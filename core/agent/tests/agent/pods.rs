@@ -154,7 +154,6 @@ fn launch_in_order(rig: &mut AgentRig) -> Effects {
 }
 
 fn launch_with_init(rig: &mut AgentRig, is_init: bool) -> Effects {
-    use caprock_model::task::{INIT_LABEL, START_ORDER_LABEL};
     use caprock_proto::mesos::v1::{Label, Labels};
 
     let labels = |key: &str, value: &str| {
@@ -163,8 +162,8 @@ fn launch_with_init(rig: &mut AgentRig, is_init: bool) -> Effects {
         Some(Labels { labels })
     };
     let (mut executor, mut setup) = (default_executor(), task("setup"));
-    executor.labels = labels(START_ORDER_LABEL, "setup,proxy,main");
-    setup.labels = labels(INIT_LABEL, "true").filter(|_| is_init);
+    executor.labels = labels("caprock_start_order", "setup,proxy,main");
+    setup.labels = labels("caprock_init", "true").filter(|_| is_init);
     let mut main = task("main");
     main.max_completion_time = Some(DurationMs(TIME_LIMIT_MS).to_proto());
     rig.launch_group(executor, vec![setup, task("proxy"), main])

@@ -128,7 +128,7 @@ fn prometheus_targets_have_valid_label_names() {
     let mut fields = service("web", 80);
     fields["labels"] = json!({"labels": [
         {"key": "prometheus.io/path", "value": "/m"},
-        {"key": caprock_model::task::PAYER_LABEL, "value": "ann"},
+        {"key": "caprock_job_payer", "value": "ann"},
     ]});
     world.run(("m", "1"), "c", 80, &fields);
     let entry = world.catalog.entries().next().unwrap();

@@ -1,6 +1,5 @@
 //! Names belong to a team, a principal or a user, and others cannot add records to them.
 
-use caprock_model::team;
 use caprock_proto::caprock::registry::RemoveFramework;
 use caprock_proto::mesos::v1::{Label, Labels};
 use caprock_registry::NAMED_AT_LABEL;
@@ -48,7 +47,7 @@ impl World {
 
 pub(super) fn in_team(mut fields: Value, team: &str) -> Value {
     let labels = fields["labels"]["labels"].as_array_mut().unwrap();
-    labels.push(json!({"key": team::LABEL, "value": team}));
+    labels.push(json!({"key": "caprock_team", "value": team}));
     fields
 }
 
@@ -58,8 +57,8 @@ fn each_team_has_its_own_names() {
     world.run((JOBS, "1"), "a", 1, &service("web", 1));
     world.run((JOBS, "2"), "b", 2, &in_team(service("web", 2), "shop"));
     world.run((JOBS, "3"), "a", 3, &service("shop", 3));
-    world.subscribe_as("f", "marathon", "ann", Some((team::LABEL, "shop")));
-    world.subscribe_as("g", "web", "ann", Some((team::LABEL, "shop")));
+    world.subscribe_as("f", "marathon", "ann", Some(("caprock_team", "shop")));
+    world.subscribe_as("g", "web", "ann", Some(("caprock_team", "shop")));
     // The tasks of a framework cannot choose their team.
     world.run(("f", "4"), "b", 4, &in_team(service("api", 4), "blog"));
     world.run(("m", "5"), "a", 5, &in_team(service("api", 5), "shop"));

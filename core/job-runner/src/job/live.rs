@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::Index;
 use caprock_jobs::timeline::{Agent, Cause};
+use caprock_model::job_task::JobTaskId;
 use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_model::{DurationMs, Millis, Resource, Resources};
 use caprock_proto::mesos::v1::TaskState;
@@ -69,7 +70,7 @@ pub struct Live {
     /// The user that it is charged to, if it is a service's instance.
     pub payer: Option<Box<str>>,
     /// The versions of the secrets that it has started with, if it is a service's instance.
-    pub secrets: Option<Box<str>>,
+    pub secrets: Box<[String]>,
     /// Whether this leader launched the task, in which case its whole duration was measured with
     /// one clock.
     pub seen_whole: bool,
@@ -131,8 +132,7 @@ impl Live {
     pub(crate) fn note_check(&mut self, task: &str, healthy: Option<bool>, message: &str) {
         let cause = &*truncated(message, SHORT_TEXT_BYTES);
         let fails = Check { healthy, cause }.fails();
-        let rest = task.strip_prefix(&self.task);
-        match rest.and_then(|rest| rest.strip_prefix('.')) {
+        match JobTaskId::parse(task).and_then(|it| it.sidecar) {
             Some(name) if fails => {
                 let result = (healthy, cause.to_owned());
                 self.failing_sidecars.insert(name.to_owned(), result);

@@ -7,7 +7,7 @@ use caprock_jobs::timeline::{self, Cause, EndReason};
 use caprock_leader::LeaderView;
 use caprock_model::exit::ExitReport;
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, FrameworkId, Millis, TaskId};
+use caprock_model::{AgentId, FrameworkId, Millis};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
 use caprock_registry::{Agent, Framework, Map, PackedStatus, Registry, Task};
@@ -107,9 +107,7 @@ pub(crate) fn operator_kill(framework: &Framework, task: &Task, end: &TaskStatus
         return None;
     }
     let of_sidecar = || {
-        let prefix = format!("{}.", task.id);
-        let later = framework.tasks.range(TaskId::from(prefix.as_str())..);
-        let mut sidecars = later.take_while(|(id, _)| id.as_str().starts_with(&prefix));
+        let mut sidecars = framework.sidecars_of(&task.id);
         sidecars.find_map(|(_, sidecar)| sidecar.killer())
     };
     let principal = task.killer().or_else(of_sidecar)?;

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{self, Deref};
 
-use caprock_jobs::ids::parse_id;
 use caprock_jobs::{Index, JobId};
+use caprock_model::job_task::JobTaskId;
 
 use crate::job::{Job, Run};
 use crate::task::Place;
@@ -107,7 +107,8 @@ impl JobTable {
     /// Returns the run that a task ID names, which may not exist. Returns `None` if the runner did
     /// not create the ID.
     pub fn place(&self, task: &str) -> Option<Place> {
-        let (job, index, number) = parse_id(task)?;
+        let id = JobTaskId::parse_main(task)?;
+        let (job, index, number) = (JobId(id.job), id.index, id.attempt);
         let run = self
             .get(&job)
             .map_or(Some(Index(index)), |it| it.spec.run_of(index));

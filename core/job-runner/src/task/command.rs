@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use caprock_jobs::spec::prologue::shell_command;
 use caprock_jobs::spec::{Fetch, Spec, Variable, port_position, port_variable, signal_name};
 use caprock_jobs::{Index, JobId};
+use caprock_model::job_task::{PseudoSecret, Signals};
 use caprock_model::secrets::IDENTITY_VARIABLE;
 use caprock_model::template::Filled;
 use caprock_proto::mesos::v1::{CommandInfo, Environment, command_info, environment};
@@ -30,7 +31,7 @@ pub(super) fn command(
         match value {
             Filled::Text(text) => drop(variables.insert(name.clone(), text)),
             Filled::Template(rest) => {
-                secrets.insert(name.clone(), templates::reference(rest));
+                secrets.insert(name.clone(), PseudoSecret::Template(&rest).encode());
             }
         }
     }
@@ -103,12 +104,16 @@ fn default_variables(
             );
         }
     }
-    if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
-        variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
-    }
-    if let Some(warning) = super::Warning::of(spec) {
-        warning.add_variables(&mut variables);
-    }
+    let warning = super::Warning::of(spec);
+    let signals = Signals {
+        stop: spec
+            .stop_signal
+            .as_ref()
+            .and_then(|it| signal_name(it).ok()),
+        warning: warning.as_ref().map(|it| it.signal),
+        warning_mark: warning.and_then(|it| it.mark),
+    };
+    variables.extend(signals.encode());
     variables
 }
 

@@ -3,6 +3,7 @@
 use caprock_jobs::Index;
 use caprock_jobs::spec::prologue::slurm;
 use caprock_jobs::spec::{Contents, Spec, Volume};
+use caprock_model::job_task::PseudoSecret;
 use caprock_model::task::container_of;
 use caprock_model::template::Filled;
 use caprock_proto::mesos::v1::container_info::docker_info;
@@ -12,9 +13,6 @@ use caprock_proto::mesos::v1::volume::{Mode, Source, source};
 use caprock_proto::mesos::v1::{self, ContainerInfo, NetworkInfo, Secret, container_info, secret};
 
 use super::{AssignedPorts, templates, volumes};
-
-/// The variable from which an agent takes the signal that replaces SIGTERM.
-pub(super) const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
 
 /// Builds the container info, or returns `None` for a task that needs only a sandbox.
 pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<ContainerInfo> {
@@ -114,7 +112,7 @@ fn secret_of(spec: &Spec, contents: &Contents, index: Index, ports: &AssignedPor
         Contents::Text(text) => by_value(text.clone()),
         Contents::Template(text) => match templates::fill(spec, text, index, ports) {
             Filled::Text(text) => by_value(text),
-            Filled::Template(rest) => templates::reference(rest),
+            Filled::Template(rest) => PseudoSecret::Template(&rest).encode(),
         },
     }
 }

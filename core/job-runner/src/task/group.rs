@@ -6,21 +6,18 @@
 
 use caprock_jobs::Index;
 use caprock_jobs::spec::{Sidecar, Spec, Volume};
-use caprock_model::task::{DRAIN_LAST_LABEL, INIT_LABEL, PRIORITY_LABEL, START_ORDER_LABEL};
-use caprock_model::{Name, Quantities, Resources, Scalar};
+use caprock_model::job_task::{JobTask, JobTaskId, StartOrder};
+use caprock_model::{Name, Quantities, Resources, Scalar, TaskId};
 use caprock_proto::mesos::v1::offer::operation::LaunchGroup;
 use caprock_proto::mesos::v1::volume::{Mode, Source, source};
 use caprock_proto::mesos::v1::{
-    self, ContainerInfo, ExecutorInfo, Label, Labels, TaskGroupInfo, TaskInfo, container_info,
-    executor_info,
+    self, ContainerInfo, ExecutorInfo, TaskGroupInfo, TaskInfo, container_info, executor_info,
 };
 
 use super::resources::select_scalars;
 use super::{AssignedPorts, Place, container, volumes};
 use crate::job::Job;
 
-/// The label of the main task with the resources of the whole group, which older leaders read.
-pub(super) const RESOURCES: &str = "caprock_job_resources";
 /// The least CPUs and memory that an executor may have, and disk space for a job that names none.
 const EXECUTOR: [(&str, f64); 3] = [("cpus", 0.01), ("mem", 32.0), ("disk", 32.0)];
 
@@ -72,24 +69,17 @@ pub(crate) fn launch(
             &ports,
         ));
     }
-    let ids = tasks
-        .iter()
-        .chain([&main])
-        .map(|task| task.task_id.value.as_str());
-    let order = label(START_ORDER_LABEL, ids.collect::<Vec<_>>().join(","));
+    let members = tasks.iter().chain([&main]);
+    let order = StartOrder(members.map(|it| TaskId::from(&it.task_id)).collect());
     let executor = ExecutorInfo {
         r#type: Some(executor_info::Type::Default as i32),
         executor_id: main.task_id.value.clone().into(),
         framework_id: Some(framework.into()),
         resources: [shared.to_protos(), volumes].concat(),
         container: network(spec, &ports),
-        labels: Some(Labels {
-            labels: [order].into_iter().chain(super::team_label(spec)).collect(),
-        }),
+        labels: Some(order.encode(spec.team())),
         ..ExecutorInfo::default()
     };
-    let labels = main.labels.get_or_insert_default();
-    labels.labels.push(resources_label(resources));
     main.resources = rest.to_protos();
     let index = Index(spec.task_index(place.index));
     main.container = Some(nested(Spec::clone(spec), &spec.volumes, index, &ports));
@@ -114,22 +104,13 @@ fn sidecar_task(
     let alone = spec.of_sidecar(sidecar);
     let index = Index(spec.task_index(place.index));
     let instance = (place.job, index);
-    let labels = [
-        (INIT_LABEL, sidecar.init),
-        (DRAIN_LAST_LABEL, spec.every_agent),
-    ];
-    let labels = labels.iter().filter(|(_, is_set)| *is_set);
-    let labels = labels
-        .map(|(key, _)| label(key, "true".to_owned()))
-        .chain(
-            spec.preemptible
-                .then(|| label(PRIORITY_LABEL, spec.priority.to_string())),
-        )
-        .chain(super::team_label(spec))
-        .collect();
+    let facts = JobTask {
+        is_init: sidecar.init,
+        ..super::shared_facts(spec)
+    };
     TaskInfo {
         name: format!("{}.{}", spec.name, sidecar.name),
-        task_id: format!("{}.{}", main.task_id.value, sidecar.name).into(),
+        task_id: JobTaskId::of_sidecar(&main.task_id.value, &sidecar.name).into(),
         agent_id: main.agent_id.clone(),
         resources: resources.to_protos(),
         command: Some(super::command(&alone, instance, ports)),
@@ -138,22 +119,18 @@ fn sidecar_task(
             .health
             .as_ref()
             .map(|it| super::health_check(&alone, it, ports)),
-        labels: Some(Labels { labels }),
+        labels: Some(facts.encode_sidecar()),
         max_completion_time: main.max_completion_time.filter(|_| sidecar.init),
         kill_policy: main.kill_policy,
         ..TaskInfo::default()
     }
 }
 
-fn resources_label(resources: &Resources) -> Label {
+/// Formats the resources of a whole group.
+pub(super) fn total(resources: &Resources) -> String {
     let total = resources.counts();
     let total = total.iter().map(|(name, it)| format!("{name}:{it}"));
-    label(RESOURCES, total.collect::<Vec<_>>().join(";"))
-}
-
-fn label(key: &str, value: String) -> Label {
-    let (key, value) = (key.to_owned(), Some(value));
-    Label { key, value }
+    total.collect::<Vec<_>>().join(";")
 }
 
 fn plain() -> ContainerInfo {

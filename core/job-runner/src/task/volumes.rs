@@ -2,20 +2,20 @@
 
 use caprock_jobs::Index;
 use caprock_jobs::spec::{Spec, Volume};
+use caprock_model::job_task::JobVolumeId;
 use caprock_model::{Amount, Reservation, Resource, Resources, Scalar};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_proto::mesos::v1::resource::disk_info::Persistence;
 use caprock_proto::mesos::v1::{self, volume};
 
-/// Returns the prefix of an instance's persistence IDs. The volume name follows it.
-pub(crate) fn id_prefix(job: &str, index: Index) -> String {
-    format!("jobs.{job}.{index}.")
-}
-
-/// Returns the qualified name of the service and the instance that a persistence ID belongs to.
-pub(crate) fn instance_of(id: &str) -> Option<(&str, Index)> {
-    let mut parts = id.strip_prefix("jobs.")?.split('.');
-    Some((parts.next()?, parts.next()?.parse().ok()?))
+/// Returns the persistence ID of an instance's volume. `service` is a qualified name.
+pub(crate) fn id(service: &str, Index(index): Index, name: &str) -> String {
+    JobVolumeId {
+        service,
+        index,
+        name,
+    }
+    .to_string()
 }
 
 /// Returns the volumes of one instance among `resources`, with their names.
@@ -25,10 +25,11 @@ pub(crate) fn of_instance<'a>(
     job: &str,
     index: Index,
 ) -> impl Iterator<Item = (&'a str, &'a Resource)> + use<'a> {
-    let prefix = id_prefix(job, index);
+    let service = job.to_owned();
     resources.iter().filter_map(move |entry| {
-        let name = entry.persistence_id()?.strip_prefix(&prefix)?;
-        (entry.reservation_role()?.as_str() == role).then_some((name, entry))
+        let id = JobVolumeId::parse(entry.persistence_id()?)?;
+        let is_own = id.service == service && id.index == index.0;
+        (is_own && entry.reservation_role()?.as_str() == role).then_some((id.name, entry))
     })
 }
 
@@ -99,7 +100,7 @@ pub(crate) fn take(
         };
         let disk = resource.disk.get_or_insert_default();
         disk.persistence.get_or_insert_with(|| Persistence {
-            id: id_prefix(&spec.qualified_name(), index) + name,
+            id: id(&spec.qualified_name(), index, name),
             principal: None,
         });
         disk.volume = Some(v1::Volume {

@@ -1,23 +1,17 @@
 //! The signal that announces the time limit of a task. Its agent sends it.
 
-use std::collections::BTreeMap;
-
 use caprock_jobs::spec::{Spec, signal_name, slurm};
 use caprock_model::DurationMs;
 
-/// The variable from which the agent learns the signal.
-const SIGNAL: &str = "CAPROCK_WARN_SIGNAL";
-/// The variable that names another one, which marks the processes that get the signal instead of
-/// the main program.
-const MARK: &str = "CAPROCK_WARN_MARK";
 /// Only the programs that `srun` starts have this variable.
 const STEP: &str = "SLURM_STEP_ID";
 
 pub(crate) struct Warning {
-    signal: &'static str,
+    pub signal: &'static str,
     /// The time between the warning and the limit.
     pub before: DurationMs,
-    is_for_steps: bool,
+    /// The variable that marks the processes that get the signal instead of the main program.
+    pub mark: Option<&'static str>,
 }
 
 impl Warning {
@@ -46,15 +40,8 @@ impl Warning {
         Some(Self {
             signal,
             before,
-            is_for_steps,
+            mark: is_for_steps.then_some(STEP),
         })
-    }
-
-    pub(super) fn add_variables(&self, variables: &mut BTreeMap<String, String>) {
-        variables.insert(SIGNAL.to_owned(), self.signal.to_owned());
-        if self.is_for_steps {
-            variables.insert(MARK.to_owned(), STEP.to_owned());
-        }
     }
 }
 
@@ -75,12 +62,11 @@ mod tests {
             (spec.time_limit, spec.warn_before) =
                 (Some(Span::secs(100)), warn_before.map(Span::secs));
             spec.slurm.get_or_insert_default().signal = Some(directive.to_owned());
-            let (warning, mut all) = (Warning::of(&spec).unwrap(), BTreeMap::new());
-            warning.add_variables(&mut all);
+            let warning = Warning::of(&spec).unwrap();
             let found = (
-                &*all[SIGNAL],
+                warning.signal,
                 warning.before.0 / 1000,
-                all.contains_key(MARK),
+                warning.mark.is_some(),
             );
             assert_eq!(found, expected, "{directive}");
         }

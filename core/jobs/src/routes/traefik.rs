@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_model::job_task::JobTaskId;
 use serde_json::{Value, json};
 
 use super::Published;
-use crate::ids::{JobId, VERSION_LABEL, parse_id};
+use crate::ids::JobId;
 use crate::spec::route::Match;
 use crate::spec::{Protocol, Route};
 
@@ -31,8 +32,8 @@ const HOST_PRIORITY: usize = 1000;
 pub trait Backend {
     fn task_id(&self) -> &str;
 
-    /// Returns the value of one of the task's labels.
-    fn label(&self, key: &str) -> Option<&str>;
+    /// Returns the version of the service that it runs.
+    fn version(&self) -> Option<u32>;
 
     /// Returns `address:port` for the port with this name, or for the first one.
     fn endpoint(&self, port: Option<&str>) -> Option<String>;
@@ -89,9 +90,9 @@ impl Configuration {
                 .entry(route.matched())
                 .or_insert((route, Servers::new()));
         }
-        let is_own = |task: &str| parse_id(task).is_some_and(|(job, ..)| job == id);
+        let is_own = |task: &str| JobTaskId::parse_main(task).is_some_and(|it| it.job == id.0);
         for backend in backends.iter().filter(|it| is_own(it.task_id())) {
-            let version = backend.label(VERSION_LABEL).and_then(|it| it.parse().ok());
+            let version = backend.version();
             let previous = service
                 .previous
                 .as_ref()

@@ -139,6 +139,12 @@ impl<'de> Deserialize<'de> for File {
 #[serde(try_from = "String")]
 pub struct FileMode(pub(crate) u16);
 
+impl From<FileMode> for u32 {
+    fn from(FileMode(bits): FileMode) -> Self {
+        bits.into()
+    }
+}
+
 impl From<FileMode> for String {
     fn from(FileMode(bits): FileMode) -> Self {
         format!("{bits:04o}")

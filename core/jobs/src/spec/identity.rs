@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::secrets::IDENTITY_PREFIX;
+use caprock_model::job_task::PseudoSecret;
 use caprock_model::team;
-use caprock_proto::mesos::v1::{Secret, secret};
+use caprock_proto::mesos::v1::Secret;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -56,8 +56,7 @@ impl Identity {
     pub const TTL_MAX: Span = Span::secs(60 * 60);
 }
 
-/// What the tokens of a task state. It is the name of a reference to a secret, because the leader
-/// clears the names that an agent reports but the log does not have.
+/// What the tokens of a task state. It travels as a [`PseudoSecret::Identity`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub team: String,
@@ -76,7 +75,10 @@ pub struct Grant {
 impl Grant {
     /// Reads the name of a reference. Only the job runner's tasks can be trusted with one.
     pub fn parse(reference: &str) -> Option<Self> {
-        serde_json::from_str(reference.strip_prefix(IDENTITY_PREFIX)?).ok()
+        let PseudoSecret::Identity(json) = PseudoSecret::named(reference)? else {
+            return None;
+        };
+        serde_json::from_str(json).ok()
     }
 }
 
@@ -93,12 +95,7 @@ pub fn reference(spec: &Spec, job: JobId) -> Option<Secret> {
         audiences: identity.audiences.clone(),
         algorithm: identity.algorithm,
     };
-    let name = format!("{IDENTITY_PREFIX}{}", serde_json::json!(grant));
-    Some(Secret {
-        r#type: Some(secret::Type::Reference as i32),
-        reference: Some(secret::Reference { name, key: None }),
-        value: None,
-    })
+    Some(PseudoSecret::Identity(&serde_json::json!(grant).to_string()).encode())
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 
 use caprock_model::log_line::LogLine;
-use caprock_model::task::{DRAIN_LAST_LABEL, label_of};
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::{FinishDrain, entry::Command};
 use caprock_registry::{Agent, Registry};
@@ -20,9 +19,6 @@ use crate::context::StepContext;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
-
-/// The job runner's service instances have this label.
-const SERVICE_LABEL: &str = "caprock_job_version";
 
 /// The agents whose drains are in progress.
 #[derive(Debug, Default)]
@@ -71,10 +67,12 @@ fn runs_services(registry: &Registry, agent: &Agent) -> bool {
         let Some(task) = registry.task(framework, task).filter(|it| !it.has_ended()) else {
             continue;
         };
-        let is_job = registry.is_job_runner(framework);
-        match is_job.then(|| task.info.without_resources()) {
-            Some(info) if label_of(&info, DRAIN_LAST_LABEL).is_some() => has_last = true,
-            Some(info) if label_of(&info, SERVICE_LABEL).is_some() => return true,
+        match registry
+            .framework(framework)
+            .and_then(|it| it.job_task(task))
+        {
+            Some(job) if job.drains_last => has_last = true,
+            Some(job) if job.is_instance() => return true,
             Some(_) | None => has_others = true,
         }
     }

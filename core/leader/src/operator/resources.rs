@@ -1,8 +1,8 @@
 //! Operator calls for reservations and volumes (Mesos: Master::Http::_operation in
 //! src/master/http.cpp). Offers that contain the required resources are rescinded.
 
+use caprock_model::job_task::JobVolumeId;
 use caprock_model::operation::{Conversion, conversion};
-use caprock_model::task::is_job_volume;
 use caprock_model::validate::{self, Asker};
 use caprock_model::{AgentId, Invalid, Resources};
 use caprock_proto::caprock::registry::{ApplyOperation, entry::Command};
@@ -191,7 +191,7 @@ fn remove_creator_of_job_volumes(operation: &mut Operation) {
         .chain(shrunk)
         .flat_map(|it| &mut it.disk);
     for persistence in disks.flat_map(|disk| &mut disk.persistence) {
-        if is_job_volume(&persistence.id) {
+        if JobVolumeId::parse(&persistence.id).is_some() {
             persistence.principal = None;
         }
     }

@@ -5,7 +5,7 @@
 //! is not stored: it starts again after a failover and when the agent reconnects.
 
 use caprock_model::task::STOP_DELAY_MAX;
-use caprock_model::{DurationMs, FrameworkId, TaskId, parse_duration};
+use caprock_model::{DurationMs, FrameworkId, TaskId, job_task};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::Task;
 
@@ -13,9 +13,6 @@ use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::input::TimerKey;
 use crate::orders;
-
-/// The task label that holds the delay, such as `2secs`.
-pub const STOP_DELAY_LABEL: &str = "caprock_stop_delay";
 
 /// Orders the kill that the log has recorded, immediately or after the task's delay.
 pub(crate) fn order_kill(cx: &mut StepContext<'_>, agents: &Agents, task: &Task) {
@@ -47,8 +44,6 @@ fn delay_of(task: &Task) -> Option<DurationMs> {
     if task.latest_state != TaskState::TaskRunning || healthy == Some(false) {
         return None;
     }
-    let labels = task.info.without_resources().labels?.labels;
-    let label = labels.iter().find(|label| label.key == STOP_DELAY_LABEL)?;
-    let delay = parse_duration(label.value.as_deref()?).ok()?;
+    let delay = job_task::stop_delay(task.info.labels().as_ref())?;
     (delay > DurationMs::ZERO).then(|| delay.min(STOP_DELAY_MAX))
 }

@@ -1,6 +1,6 @@
 //! Tests for the delay between a logged kill and its order.
 
-use caprock_leader::{AgentSessionId, STOP_DELAY_LABEL};
+use caprock_leader::AgentSessionId;
 use caprock_proto::caprock::session::order::Order;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Label, Labels, TaskState};
@@ -13,7 +13,7 @@ fn killed(delay: &str, state: TaskState) -> (Harness, AgentSessionId) {
     let offer = harness.offers(scheduler.session)[0].clone();
     let mut info = task("web", &offer, "cpus:1;mem:32");
     let label = Label {
-        key: STOP_DELAY_LABEL.to_owned(),
+        key: "caprock_stop_delay".to_owned(),
         value: Some(delay.to_owned()),
     };
     info.labels = Some(Labels {

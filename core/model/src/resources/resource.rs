@@ -9,6 +9,7 @@ use caprock_proto::mesos::v1::{self, resource::disk_info::source};
 
 use super::reservation::sorted_labels;
 use super::{Amount, Name, Reservation, ReservationKind, Scalar};
+use crate::job_task::JobVolumeId;
 use crate::role::{Role, is_within};
 
 /// One entry. Names, roles and reservation stacks are shared, so a clone only increments a few
@@ -128,7 +129,7 @@ impl Resource {
     /// and not those of a request: the creator's principal counts here, but not in comparisons.
     pub fn is_job_volume(&self) -> bool {
         let persistence = self.disk().and_then(|disk| disk.persistence.as_ref());
-        persistence.is_some_and(|it| it.principal.is_none() && crate::task::is_job_volume(&it.id))
+        persistence.is_some_and(|it| it.principal.is_none() && JobVolumeId::parse(&it.id).is_some())
     }
 
     /// Returns whether the resource may be revoked at any time.

@@ -12,10 +12,10 @@ use super::resources::{one_allocation_role, resource, resources, unique_persiste
 use super::{Invalid, Prefixed, Validity, braced, ensure, id};
 use crate::capabilities::{AgentCapabilities, Capabilities};
 use crate::framework::roles_of;
+use crate::job_task::JobVolumeId;
 use crate::operation::strip_volume;
 use crate::resources::{Resource, Resources, Scalar};
 use crate::role;
-use crate::task::is_job_volume;
 
 /// The requester of an operation, and the target agent.
 #[derive(Debug, Clone, Copy)]
@@ -269,7 +269,10 @@ fn create(volumes: &[v1::Resource], asker: &Asker<'_>) -> Validity {
             )?;
             ensure(
                 crate::job_runner::describes(framework)
-                    || !entry.persistence_id().is_some_and(is_job_volume),
+                    || entry
+                        .persistence_id()
+                        .and_then(JobVolumeId::parse)
+                        .is_none(),
                 "Persistence IDs of the form 'jobs.SERVICE.INDEX.VOLUME' are reserved for the \
                  volumes of services: choose another ID",
             )?;

@@ -1,12 +1,11 @@
 //! Passes the addresses for service lookups, and their own DNS names, to the tasks of jobs.
 
 use caprock_discovery::{instance_name, team_domain};
-use caprock_job_runner::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, is_instance};
+use caprock_job_runner::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
 use caprock_leader::JobCall;
 use caprock_master_state::config::DnsFlags;
 use caprock_master_state::machine::RegistryStore;
-use caprock_model::task::label_of;
-use caprock_model::team;
+use caprock_model::job_task::JobTask;
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_tls::{Mode, Tls};
@@ -40,9 +39,9 @@ pub fn add_to_launches(store: &RegistryStore, tls: &Tls, dns: &DnsFlags, call: &
         let mut is_named = false;
         let tasks = single.map(|it| (it, false));
         for (task, is_in_group) in tasks.chain(group.rev().map(|it| (it, true))) {
-            is_named = is_instance(task) || (is_in_group && is_named);
-            let team = label_of(task, team::LABEL).map(str::to_owned);
-            let team = team.as_deref();
+            let job = JobTask::decode(task.labels.as_ref());
+            is_named = job.is_instance() || (is_in_group && is_named);
+            let team = job.team.as_deref();
             set(task, VARIABLE, urls(team));
             let Some(domain) = dns.domains.first() else {
                 continue;

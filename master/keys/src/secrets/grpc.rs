@@ -7,7 +7,8 @@ use bytes::Bytes;
 use caprock_master_access as access;
 use caprock_master_state::secret_names::{is_environment, is_signing_keys};
 use caprock_model::AgentId;
-use caprock_model::secrets::{HasSecrets, IDENTITY_PREFIX};
+use caprock_model::job_task::PseudoSecret;
+use caprock_model::secrets::HasSecrets;
 use caprock_proto::caprock::secrets::secrets_server::{Secrets, SecretsServer};
 use caprock_proto::caprock::secrets::{
     FetchKeyResponse, HoldKeyResponse, KeyRequest, ResolveRequest, ResolveResponse,
@@ -28,6 +29,22 @@ struct SecretService(Arc<SecretStore>);
 /// Adds the service to the master's routes.
 pub fn add_to(secrets: &Arc<SecretStore>, routes: Routes) -> Routes {
     routes.add_service(SecretsServer::new(SecretService(Arc::clone(secrets))))
+}
+
+/// Explains a request for a pseudo-secret, which an agent that knows it does not make.
+fn unsupported(pseudo: PseudoSecret<'_>) -> &'static str {
+    match pseudo {
+        PseudoSecret::Template(_) => {
+            "the task has templates, which this agent cannot fill in: upgrade it"
+        }
+        PseudoSecret::FileMode(_) | PseudoSecret::Argument(_) => {
+            "the task has a file with a mode or a template in its arguments, which this agent \
+             does not support: upgrade it"
+        }
+        PseudoSecret::Identity(_) => {
+            "only a job can have an identity, and its agent must support that: upgrade the agent"
+        }
+    }
 }
 
 /// Returns the secrets that the unfinished tasks of an executor refer to, or `None` if it has no
@@ -81,25 +98,8 @@ impl Secrets for SecretService {
                 let text = format!("no task of this executor refers to the secret '{name}'");
                 return Err(Status::permission_denied(text));
             }
-            // An agent that knows templates does not ask for them.
-            if name == caprock_model::template::REFERENCE {
-                let text = "the task has templates, which this agent cannot fill in: upgrade it";
-                return Err(Status::not_found(text));
-            }
-            if [
-                caprock_model::template::FILE_MODE,
-                caprock_model::template::ARGUMENT,
-            ]
-            .contains(&name.as_str())
-            {
-                let text = "the task has a file with a mode or a template in its arguments, which \
-                            this agent does not support: upgrade it";
-                return Err(Status::not_found(text));
-            }
-            if name.starts_with(IDENTITY_PREFIX) {
-                let text = "only a job can have an identity, and its agent must support that: \
-                            upgrade the agent";
-                return Err(Status::not_found(text));
+            if let Some(pseudo) = PseudoSecret::named(name) {
+                return Err(Status::not_found(unsupported(pseudo)));
             }
             // A framework can refer to any name.
             let record = registry.secret(name);

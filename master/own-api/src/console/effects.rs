@@ -140,7 +140,7 @@ fn of_eviction(
 fn tasks_of_frameworks(snapshot: &Snapshot, agent: &Agent) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for row in tasks::live_on(snapshot, agent).filter(|row| !row.task.has_ended()) {
-        if !row.framework.is_job_runner {
+        if row.framework.job_task(row.task).is_none() {
             let info = &row.framework.info;
             let name = team::qualify(&info.name, team::of_framework(info));
             *counts.entry(name).or_default() += 1;

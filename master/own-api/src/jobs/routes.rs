@@ -5,6 +5,7 @@ use caprock_discovery::Catalog;
 use caprock_discovery::view::Instance;
 use caprock_jobs::routes::Published;
 use caprock_jobs::routes::traefik::{Backend, Configuration};
+use caprock_model::job_task::JobTask;
 use caprock_model::team;
 use serde_json::Value;
 
@@ -15,8 +16,8 @@ impl Backend for Healthy<'_> {
         &self.0.task_id
     }
 
-    fn label(&self, key: &str) -> Option<&str> {
-        self.0.labels.get(key).map(String::as_str)
+    fn version(&self) -> Option<u32> {
+        JobTask::decode_map(&self.0.labels).version
     }
 
     fn endpoint(&self, port: Option<&str>) -> Option<String> {

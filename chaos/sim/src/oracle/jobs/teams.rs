@@ -7,7 +7,6 @@ use caprock_job_runner::Jobs;
 use caprock_jobs::{JobId, Spec};
 use caprock_leader::JobCall;
 use caprock_model::task::label_of;
-use caprock_model::team;
 
 use super::{JOBS, parse};
 use crate::jobs::{TEAMS, as_principal};
@@ -20,7 +19,7 @@ impl World {
         };
         let violation = call.tasks().find_map(|task| {
             let job = self.planned_job(parse(&task.task_id.value)?.0)?;
-            let is_right = label_of(task, team::LABEL) == job.team()
+            let is_right = label_of(task, "caprock_team") == job.team()
                 && job.team().is_none_or(|team| claim.role.as_str() == team);
             (!is_right).then(|| format!("{} starts outside of its team", task.task_id.value))
         });

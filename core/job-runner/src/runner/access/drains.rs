@@ -22,10 +22,7 @@ impl Guarded<'_> {
         let explainer = Explainer::new(jobs).for_reader(Reader::Caller(judge.rights));
         let is_draining = |id: &str| draining.contains_key(id);
         let mut waits = (jobs.services).drain_waits(&jobs.jobs, &explainer, is_draining);
-        let runs_jobs = |agent: &Agent| {
-            let mut tasks = agent.tasks.iter();
-            tasks.any(|(framework, _)| judge.registry.is_job_runner(framework))
-        };
+        let runs_jobs = |agent: &Agent| judge.registry.job_tasks_on(agent).next().is_some();
         let mut drains = Vec::new();
         for (id, (agent, drain)) in &draining {
             let mut waiting_for = waits.remove(id).unwrap_or_default();

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_jobs::ids::main_task;
 use caprock_jobs::timeline::{Agent, Cause};
 use caprock_jobs::{Index, JobId};
 use caprock_model::exit::ExitReport;
+use caprock_model::job_task::JobTaskId;
 use caprock_model::task::is_terminal;
 use caprock_model::{Millis, Resources};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState};
@@ -70,7 +70,7 @@ fn sidecar_resources<'a>(
 ) -> BTreeMap<String, Resources> {
     let mut by_main: BTreeMap<String, Resources> = BTreeMap::new();
     for task in tasks {
-        if let Some(main) = main_task(&task.info.task_id.value) {
+        if let Some(main) = JobTaskId::main_of(&task.info.task_id.value) {
             // The executor's resources count with the main task.
             let own = Resources::from_protos(&task.info.resources).unwrap_or_default();
             *by_main.entry(main.to_owned()).or_default() += own;
@@ -89,7 +89,7 @@ impl Outbox {
             .collect();
         for task in live {
             let id = &task.info.task_id.value;
-            if main_task(id).is_some_and(|main| !ids.contains(main)) {
+            if JobTaskId::main_of(id).is_some_and(|main| !ids.contains(main)) {
                 self.kill(id, &task.agent.id);
             }
         }

@@ -1,9 +1,9 @@
 //! Status updates from the master, and killing tasks.
 
-use caprock_jobs::ids::main_task;
 use caprock_jobs::timeline::{self, Cause, EndReason};
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
+use caprock_model::job_task::JobTaskId;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
@@ -95,7 +95,7 @@ impl Jobs {
 
     /// Records the result of the health check of a running task or sidecar.
     pub(crate) fn note_check(&mut self, id: &str, healthy: Option<bool>, message: &str) {
-        let main = main_task(id).unwrap_or(id);
+        let main = JobTaskId::main_of(id).unwrap_or(id);
         let Some(place) = self.jobs.place(main) else {
             return;
         };

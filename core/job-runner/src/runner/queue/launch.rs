@@ -148,9 +148,8 @@ impl Jobs {
             resources,
             volumes,
         } = allotment;
-        let mut info = task::info(job, &place, agent, &resources);
+        let mut info = task::info(job, &place, agent, &resources, self.secrets.stamps(&spec));
         task::add_variables(&mut info, variables);
-        self.secrets.stamp(&spec, &mut info);
         if spec.slurm.is_some() {
             task::add_variables(&mut info, &[node_name(host.hostname())]);
         }

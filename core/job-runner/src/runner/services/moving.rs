@@ -135,7 +135,7 @@ impl VolumeBindings {
                 (used.iter()).all(|it| it.persistence_id() != from.persistence_id())
             };
             for (volume, from) in left.filter(|it| host.stock.is_offerable && is_unused(it.1)) {
-                let id = volumes::id_prefix(&key.0, key.1) + volume;
+                let id = volumes::id(&key.0, key.1, volume);
                 let moved = volumes::renamed(from, &binding.role, &id).map(|to| VolumeMove {
                     agent: host.id.clone(),
                     from: from.clone(),

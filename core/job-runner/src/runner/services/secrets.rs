@@ -8,12 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_jobs::spec::Spec;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::SecretRecord;
-use caprock_proto::mesos::v1::{Label, TaskInfo};
 use caprock_registry::Secrets;
 
 use crate::job::{Job, Live};
 use crate::runner::clock::Clock;
-use crate::task;
 
 /// The cluster's secrets, of which only the versions matter here.
 #[derive(Clone, Debug, Default)]
@@ -24,17 +22,12 @@ impl SecretVersions {
         self.0 = secrets.clone();
     }
 
-    /// Labels the task of a service with the present values of its secrets.
-    pub fn stamp(&self, spec: &Spec, info: &mut TaskInfo) {
+    /// Identifies the present values of a service's secrets.
+    pub fn stamps(&self, spec: &Spec) -> Vec<String> {
         if spec.service.is_none() {
-            return;
+            return Vec::new();
         }
-        let stamps = Vec::from_iter(self.used_by(spec).map(|(name, it)| stamp(name, it)));
-        if !stamps.is_empty() {
-            let (key, value) = (task::SECRETS.to_owned(), Some(stamps.join(",")));
-            let labels = info.labels.get_or_insert_default();
-            labels.labels.push(Label { key, value });
-        }
+        Vec::from_iter(self.used_by(spec).map(|(name, it)| stamp(name, it)))
     }
 
     /// Counts the instances that have an earlier value, by the name of the secret. Those that an
@@ -43,13 +36,10 @@ impl SecretVersions {
         if !job.is_service() || job.pending.is_some() {
             return BTreeMap::new();
         }
-        let is_outdated = |task: &Live, name: &str, secret: &SecretRecord| match &task.secrets {
-            Some(stamps) => {
-                let current = stamp(name, secret);
-                stamps.split(',').all(|it| it != current)
-            }
+        let is_outdated = |task: &Live, name: &str, secret: &SecretRecord| match &*task.secrets {
             // An earlier release has launched the task.
-            None => clock.wall_time(task.launched_at) < Millis(secret.updated_ms),
+            [] => clock.wall_time(task.launched_at) < Millis(secret.updated_ms),
+            stamps => !stamps.contains(&stamp(name, secret)),
         };
         let counts = self.used_by(&job.spec).map(|(name, secret)| {
             let tasks = job.runs.iter().flat_map(|run| run.kept());

@@ -203,7 +203,7 @@ impl VolumeBindings {
             let summary = |volume: &str, size_mb| VolumeSummary {
                 index: key.1,
                 name: volume.to_owned(),
-                id: volumes::id_prefix(name, key.1) + volume,
+                id: volumes::id(name, key.1, volume),
                 agent_id: binding.agent.clone(),
                 hostname: binding.hostname.clone(),
                 size_mb,

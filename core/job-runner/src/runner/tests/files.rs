@@ -6,7 +6,6 @@ use caprock_jobs::record::Stored;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::dry_run::DryRunAction;
 use caprock_model::secrets::HasSecrets;
-use caprock_model::template::{ARGUMENT, FILE_MODE, REFERENCE};
 use caprock_proto::mesos::v1::{Secret, TaskInfo};
 use serde_json::{Value, json};
 
@@ -74,9 +73,12 @@ fn runner_fills_in_ports_and_leaves_the_rest_to_the_agent() {
     ];
     assert_eq!(["A", "B", "C"].map(|name| variable(&task, name)), expected);
     assert_eq!(files(&task), expected);
-    assert_eq!(Vec::from_iter(task.secret_names()), [REFERENCE, "key@shop"]);
+    assert_eq!(
+        Vec::from_iter(task.secret_names()),
+        ["caprock:template", "key@shop"]
+    );
     assert_eq!(world.jobs.users_of_secret("key@shop"), [id]);
-    assert!(caprock_model::secrets::check_name(REFERENCE).is_err());
+    assert!(caprock_model::secrets::check_name("caprock:template").is_err());
 }
 
 #[test]
@@ -115,11 +117,11 @@ fn modes_filters_and_arguments_are_stored_and_reach_the_agent() {
         .unwrap()[0];
     let place = jobs.jobs.place(&format!("web.{id}.0.1")).unwrap();
     let ports = caprock_model::Resources::parse("ports:[80-80]", "*").unwrap();
-    let task = crate::task::info(&jobs.jobs[&id], &place, &"a".into(), &ports);
+    let task = crate::task::info(&jobs.jobs[&id], &place, &"a".into(), &ports, Vec::new());
     let arguments = &task.command.as_ref().unwrap().arguments;
     assert_eq!(arguments[..2], ["{{ index }}", "80"]);
-    assert_eq!(variable(&task, &format!("{ARGUMENT}=2")), "<{{address}}>");
-    assert_eq!(variable(&task, &format!("{FILE_MODE}=run")), "<0755>");
+    assert_eq!(variable(&task, "caprock:argument=2"), "<{{address}}>");
+    assert_eq!(variable(&task, "caprock:file-mode=run"), "<0755>");
 
     spec.args = serde_json::from_value(json!([{"template": "{{ secret.key }}"}])).unwrap();
     let problem = caprock_jobs::check(&spec).unwrap_err().to_string();

@@ -4,6 +4,8 @@ use caprock_jobs::record::Stored;
 use caprock_jobs::routes::Published;
 use caprock_jobs::routes::traefik::{Backend, Configuration};
 use caprock_jobs::spec::Spec;
+use caprock_model::job_task::JobTask;
+use caprock_proto::mesos::v1::TaskInfo;
 use serde_json::{Value, json};
 
 use super::rollouts::{deploy, web};
@@ -17,17 +19,23 @@ fn routed(name: &str, user: &str, routes: Value) -> Spec {
     spec
 }
 
-impl Backend for &caprock_proto::mesos::v1::TaskInfo {
+struct Instance<'a>(&'a TaskInfo);
+
+fn backends(world: &World) -> Vec<Instance<'_>> {
+    world.serving("web").into_iter().map(Instance).collect()
+}
+
+impl Backend for Instance<'_> {
     fn task_id(&self) -> &str {
-        &self.task_id.value
+        &self.0.task_id.value
     }
 
-    fn label(&self, key: &str) -> Option<&str> {
-        caprock_model::task::label_of(self, key)
+    fn version(&self) -> Option<u32> {
+        JobTask::decode(self.0.labels.as_ref()).version
     }
 
     fn endpoint(&self, _: Option<&str>) -> Option<String> {
-        Some(self.task_id.value.clone())
+        Some(self.0.task_id.value.clone())
     }
 }
 
@@ -37,7 +45,7 @@ fn configuration(world: &World) -> Value {
         configuration.add(
             caprock_jobs::JobId(1),
             &Published::decode(record).unwrap(),
-            &world.serving("web"),
+            &backends(world),
         );
     }
     configuration.into_json()
@@ -131,7 +139,7 @@ fn services_of_two_teams_with_one_name_have_their_own_routers() {
             .unwrap();
         let published = Published::decode(&world.records[&format!("routes/{id}")]).unwrap();
         assert_eq!(published.team.as_deref(), caprock_model::team::stored(team));
-        configuration.add(caprock_jobs::JobId(id), &published, &world.serving("web"));
+        configuration.add(caprock_jobs::JobId(id), &published, &backends(&world));
     }
     let configuration = configuration.into_json();
     let routers = configuration["http"]["routers"].as_object().unwrap();

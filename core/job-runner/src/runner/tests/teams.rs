@@ -49,9 +49,9 @@ fn dependency_is_the_job_of_the_same_team_or_user() {
 
 #[test]
 fn task_carries_its_team_and_uses_its_secrets() {
+    use caprock_model::Resources;
     use caprock_model::secrets::HasSecrets;
     use caprock_model::task::label_of;
-    use caprock_model::{Resources, team};
 
     for (team, secret) in [(Some("shop"), "key@shop"), (None, "key")] {
         let mut jobs = Jobs::default();
@@ -60,8 +60,14 @@ fn task_carries_its_team_and_uses_its_secrets() {
             "labels": {"caprock_team": "forged"}});
         let job = submit(&mut jobs, &fields);
         let place = jobs.jobs.place(&format!("web.{job}.0.1")).unwrap();
-        let mut info = task::info(&jobs.jobs[&job], &place, &"a".into(), &Resources::new());
-        assert_eq!(label_of(&info, team::LABEL), team);
+        let mut info = task::info(
+            &jobs.jobs[&job],
+            &place,
+            &"a".into(),
+            &Resources::new(),
+            Vec::new(),
+        );
+        assert_eq!(label_of(&info, "caprock_team"), team);
         assert_eq!(Vec::from_iter(info.secret_names()), [secret]);
         assert_eq!(jobs.users_of_secret(secret), [job]);
     }

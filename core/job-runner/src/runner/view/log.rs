@@ -2,6 +2,7 @@
 
 use caprock_jobs::view::{LogFile, LogName, LogSource, NoLog, Stream};
 use caprock_jobs::{Index, JobId};
+use caprock_model::job_task::JobTaskId;
 
 use crate::runner::Jobs;
 
@@ -15,8 +16,8 @@ impl Jobs {
         if job.is_some_and(|job| job.expired.is_some() && job.runs.is_empty()) {
             return Err(NoLog::Expired(id));
         }
-        let of_task = name.task.as_deref().and_then(caprock_jobs::ids::parse_id);
-        let index = of_task.map(|(_, index, _)| Index(index)).or(name.index);
+        let of_task = name.task.as_deref().and_then(JobTaskId::parse_main);
+        let index = of_task.map(|it| Index(it.index)).or(name.index);
         let run = job.and_then(|job| match index {
             Some(index) => job.runs.get(job.spec.run_of(index.0)?.position()),
             None => job.runs.first(),

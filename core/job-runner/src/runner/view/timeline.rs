@@ -6,6 +6,7 @@ use caprock_jobs::Index;
 use caprock_jobs::timeline::{Cause, EndReason, Ended};
 use caprock_jobs::view::{Attempt, Crashes};
 use caprock_model::Millis;
+use caprock_model::job_task::JobTaskId;
 
 use crate::job::Job;
 use crate::job::timeline::CRASH_WINDOW;
@@ -15,7 +16,7 @@ use crate::runner::Explainer;
 const SHOWN_MAX: usize = 100;
 
 pub(super) fn attempt_of(ended: &Ended, explainer: &Explainer<'_>) -> Attempt {
-    let index = caprock_jobs::ids::parse_id(&ended.task).map(|(_, index, _)| Index(index));
+    let index = JobTaskId::parse_main(&ended.task).map(|it| Index(it.index));
     let cause = visible(&ended.cause, explainer);
     Attempt {
         id: ended.task.clone(),

@@ -73,9 +73,8 @@ enum Logged {
 }
 
 fn logged(registry: &Registry, agent: &str, task: &str) -> Option<Logged> {
-    let mut tasks = registry.agent(&AgentId::from(agent))?.tasks.iter();
-    let (framework, task) =
-        tasks.find(|it| it.1.as_str() == task && registry.is_job_runner(&it.0))?;
+    let mut tasks = registry.job_tasks_on(registry.agent(&AgentId::from(agent))?);
+    let (framework, task) = tasks.find(|it| it.1.as_str() == task)?;
     let framework = registry.framework(framework)?;
     let task = framework.tasks.get(task)?;
     if task.has_ended() {

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use caprock_jobs::ids::VERSION_LABEL;
 use caprock_jobs::record::Key;
 use caprock_jobs::record::quarantine::{Decision, Quarantined, Subject};
 use caprock_jobs::{Index, JobId};
-use caprock_model::task::label_of;
+use caprock_model::job_task::JobTask;
 use caprock_model::team;
 use caprock_proto::mesos::v1::TaskState;
 
@@ -41,7 +40,7 @@ struct Stray {
 }
 
 fn version_of(task: &KnownTask) -> Option<u32> {
-    label_of(&task.info, VERSION_LABEL)?.parse().ok()
+    JobTask::decode(task.info.labels.as_ref()).version
 }
 
 impl Quarantine {
@@ -74,7 +73,8 @@ impl Quarantine {
     ) -> bool {
         let id = &task.info.task_id.value;
         let proceeds = |subject| self.decision(subject, place.job) == Some(Decision::Proceed);
-        let name = team::qualify(&task.info.name, label_of(&task.info, team::LABEL));
+        let team = JobTask::decode(task.info.labels.as_ref()).team;
+        let name = team::qualify(&task.info.name, team.as_deref());
         let is_detached = is_detached(services, &name, place, task);
         let is_killed = !self.is_enabled
             || task.state == TaskState::TaskKilling

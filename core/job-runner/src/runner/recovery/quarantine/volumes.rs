@@ -2,6 +2,7 @@
 
 use caprock_jobs::Index;
 use caprock_jobs::record::Key;
+use caprock_model::job_task::JobVolumeId;
 use caprock_model::{AgentId, Resource};
 use caprock_proto::caprock::registry::FoundVolume;
 use caprock_registry::quarantine::Quarantine;
@@ -10,7 +11,6 @@ use caprock_registry::{Agent, Registry};
 use crate::cluster::Hosts;
 use crate::runner::services::Services;
 use crate::runner::{Changed, JobTable, VolumeBinding};
-use crate::task::volumes;
 
 /// Without a task or a job that names the user, only an administrator or its team gets a volume.
 const UNKNOWN_USER: &str = "root";
@@ -71,11 +71,11 @@ impl Recovery<'_> {
     /// Returns whether the volume gets a binding.
     fn bind_found_volume(&mut self, agent: &Agent, found: &FoundVolume, volume: &Resource) -> bool {
         let registry = self.registry;
-        let (Some((name, index)), Some(role)) =
-            (volumes::instance_of(&found.id), volume.reservation_role())
+        let (Some(id), Some(role)) = (JobVolumeId::parse(&found.id), volume.reservation_role())
         else {
             return false;
         };
+        let (name, index) = (id.service, Index(id.index));
         let tasks = agent.tasks.iter();
         let mut tasks = tasks.filter_map(|(framework, task)| registry.task(framework, task));
         let is_found = |it: &Resource| it.persistence_id() == Some(&found.id);

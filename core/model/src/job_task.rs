@@ -1,0 +1,28 @@
+//! The contract of a job's task between the job runner, the masters and the agents.
+//!
+//! The runner launches Mesos tasks, so its facts travel in the fields that `TaskInfo` offers. Only
+//! this module knows their spelling. Logs, checkpoints and older releases depend on it, so it must
+//! not change.
+//!
+//! | Type | Travels in |
+//! |---|---|
+//! | [`JobTaskId`] | the task ID |
+//! | [`JobVolumeId`] | the persistence ID of a volume |
+//! | [`JobTask`], [`StartOrder`] | the labels of the task and of its executor |
+//! | [`Signals`] | environment variables |
+//! | [`PseudoSecret`], [`Setting`] | references to secrets that cannot exist |
+//!
+//! [`crate::exit`] is the other direction: what an agent reports when the task has exited.
+
+mod ids;
+mod labels;
+mod pseudo_secrets;
+mod signals;
+
+pub use ids::{JobTaskId, JobVolumeId};
+pub use labels::{JobTask, StartOrder, is_confidential_label, stop_delay};
+pub use pseudo_secrets::{PseudoSecret, Setting};
+pub use signals::Signals;
+
+#[cfg(test)]
+mod tests;
