@@ -4,6 +4,7 @@
 //! container. The agent never touches these paths: it could not on NFS with root squashing, a link
 //! could mislead it, and a file server that hangs would block it. A blocked task can be killed.
 
+mod pattern;
 pub mod slurm;
 
 use std::fmt::Write;
@@ -12,6 +13,7 @@ use caprock_model::Invalid;
 
 use super::{Spec, shell_word};
 use crate::ids::{Index, JobId};
+use pattern::Value::{Shell, Text};
 
 /// The exit codes of a task whose command was not started.
 const BAD_WORK_DIR: u8 = 200;
@@ -20,8 +22,6 @@ const BAD_INPUT: u8 = 202;
 /// Each of the task's two logs names the file that replaces it.
 const OUTPUT_NOTE: &str = "the output is in %s";
 const ERROR_NOTE: &str = "the standard error is in %s";
-/// The widest padding of a number, as in Slurm.
-const WIDTH_MAX: usize = 10;
 const SANDBOX: &str = r#""$MESOS_SANDBOX"/"#;
 
 /// Returns the job's command with its prologue.
@@ -88,37 +88,24 @@ pub(crate) fn output_path(
     pattern: &str,
     (job, index): (JobId, Index),
 ) -> Result<String, Invalid> {
-    let (mut word, mut text, mut rest) = (String::new(), String::new(), pattern);
-    while let Some((before, after)) = rest.split_once('%') {
-        text.push_str(before);
-        let mut letters = after
-            .trim_start_matches(|c: char| c.is_ascii_digit())
-            .chars();
-        let digits = &after[..after.len() - letters.as_str().len()];
-        let width = digits.parse().unwrap_or(0).min(WIDTH_MAX);
-        let padded = |number: String| format!("{number:0>width$}");
-        match letters.next() {
+    pattern::fill(pattern, |it| {
+        Ok(match it.letter {
             // In Slurm, each task of an array has a job ID of its own.
-            Some('j') if spec.count > 1 && !spec.gang => {
-                text += &format!("{}_{index}", padded(job.to_string()));
-            }
-            Some('j' | 'A') => text += &padded(job.to_string()),
-            Some('a' | 't') => text += &padded(index.to_string()),
-            Some('x') => text += &spec.name,
-            Some('u') => text += &spec.user,
-            Some('N') => word += &(shell_word(&std::mem::take(&mut text)) + r#""$(uname -n)""#),
-            Some('%') => text.push('%'),
-            other => {
-                let letter = other.map(String::from).unwrap_or_default();
+            Some('j') if spec.count > 1 && !spec.gang => Text(format!("{}_{index}", it.pad(job.0))),
+            Some('j' | 'A') => Text(it.pad(job.0)),
+            Some('a' | 't') => Text(it.pad(index.0)),
+            Some('x') => Text(spec.name.clone()),
+            Some('u') => Text(spec.user.clone()),
+            Some('N') => Shell(r#""$(uname -n)""#.to_owned()),
+            Some('%') => Text("%".to_owned()),
+            _ => {
                 return Err(Invalid::from(format!(
-                    "there is no placeholder '%{digits}{letter}': use %j, %A, %a, %t, %x, %u or \
-                     %N, or %% for a percent sign"
+                    "there is no placeholder '{it}': use %j, %A, %a, %t, %x, %u or %N, or %% for \
+                     a percent sign"
                 )));
             }
-        }
-        rest = letters.as_str();
-    }
-    Ok(word + &shell_word(&(text + rest)))
+        })
+    })
 }
 
 /// Explains an exit code that the prologue of this job uses.

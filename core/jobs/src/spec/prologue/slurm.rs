@@ -1,10 +1,12 @@
 //! What the field `slurm` adds to a task: variables, files, and the rest of its prologue.
 
+use std::convert::Infallible;
 use std::fmt::Write;
 
 use caprock_model::Resources;
 
-use super::{BAD_INPUT, report};
+use super::pattern::Value::{Shell, Text};
+use super::{BAD_INPUT, pattern, report};
 use crate::ids::JobId;
 use crate::spec::slurm::Slurm;
 use crate::spec::{Spec, prologue, shell_word};
@@ -20,7 +22,6 @@ const DIRECTORY: &str = r#""$MESOS_SANDBOX"/.slurm"#;
 const ARRAY_FACTOR: u128 = 1_000_003;
 /// What Slurm writes for the index of a job that is not an array.
 const NO_INDEX: u128 = 4_294_967_294;
-const WIDTH_MAX: usize = 10;
 /// A login shell replaces `PATH`. Bash then calls this function, which it imports.
 const FALLBACK: &str = r#"BASH_FUNC_command_not_found_handle%%=() { case $1 in srun|scontrol)
 exec "$MESOS_SANDBOX/.slurm/bin/$1" "${@:2}";; esac; echo "$0: $1: command not found" >&2
@@ -182,38 +183,27 @@ fn path(spec: &Spec, pattern: &str, ids: Ids) -> String {
         return shell_word(&pattern.replace('\\', ""));
     }
     let index = spec.is_array().then_some(u128::from(ids.1));
-    let (mut word, mut text, mut rest) = (String::new(), String::new(), pattern);
-    while let Some((before, after)) = rest.split_once('%') {
-        text.push_str(before);
-        let is_digit = |c: char| c.is_ascii_digit();
-        let mut letters = after.trim_start_matches(is_digit).chars();
-        let digits = &after[..after.len() - letters.as_str().len()];
-        let width = digits.parse().unwrap_or(0).min(WIDTH_MAX);
-        let padded = |number: u128| format!("{number:0>width$}");
-        let mut late = |text: &mut String, expansion: &str| {
-            word += &(shell_word(&std::mem::take(text)) + expansion);
-        };
-        match letters.next() {
-            Some('j' | 'J' | 'S') => text += &padded(job_id(spec, ids)),
-            Some('A') => text += &padded(ids.0.0.into()),
-            Some('a' | 't') if spec.gang => text += &padded(ids.1.into()),
-            Some('a') => text += &padded(index.unwrap_or(NO_INDEX)),
-            Some('b') => text += &padded(index.unwrap_or(NO_INDEX) % 10),
-            Some('n' | 't') => text += &padded(0),
-            Some('s') => text += "batch",
-            Some('x') => text += spec.slurm_name(),
-            Some('u') => text += &spec.user,
-            Some('%') => text.push('%'),
-            Some('N') => late(&mut text, r#""$SLURMD_NODENAME""#),
-            Some('r') => late(
-                &mut text,
-                &format!(r#""$(printf %0{width}d "${{SLURM_RESTART_COUNT:-0}}")""#),
-            ),
-            other => text.extend(['%'].into_iter().chain(digits.chars()).chain(other)),
-        }
-        rest = letters.as_str();
-    }
-    word + &shell_word(&(text + rest))
+    let Ok(word) = pattern::fill::<Infallible>(pattern, |it| {
+        Ok(match it.letter {
+            Some('j' | 'J' | 'S') => Text(it.pad(job_id(spec, ids))),
+            Some('A') => Text(it.pad(ids.0.0)),
+            Some('a' | 't') if spec.gang => Text(it.pad(ids.1)),
+            Some('a') => Text(it.pad(index.unwrap_or(NO_INDEX))),
+            Some('b') => Text(it.pad(index.unwrap_or(NO_INDEX) % 10)),
+            Some('n' | 't') => Text(it.pad(0_u8)),
+            Some('s') => Text("batch".to_owned()),
+            Some('x') => Text(spec.slurm_name().to_owned()),
+            Some('u') => Text(spec.user.clone()),
+            Some('%') => Text("%".to_owned()),
+            Some('N') => Shell(r#""$SLURMD_NODENAME""#.to_owned()),
+            Some('r') => Shell(format!(
+                r#""$(printf %0{}d "${{SLURM_RESTART_COUNT:-0}}")""#,
+                it.width()
+            )),
+            _ => Text(it.to_string()),
+        })
+    });
+    word
 }
 
 #[cfg(test)]
