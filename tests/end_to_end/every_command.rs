@@ -69,6 +69,7 @@ const CASES: &[Case] = &[
     Until("caprock task list | grep node-", "TASK_RUNNING"),
     Prints("caprock job list", "web"),
     Prints("caprock job status web", "running"),
+    Until("caprock job status web | grep -F ' web.'", " node-"),
     Until("caprock service list", "1/1"),
     Prints("caprock service show web $ANN", "healthy"),
     Prints("caprock service resolve web", ""),

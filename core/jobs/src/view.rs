@@ -178,6 +178,9 @@ pub struct Detail {
     /// The persistent volumes that belong to the name of a service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeSummary>,
+    /// The host names of the tasks' agents, by agent ID. Agents that were removed are missing.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hostnames: BTreeMap<String, String>,
     /// What else the user should know, such as a limit that is not enforced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,

@@ -11,15 +11,17 @@ use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Fact, Format, Row, first_paragraph};
 
+/// A task, and the host name of its agent.
 #[derive(Serialize)]
-#[serde(transparent)]
-struct TaskRow(Task);
+struct TaskRow(Task, Option<String>);
 
 impl Row for TaskRow {
     const TITLES: &'static [&'static str] = &[
         "TASK",
         "STATE",
         "AGENT",
+        "HOST",
+        "ID",
         "PORTS",
         "STARTED",
         "ENDED",
@@ -29,7 +31,7 @@ impl Row for TaskRow {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let Self(task) = self;
+        let Self(task, hostname) = self;
         let time = |time: Option<Millis>| time.map_or_else(String::new, |time| output::utc(time.0));
         let agent = task.agent.as_ref().map(|agent| agent.address.clone());
         let health = match (task.ready, task.healthy) {
@@ -58,6 +60,8 @@ impl Row for TaskRow {
             task.index.to_string(),
             format!("{}{health}", task.state),
             agent.unwrap_or_default(),
+            hostname.clone().unwrap_or_default(),
+            task.id.clone().unwrap_or_default(),
             ports.join(", "),
             time(task.started_at),
             time(task.ended_at),
@@ -103,7 +107,12 @@ pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     output::print(Format::Table, &facts(&detail), "facts")?;
-    let rows: Vec<TaskRow> = instances(&detail).into_iter().map(TaskRow).collect();
+    let row = |task: Task| {
+        let agent = task.agent.as_ref();
+        let hostname = agent.and_then(|it| detail.hostnames.get(&it.id)).cloned();
+        TaskRow(task, hostname)
+    };
+    let rows: Vec<TaskRow> = instances(&detail).into_iter().map(row).collect();
     if !rows.is_empty() {
         output::write_out(b"\n")?;
         output::print(Format::Table, &rows, "tasks")?;

@@ -94,6 +94,8 @@ impl Jobs {
                 true => Vec::new(),
                 false => self.volumes_of_service(id),
             },
+            // The runner does not know unreachable agents, so the API adds these.
+            hostnames: [].into(),
             notes: match job.expired {
                 Some(_) => vec![EXPIRED.to_owned()],
                 None => {

@@ -4,6 +4,7 @@ use std::num::NonZeroUsize;
 
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Detail, Filter, State, Summary};
+use caprock_model::AgentId;
 use http::header::IF_NONE_MATCH;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -58,6 +59,19 @@ impl Request {
         })
     }
 
+    fn add_hostnames(&self, detail: &mut Detail) {
+        let registry = self.master.published.registry();
+        let replaced = detail.runs.iter().filter_map(|run| run.replaces.as_deref());
+        let tasks = detail.runs.iter().chain(replaced);
+        let agents = tasks.filter_map(|task| task.agent.as_ref());
+        for agent in agents.chain(detail.timeline.iter().map(|it| &it.agent)) {
+            if let Some(known) = registry.agent(&AgentId::from(agent.id.as_str())) {
+                let hostname = known.info.hostname.clone();
+                detail.hostnames.insert(agent.id.clone(), hostname);
+            }
+        }
+    }
+
     pub async fn show(
         self,
         Path(JobName { job }): Path<JobName>,
@@ -75,6 +89,7 @@ impl Request {
         });
         let (mut detail, with_outlook) = read.await?;
         limits::annotate(&self.master, &mut detail);
+        self.add_hostnames(&mut detail);
         let tagged_part = with_outlook.map(|summary| {
             let without = Json::of(&detail);
             detail.summary = summary;
