@@ -308,6 +308,7 @@ impl Simulated {
             wait_status: Some(word),
             limitation: None,
             used: Default::default(),
+            prologue_failed: false,
         });
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use caprock_agent_core::{Input, LaunchSpec, Limitation};
 use caprock_model::ContainerId;
+use caprock_model::exit::{ExitReport, PrologueFailure};
 use caprock_process::pauses;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{NetworkInfo, Resource, value};
@@ -306,8 +307,26 @@ impl Containerizer {
             wait_status,
             limitation: limitation_of(&run),
             used: run.consumption(),
+            prologue_failed: has_prologue_failed(&run, wait_status),
         })
         .await;
+    }
+}
+
+/// Returns whether a container has exited with the code and the mark of a job's failed prologue.
+/// The task controls that file, so it is neither opened nor followed.
+pub(super) fn has_prologue_failed(run: &RunDir, wait_status: Option<i32>) -> bool {
+    let failure = wait_status.and_then(|it| ExitReport::of_wait_status(it).as_prologue_failure());
+    let Some(sandbox) = failure.and_then(|_| run.directory()) else {
+        return false;
+    };
+    match sandbox.join(PrologueFailure::MARK).symlink_metadata() {
+        Ok(_) => true,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => false,
+        Err(error) => {
+            tracing::warn!(?sandbox, %error, "cannot determine whether a command has started");
+            false
+        }
     }
 }
 

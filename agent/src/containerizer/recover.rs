@@ -37,6 +37,7 @@ impl Containerizer {
                 was_signalled: run.was_signalled(),
                 limitation: launch::limitation_of(&run),
                 used: run.consumption(),
+                prologue_failed: launch::has_prologue_failed(&run, wait_status),
                 networks: self.networks_of(known),
             };
             match Watch::open(&run).await {

@@ -157,6 +157,7 @@ impl Harness {
                 wait_status,
                 limitation: None,
                 used: Default::default(),
+                prologue_failed: false,
             });
         }
     }

@@ -194,8 +194,9 @@ impl Agent {
                 wait_status,
                 limitation,
                 used,
+                prologue_failed,
             } => {
-                self.note_consumption(&container, used);
+                self.note_exit(&container, used, prologue_failed);
                 let cause = limitation.map(|it| self.termination_by(&container, it));
                 self.container_exited(&container, wait_status, cause);
             }

@@ -330,8 +330,13 @@ impl Agent {
         self.after_process_exit(framework, executor, id, None);
     }
 
-    /// Keeps what an exited container has used for the terminal status of its task.
-    pub(crate) fn note_consumption(&mut self, container: &ContainerId, used: Consumption) {
+    /// Keeps what is known about an exited container for the terminal status of its task.
+    pub(crate) fn note_exit(
+        &mut self,
+        container: &ContainerId,
+        used: Consumption,
+        prologue_failed: bool,
+    ) {
         let owner = self.owners.get(container);
         let task = owner.and_then(|it| {
             self.frameworks
@@ -340,6 +345,7 @@ impl Agent {
         });
         if let Some(process) = task.and_then(|task| task.process.as_mut()) {
             process.used = used;
+            process.prologue_failed = prologue_failed;
         }
     }
 
@@ -444,6 +450,9 @@ impl Agent {
         let started_at = process.and_then(|it| it.started_at);
         let mut report = wait_status.map_or_else(ExitReport::default, ExitReport::of_wait_status);
         report.used = process.map(|it| it.used).unwrap_or_default();
+        if report.as_prologue_failure().is_some() {
+            report.prologue_failed = process.map(|it| it.prologue_failed);
+        }
         if self.phase != Phase::Starting {
             return (report, None);
         }

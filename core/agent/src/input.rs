@@ -123,6 +123,8 @@ pub enum Input {
         /// The resource limit for which the container was killed, if any.
         limitation: Option<Limitation>,
         used: Consumption,
+        /// Whether the sandbox has the mark of a job's failed prologue.
+        prologue_failed: bool,
     },
     /// A check of a task that the agent runs itself produced a result that needs a status update.
     /// Only `reason`, `message`, `healthy` and `check_status` are used. The agent fills in the

@@ -42,6 +42,8 @@ pub struct ContainerProbe {
     pub limitation: Option<Limitation>,
     /// What an exited container has used.
     pub used: Consumption,
+    /// As in [`crate::Input::ContainerExited`].
+    pub prologue_failed: bool,
     /// The networks of a running container, as in [`crate::Input::ContainerStarted`].
     pub networks: Vec<NetworkInfo>,
 }

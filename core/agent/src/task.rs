@@ -49,6 +49,8 @@ pub(crate) struct Process {
     pub unhealthy: u32,
     /// What the process has used, once it has exited. Its terminal status stores this.
     pub used: Consumption,
+    /// Whether it has exited before starting its job's command.
+    pub prologue_failed: bool,
     /// The last signal from the operator API, with the principal who sent it.
     pub signalled: Option<(u8, String)>,
 }
@@ -171,6 +173,7 @@ impl Process {
             is_warned: false,
             unhealthy: 0,
             used: Consumption::default(),
+            prologue_failed: false,
             signalled: None,
         }
     }
@@ -211,6 +214,7 @@ impl Process {
             is_warned: record.is_warned,
             unhealthy: 0,
             used: Consumption::default(),
+            prologue_failed: false,
             signalled: None,
         }
     }

@@ -13,6 +13,7 @@ use crate::DurationMs;
 
 const CODE_LABEL: &str = "caprock_exit_code";
 const SIGNAL_LABEL: &str = "caprock_exit_signal";
+const PROLOGUE_LABEL: &str = "caprock_prologue_failed";
 const CPU_LABEL: &str = "caprock_cpu_ms";
 const PEAK_LABEL: &str = "caprock_peak_mem_bytes";
 const MEM_LABEL: &str = "caprock_mem_mb_ms";
@@ -41,6 +42,20 @@ impl Consumption {
     }
 }
 
+/// Why the shell commands that precede a job's command have not started it. The value is the exit
+/// code. The command may exit with the same code, so the prologue also leaves [`Self::MARK`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PrologueFailure {
+    WorkDir = 200,
+    Output = 201,
+    Input = 202,
+}
+
+impl PrologueFailure {
+    /// The empty file that a failed prologue creates in the sandbox.
+    pub const MARK: &str = ".caprock-not-started";
+}
+
 /// How a process exited. It is empty if the process never started, or its agent was lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExitReport {
@@ -48,6 +63,9 @@ pub struct ExitReport {
     pub code: Option<u8>,
     /// The number of the signal that terminated the process.
     pub signal: Option<u8>,
+    /// Whether the agent has found [`PrologueFailure::MARK`]. It is `None` if the prologue does not
+    /// use the exit code, and from agents up to 0.6.0.
+    pub prologue_failed: Option<bool>,
     pub used: Consumption,
 }
 
@@ -59,8 +77,16 @@ impl ExitReport {
         Self {
             code: (signal == 0).then_some(code),
             signal: (signal != 0).then_some(signal),
+            prologue_failed: None,
             used: Consumption::default(),
         }
+    }
+
+    /// Returns what the exit code means if the prologue, and not the command, has exited with it.
+    pub fn as_prologue_failure(&self) -> Option<PrologueFailure> {
+        use PrologueFailure::{Input, Output, WorkDir};
+        let mut all = [WorkDir, Output, Input].into_iter();
+        all.find(|it| self.code == Some(*it as u8))
     }
 
     /// Returns whether this signal terminated the process, or the child of its shell.
@@ -73,6 +99,7 @@ impl ExitReport {
         Self {
             code: label(status, CODE_LABEL),
             signal: label(status, SIGNAL_LABEL),
+            prologue_failed: label(status, PROLOGUE_LABEL),
             used: Consumption {
                 cpu_ms: label(status, CPU_LABEL),
                 peak_mem_bytes: label(status, PEAK_LABEL),
@@ -86,6 +113,7 @@ impl ExitReport {
     pub fn write(&self, status: &mut TaskStatus) {
         add_label(status, CODE_LABEL, self.code);
         add_label(status, SIGNAL_LABEL, self.signal);
+        add_label(status, PROLOGUE_LABEL, self.prologue_failed);
         add_label(status, CPU_LABEL, self.used.cpu_ms);
         add_label(status, PEAK_LABEL, self.used.peak_mem_bytes);
         add_label(status, MEM_LABEL, self.used.mem_mb_ms);

@@ -299,6 +299,7 @@ impl AgentRig {
             wait_status,
             limitation: None,
             used: Default::default(),
+            prologue_failed: false,
         })
     }
 
@@ -552,6 +553,7 @@ pub fn alive(stored: &StoredContainer) -> ContainerProbe {
         was_signalled: false,
         limitation: None,
         used: Default::default(),
+        prologue_failed: false,
         networks: Vec::new(),
     }
 }

@@ -113,6 +113,28 @@ async fn paths_are_opened_with_the_rights_of_the_user() -> Result<()> {
 }
 
 #[tokio::test]
+async fn program_that_exits_with_a_code_of_the_prologue_is_no_launch_failure() -> Result<()> {
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    let sidecars = json!([{"name": "setup", "command": "true", "init": true}]);
+    let (present, missing) = (project.path(), &*project.path().join("missing"));
+    for (directory, reason) in [(present, "exit"), (missing, "launch_failure")] {
+        let file = directory.join("log");
+        for (code, mut spec) in [
+            (200, json!({"work_dir": directory})),
+            (200, json!({"work_dir": directory, "sidecars": sidecars})),
+            (201, json!({"output": file})),
+            (202, json!({"slurm": {"input": file}})),
+        ] {
+            spec["command"] = format!("exit {code}").into();
+            let (status, log) = run(&cluster, spec)?;
+            assert_eq!(status["runs"][0]["exit_code"], code, "{status} {log}");
+            assert_eq!(status["runs"][0]["reason"], reason, "{status} {log}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn paths_of_an_image_are_in_its_container() -> Result<()> {
     if caprock_process::prerequisites::skip_without_root() {
         return Ok(());

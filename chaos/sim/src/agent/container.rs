@@ -143,6 +143,7 @@ impl World {
             wait_status: Some(status),
             limitation: None,
             used: Default::default(),
+            prologue_failed: false,
         };
         self.send_container_input(agent, input);
     }
@@ -188,6 +189,7 @@ impl World {
                     wait_status: None,
                     limitation: None,
                     used: Default::default(),
+                    prologue_failed: false,
                 };
                 self.send_container_input(agent, input);
             }

@@ -48,6 +48,7 @@ impl World {
                 was_signalled: false,
                 limitation: None,
                 used: Default::default(),
+                prologue_failed: false,
                 networks: Vec::new(),
             }
         };

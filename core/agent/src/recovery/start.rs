@@ -377,7 +377,8 @@ impl Agent {
         self.set_owner(framework, executor, Some(id), container);
         let probe = probes.get(container);
         if probe.is_none_or(|probe| !probe.alive) {
-            self.note_consumption(container, probe.map(|it| it.used).unwrap_or_default());
+            let used = probe.map(|it| it.used).unwrap_or_default();
+            self.note_exit(container, used, probe.is_some_and(|it| it.prologue_failed));
             let (wait_status, cause) = probes.end_of(container);
             let process = self
                 .task_in(container)

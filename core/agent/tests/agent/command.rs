@@ -1,12 +1,12 @@
 //! Tests that command tasks report the same states and messages as Mesos' command executor.
 
 use caprock_model::DurationMs;
-use caprock_model::exit::Intervention;
+use caprock_model::exit::{ExitReport, Intervention};
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
 
-use caprock_agent_core::{Effect, Input, Signal};
+use caprock_agent_core::{ContainerProbe, Effect, Input, Signal};
 use caprock_core_testing::agent::*;
 
 #[test]
@@ -29,6 +29,30 @@ fn job_reports_who_sent_the_signal_that_terminated_it() {
         let end = statuses(&rig.exited(&container, wait_status)).remove(0);
         assert_eq!(end.state(), TaskState::TaskFailed);
         assert_eq!(Intervention::read(&end), expected);
+    }
+}
+
+#[test]
+fn job_reports_whether_its_prologue_has_failed_while_the_agent_was_down() {
+    for (code, prologue_failed, expected) in [
+        (200, true, Some(true)),
+        (202, false, Some(false)),
+        (3, false, None),
+    ] {
+        let (mut rig, mut runner) = (AgentRig::attached(), framework());
+        runner.id = Some("caprock-jobs-1".into());
+        (runner.name, runner.principal) = ("jobs".to_owned(), None);
+        let launched = launches(&rig.launch_of(runner, task("t"), true)).remove(0);
+        let effects = rig.started(&launched.container);
+        rig.acknowledge_all(&effects);
+        rig.restart(|stored| ContainerProbe {
+            wait_status: Some(code << 8),
+            prologue_failed,
+            ..dead(stored)
+        });
+        let end = statuses(&rig.attach()).remove(0);
+        assert_eq!(end.state(), TaskState::TaskFailed);
+        assert_eq!(ExitReport::read(&end).prologue_failed, expected);
     }
 }
 

@@ -47,6 +47,7 @@ fn out_of_memory(rig: &mut AgentRig, container: &ContainerId) -> Effects {
         wait_status: Some(9),
         limitation: Some(limitation),
         used: Default::default(),
+        prologue_failed: false,
     })
 }
 

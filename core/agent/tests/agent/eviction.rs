@@ -207,6 +207,7 @@ fn oom_kill_below_the_limit_is_an_eviction() {
             wait_status: Some(9),
             limitation,
             used: Default::default(),
+            prologue_failed: false,
         });
         assert_eq!(ends(&effects), [expected]);
     }

@@ -111,6 +111,7 @@ impl Stored for Ended {
         let exit = ExitReport {
             code: record.exit_code,
             signal: record.signal,
+            prologue_failed: None,
             used: Consumption {
                 cpu_ms: record.cpu_ms,
                 peak_mem_bytes: record.peak_mem_bytes,

@@ -9,16 +9,16 @@ pub mod slurm;
 
 use std::fmt::Write;
 
-use caprock_model::Invalid;
+use caprock_model::exit::{ExitReport, PrologueFailure};
+use caprock_model::{DurationMs, Invalid};
 
 use super::{Spec, shell_word};
 use crate::ids::{Index, JobId};
 use pattern::Value::{Shell, Text};
 
-/// The exit codes of a task whose command was not started.
-const BAD_WORK_DIR: u8 = 200;
-const BAD_OUTPUT: u8 = 201;
-const BAD_INPUT: u8 = 202;
+/// A task that has run for longer is assumed to have passed its prologue, if its agent is too old
+/// to report that.
+const DURATION_MAX: DurationMs = DurationMs::from_secs(10);
 /// Each of the task's two logs names the file that replaces it.
 const OUTPUT_NOTE: &str = "the output is in %s";
 const ERROR_NOTE: &str = "the standard error is in %s";
@@ -35,8 +35,8 @@ pub fn shell_command(spec: &Spec, (job, index): (JobId, Index)) -> String {
         // The `cd` of dash does not report the cause, but a redirection does.
         let _ = write!(
             text,
-            r#"cd "$1" 2>/dev/null || {{ true <"$1/."; {}exit {BAD_WORK_DIR}; }}; "#,
-            report("cannot enter the work_dir %s", 2),
+            r#"cd "$1" 2>/dev/null || {{ true <"$1/."; {}}}; "#,
+            fail(PrologueFailure::WorkDir, "cannot enter the work_dir %s"),
         );
     }
     if let Some(slurm) = &spec.slurm {
@@ -72,9 +72,16 @@ fn base_of(spec: &Spec, path: &str) -> &'static str {
 /// Returns commands that create the file in `$1` with this redirection, or end the task.
 fn open(redirection: &str) -> String {
     let fifo = "the output %s is a FIFO, which could block the task: name a file";
-    let exit = |why| format!("{{ {}exit {BAD_OUTPUT}; }}", report(why, 2));
+    let exit = |why| format!("{{ {}}}", fail(PrologueFailure::Output, why));
     let (fifo, failed) = (exit(fifo), exit("cannot open the output %s"));
     format!(r#"[ ! -p "$1" ] || {fifo}; true {redirection}"$1" || {failed}; "#)
+}
+
+/// Returns commands that report a problem with the path in `$1`, leave the mark, and end the task.
+fn fail(failure: PrologueFailure, format: &str) -> String {
+    let (mark, code) = (PrologueFailure::MARK, failure as u8);
+    // Unlike `:`, `true` does not end the shell if its redirection fails.
+    report(format, 2) + &format!("true >{SANDBOX}{mark}; exit {code}; ")
 }
 
 /// Returns a command that writes a line about the path in `$1` to one of the task's logs.
@@ -108,16 +115,21 @@ pub(crate) fn output_path(
     })
 }
 
-/// Explains an exit code that the prologue of this job uses.
-pub fn explain_exit(spec: &Spec, code: u8) -> Option<String> {
-    let what = match code {
-        BAD_WORK_DIR => format!("enter its work_dir '{}'", spec.work_dir.as_ref()?),
-        BAD_OUTPUT if spec.slurm.as_ref().is_some_and(|it| it.error.is_some()) => {
+/// Explains the exit of a task, if its prologue has caused it.
+pub fn explain_exit(spec: &Spec, exit: &ExitReport, ran_for: Option<DurationMs>) -> Option<String> {
+    let was_brief = ran_for.is_none_or(|it| it <= DURATION_MAX);
+    if !exit.prologue_failed.unwrap_or(was_brief) {
+        return None;
+    }
+    let what = match exit.as_prologue_failure()? {
+        PrologueFailure::WorkDir => format!("enter its work_dir '{}'", spec.work_dir.as_ref()?),
+        PrologueFailure::Output if spec.slurm.as_ref().is_some_and(|it| it.error.is_some()) => {
             "open one of its output files".to_owned()
         }
-        BAD_OUTPUT => format!("open its output '{}'", spec.output.as_ref()?),
-        BAD_INPUT => format!("open its input '{}'", spec.slurm.as_ref()?.input.as_ref()?),
-        _ => return None,
+        PrologueFailure::Output => format!("open its output '{}'", spec.output.as_ref()?),
+        PrologueFailure::Input => {
+            format!("open its input '{}'", spec.slurm.as_ref()?.input.as_ref()?)
+        }
     };
     Some(format!(
         "the status of a task that cannot {what}; 'caprock job logs' shows the cause"
@@ -151,6 +163,24 @@ mod tests {
     fn job_without_these_fields_keeps_its_command_and_its_exit_codes() {
         let spec = Spec::new("fit", "true");
         assert_eq!(shell_command(&spec, (JobId(1), Index(0))), "true");
-        assert_eq!(explain_exit(&spec, BAD_WORK_DIR), None);
+        let exit = ExitReport::of_wait_status(200 << 8);
+        assert_eq!(explain_exit(&spec, &exit, None), None);
+    }
+
+    #[test]
+    fn report_of_the_agent_decides_and_only_an_older_one_leaves_a_guess() {
+        let mut spec = Spec::new("fit", "true");
+        spec.work_dir = Some("/data".to_owned());
+        for (reported, seconds, expected) in [
+            (Some(true), 600, true),
+            (Some(false), 0, false),
+            (None, 0, true),
+            (None, 600, false),
+        ] {
+            let mut exit = ExitReport::of_wait_status(200 << 8);
+            exit.prologue_failed = reported;
+            let explained = explain_exit(&spec, &exit, Some(DurationMs::from_secs(seconds)));
+            assert_eq!(explained.is_some(), expected, "{reported:?} {seconds}");
+        }
     }
 }

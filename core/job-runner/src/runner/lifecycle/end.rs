@@ -108,7 +108,11 @@ impl End {
             state: self.state,
             cause: self.cause.clone(),
             message: self.message.clone(),
-            exit: self.exit,
+            exit: ExitReport {
+                // The record of an attempt has its cause instead.
+                prologue_failed: None,
+                ..self.exit
+            },
             has_sidecars: task.has_sidecars,
         }
     }
@@ -138,7 +142,8 @@ impl Job {
 
     /// Explains the exit of a task that could not use its `work_dir` or its `output`.
     fn explain_exit(&self, index: Index, end: &End) -> Option<End> {
-        let meaning = prologue::explain_exit(self.target(index).0, end.exit.code?)?;
+        let ran_for = end.times.map(|(_, ran_for)| ran_for);
+        let meaning = prologue::explain_exit(self.target(index).0, &end.exit, ran_for)?;
         Some(End {
             cause: EndReason::LaunchFailure.into(),
             message: format!("{}, {meaning}", end.message),

@@ -4,9 +4,10 @@ use std::convert::Infallible;
 use std::fmt::Write;
 
 use caprock_model::Resources;
+use caprock_model::exit::PrologueFailure;
 
 use super::pattern::Value::{Shell, Text};
-use super::{BAD_INPUT, pattern, report};
+use super::{fail, pattern, report};
 use crate::ids::JobId;
 use crate::spec::slurm::Slurm;
 use crate::spec::{Spec, prologue, shell_word};
@@ -161,8 +162,8 @@ fn redirections((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String {
     };
     let mut text = String::new();
     if let Some(input) = &slurm.input {
-        let error = report("cannot open the input %s", 2);
-        let check = format!(r#"true <"$1" || {{ {error}exit {BAD_INPUT}; }}; exec <"$1"; "#);
+        let error = fail(PrologueFailure::Input, "cannot open the input %s");
+        let check = format!(r#"true <"$1" || {{ {error}}}; exec <"$1"; "#);
         text += &(choose(input) + &check);
     }
     if let Some(output) = &spec.output {
