@@ -42,9 +42,9 @@ pub(crate) struct Executor {
     pub ever_delivered: bool,
     /// Why its container is being destroyed.
     pub termination: Option<Termination>,
-    /// Why the main task of an ordered pod is being killed. It is not checkpointed, so after an
-    /// agent restart the task is reported as killed.
-    pub sidecar_failure: Option<String>,
+    /// The sidecar for which the main task of an ordered pod is being killed, and how it failed. It
+    /// is not checkpointed, so after an agent restart the task is reported as killed.
+    pub sidecar_failure: Option<(TaskId, String)>,
     /// When a drain or an eviction no longer waits for the tasks of an ordered pod.
     pub stop_by: Option<Millis>,
     pub connection: Option<ConnectionId>,

@@ -8,7 +8,7 @@
 //! exited.
 
 use caprock_model::exit::Intervention;
-use caprock_model::job_task::StartOrder;
+use caprock_model::job_task::{JobTaskId, StartOrder};
 use caprock_model::{DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
 
@@ -123,7 +123,7 @@ impl Agent {
             .and_then(|it| found.tasks.get(it))
             .is_some_and(|it| !is_stopping(it))
         {
-            found.sidecar_failure = over.and_then(|task| failure_of(id, task));
+            found.sidecar_failure = over.and_then(|task| Some((id.clone(), failure_of(id, task)?)));
         }
         self.stop_in_order(framework, executor, None);
     }
@@ -174,13 +174,14 @@ impl Agent {
         status: &mut TaskStatus,
     ) {
         if let Some(found) = self.executor(framework, executor)
-            && let Some(failure) = &found.sidecar_failure
+            && let Some((sidecar, failure)) = &found.sidecar_failure
             && status.state() == TaskState::TaskKilled
             && found.start_order().pop() == Some(TaskId::from(&status.task_id))
         {
             status.state = TaskState::TaskFailed as i32;
             (status.message, status.reason) = (Some(failure.clone()), None);
-            Intervention::Sidecar.write(status);
+            let name = JobTaskId::parse(sidecar).and_then(|it| it.sidecar);
+            Intervention::Sidecar(name.map(str::to_owned)).write(status);
         }
     }
 }

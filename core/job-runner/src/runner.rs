@@ -46,7 +46,7 @@ use caprock_jobs::changes::JobChange;
 use caprock_jobs::queue::Rules;
 use caprock_jobs::record::{Key, Record, Stored};
 use caprock_jobs::spec::zones::ZoneRules;
-use caprock_jobs::timeline::{self, EndReason};
+use caprock_jobs::timeline::EndReason;
 use caprock_jobs::usage::Ledger;
 use caprock_jobs::{Index, JobId, QueueLimits};
 use caprock_leader::JobCall;
@@ -269,14 +269,14 @@ impl Jobs {
     }
 
     fn record(&self, key: &Key) -> Record {
-        let has_timeline = self.mode.supports(timeline::REVISION);
+        let revision = self.mode.revision();
         let value = match key {
             Key::Common => Some(self.common.encode()),
             Key::Job(_) | Key::Run(..) | Key::Version(..) if faults::is(Fault::ForgetJobs) => None,
-            Key::Job(id) => self.jobs.get(id).map(|it| it.encode_for(has_timeline)),
+            Key::Job(id) => self.jobs.get(id).map(|it| it.encode_for(revision)),
             Key::Run(id, index) => {
                 let run = self.jobs.run(*id, *index);
-                run.map(|it| it.encode_for(has_timeline))
+                run.map(|it| it.encode_for(revision))
             }
             Key::Version(id, number) => {
                 let version = self.jobs.get(id).and_then(|job| job.history.get(number));

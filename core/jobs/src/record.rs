@@ -108,18 +108,16 @@ pub trait Stored: Sized {
     fn from_record(record: Self::Record) -> Self;
 
     fn encode(&self) -> Vec<u8> {
-        self.encode_for(true)
+        self.encode_for(u32::MAX)
     }
 
-    /// Removes what leaders before [`crate::timeline::REVISION`] do not know.
-    fn withhold_timeline(_: &mut Self::Record) {}
+    /// Removes what leaders with this log revision do not know.
+    fn withhold(_: &mut Self::Record, _revision: u32) {}
 
-    /// Encodes the value with its timeline, or as an older leader would.
-    fn encode_for(&self, has_timeline: bool) -> Vec<u8> {
+    /// Encodes the value as a leader with this log revision would.
+    fn encode_for(&self, revision: u32) -> Vec<u8> {
         let mut record = self.to_record();
-        if !has_timeline {
-            Self::withhold_timeline(&mut record);
-        }
+        Self::withhold(&mut record, revision);
         serde_json::to_vec(&record).expect("records are plain data with string keys")
     }
 

@@ -19,6 +19,7 @@ const PEAK_LABEL: &str = "caprock_peak_mem_bytes";
 const MEM_LABEL: &str = "caprock_mem_mb_ms";
 const RAN_LABEL: &str = "caprock_ran_ms";
 const SIDECAR_LABEL: &str = "caprock_sidecar_failed";
+const SIDECAR_NAME_LABEL: &str = "caprock_sidecar_name";
 const KILLER_LABEL: &str = "caprock_killed_by";
 
 /// What a task has used from its start to its exit. `None` means that it was not measured.
@@ -124,8 +125,9 @@ impl ExitReport {
 /// A cause of an exit that only the agent knows, and for which Mesos has no reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Intervention {
-    /// The agent stopped the task because one of its sidecars had failed.
-    Sidecar,
+    /// The agent stopped the task because this sidecar had failed. Agents up to 0.6.0 name it only
+    /// in the message.
+    Sidecar(Option<String>),
     /// This principal sent the fatal signal through the agent's operator API. It is empty without
     /// authentication.
     Signal(String),
@@ -134,14 +136,18 @@ pub enum Intervention {
 impl Intervention {
     /// Reads the cause from a terminal status.
     pub fn read(status: &TaskStatus) -> Option<Self> {
-        let sidecar = label::<bool>(status, SIDECAR_LABEL).map(|_| Self::Sidecar);
+        let sidecar = label::<bool>(status, SIDECAR_LABEL);
+        let sidecar = sidecar.map(|_| Self::Sidecar(label(status, SIDECAR_NAME_LABEL)));
         sidecar.or_else(|| label(status, KILLER_LABEL).map(Self::Signal))
     }
 
     /// Adds the cause to a terminal status.
     pub fn write(&self, status: &mut TaskStatus) {
         match self {
-            Self::Sidecar => add_label(status, SIDECAR_LABEL, Some(true)),
+            Self::Sidecar(name) => {
+                add_label(status, SIDECAR_LABEL, Some(true));
+                add_label(status, SIDECAR_NAME_LABEL, name.as_ref());
+            }
             Self::Signal(principal) => add_label(status, KILLER_LABEL, Some(principal)),
         }
     }

@@ -135,6 +135,16 @@ async fn program_that_exits_with_a_code_of_the_prologue_is_no_launch_failure() -
 }
 
 #[tokio::test]
+async fn failed_sidecar_is_named_in_a_field() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let sidecars = json!([{"name": "setup", "command": "false", "init": true}]);
+    let (status, log) = run(&cluster, json!({"command": "true", "sidecars": sidecars}))?;
+    assert_eq!(status["runs"][0]["failed_sidecar"], "setup", "{status}");
+    assert!(log.contains("--sidecar setup"), "{log}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn paths_of_an_image_are_in_its_container() -> Result<()> {
     if caprock_process::prerequisites::skip_without_root() {
         return Ok(());

@@ -93,7 +93,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
                 }
             });
             let has_ended = task.ended_at.is_some();
-            log.failed_sidecar = failed_sidecar(id, &task.message)
+            log.failed_sidecar = failed_sidecar(task)
                 .filter(|name| flags.sidecar.as_deref() != Some(name))
                 .map(str::to_owned);
             let is_starting = !has_ended && task.started_at.is_none();
@@ -183,6 +183,7 @@ fn previous_attempts<'a>(runs: impl Iterator<Item = &'a Task>) -> Vec<Task> {
             agent: Some(attempt.agent.clone()),
             ended_at: Some(attempt.ended_at),
             message: attempt.message.clone(),
+            failed_sidecar: attempt.failed_sidecar.clone(),
             has_sidecars: Some(attempt.has_sidecars),
             version: None,
             ..task.clone()
@@ -191,10 +192,14 @@ fn previous_attempts<'a>(runs: impl Iterator<Item = &'a Task>) -> Vec<Task> {
     runs.filter_map(previous).collect()
 }
 
-/// Returns the name of the sidecar that the final message of a task blames.
-fn failed_sidecar<'a>(task: &str, message: &'a str) -> Option<&'a str> {
-    let rest = message.strip_prefix(&format!("Sidecar {task}."))?;
-    Some(rest.split_once(' ')?.0)
+/// Returns the name of the sidecar that has ended a task.
+fn failed_sidecar(task: &Task) -> Option<&str> {
+    task.failed_sidecar.as_deref().or_else(|| {
+        // Masters and agents up to 0.6.0 name it only in the message.
+        let (id, _) = task.message.strip_prefix("Sidecar ")?.split_once(' ')?;
+        let is_own = JobTaskId::main_of(id) == task.id.as_deref();
+        JobTaskId::parse(id)?.sidecar.filter(|_| is_own)
+    })
 }
 
 impl Log {

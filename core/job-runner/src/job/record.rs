@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use caprock_jobs::deployment::Deployments;
-use caprock_jobs::record::timeline::TimelineRecord;
 use caprock_jobs::record::{
     DependencyRecord, EvictionRecord, ExpiredRecord, FallbackRecord, JobRecord, OutcomeRecord,
     PhaseRecord, ReadinessRecord, RunRecord, SCHEMA, ScheduleRecord, Stored, VersionRecord,
@@ -82,8 +81,8 @@ impl Stored for Job {
         }
     }
 
-    fn withhold_timeline(record: &mut JobRecord) {
-        record.timeline = TimelineRecord::default();
+    fn withhold(record: &mut JobRecord, revision: u32) {
+        Timeline::withhold(&mut record.timeline, revision);
     }
 
     fn from_record(record: JobRecord) -> Self {
@@ -227,9 +226,9 @@ impl Stored for Run {
         }
     }
 
-    fn withhold_timeline(record: &mut RunRecord) {
+    fn withhold(record: &mut RunRecord, revision: u32) {
         let attempts = record.earlier.iter_mut().chain(&mut record.last);
-        attempts.for_each(Ended::withhold_timeline);
+        attempts.for_each(|it| Ended::withhold(it, revision));
     }
 
     fn from_record(record: RunRecord) -> Self {

@@ -175,6 +175,7 @@ impl From<&Eviction> for Cause {
             by: None,
             for_job: eviction.for_job,
             for_role: eviction.for_role.clone(),
+            sidecar: None,
         }
     }
 }

@@ -50,7 +50,12 @@ impl Mode {
 
     /// Returns whether all masters support a log revision.
     pub fn supports(&self, revision: u32) -> bool {
-        revision <= self.common_revision.unwrap_or(REVISION)
+        revision <= self.revision()
+    }
+
+    /// Returns the newest log revision that all masters have.
+    pub fn revision(&self) -> u32 {
+        self.common_revision.unwrap_or(REVISION)
     }
 
     pub fn require_revision(&self, revision: u32, feature: &str) -> Result<(), Refusal> {

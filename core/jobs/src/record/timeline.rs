@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
 use crate::ids::JobId;
-use crate::timeline::{Agent, Cause, EndReason, Ended, Redeployment, Timeline};
+use crate::timeline::{self, Agent, Cause, EndReason, Ended, Redeployment, Timeline};
 
 #[derive(Debug, Serialize, Deserialize, PartialEq)]
 pub struct EndedRecord {
@@ -57,6 +57,9 @@ pub struct CauseRecord {
     for_job: Option<JobId>,
     #[serde(skip_serializing_if = "is_default")]
     for_role: Option<String>,
+    /// It was added in log revision 9.
+    #[serde(skip_serializing_if = "is_default")]
+    sidecar: Option<String>,
 }
 
 impl Stored for Cause {
@@ -68,6 +71,7 @@ impl Stored for Cause {
             by: self.by.clone(),
             for_job: self.for_job,
             for_role: self.for_role.clone(),
+            sidecar: self.sidecar.clone(),
         }
     }
 
@@ -77,6 +81,7 @@ impl Stored for Cause {
             by: record.by,
             for_job: record.for_job,
             for_role: record.for_role,
+            sidecar: record.sidecar,
         }
     }
 }
@@ -134,8 +139,15 @@ impl Stored for Ended {
         }
     }
 
-    fn withhold_timeline(record: &mut EndedRecord) {
-        (record.version, record.cause) = (0, None);
+    fn withhold(record: &mut EndedRecord, revision: u32) {
+        if revision < timeline::REVISION {
+            (record.version, record.cause) = (0, None);
+        }
+        if revision < timeline::SIDECAR_REVISION
+            && let Some(cause) = &mut record.cause
+        {
+            cause.sidecar = None;
+        }
     }
 }
 
@@ -162,6 +174,15 @@ struct RedeploymentRecord {
 impl Stored for Timeline {
     type Record = TimelineRecord;
 
+    fn withhold(record: &mut TimelineRecord, revision: u32) {
+        if revision < timeline::REVISION {
+            *record = TimelineRecord::default();
+        }
+        for attempt in &mut record.removed {
+            Ended::withhold(attempt, revision);
+        }
+    }
+
     fn to_record(&self) -> TimelineRecord {
         TimelineRecord {
             removed: self.removed.iter().map(Ended::to_record).collect(),
@@ -184,6 +205,26 @@ impl Stored for Timeline {
                 versions: (it.version, it.versions),
                 cause: Cause::from_record(it.cause),
             }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_a_failed_sidecar_is_withheld_from_older_leaders() {
+        let stored = br#"{"removed": [{"task": "web.1.0.1", "agent": {"id": "a", "address": "b"},
+            "ended_at": 1, "state": "TASK_FAILED",
+            "cause": {"reason": "sidecar", "sidecar": "proxy"}}]}"#;
+        let timeline = Timeline::decode(stored).unwrap();
+        for (revision, cause) in [
+            (8, r#"{"reason":"sidecar"}"#),
+            (9, r#"{"reason":"sidecar","sidecar":"proxy"}"#),
+        ] {
+            let text = String::from_utf8(timeline.encode_for(revision)).unwrap();
+            assert!(text.contains(cause), "{text}");
         }
     }
 }

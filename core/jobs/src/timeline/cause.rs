@@ -11,8 +11,8 @@ use crate::ids::JobId;
 
 /// How the end of a task at its time limit is described.
 pub const EXCEEDED: &str = "it exceeded its time limit";
-/// A longer principal is shortened, so that the size of an attempt is bounded.
-const PRINCIPAL_BYTES_MAX: usize = 256;
+/// A longer name is shortened, so that the size of an attempt is bounded.
+const NAME_BYTES_MAX: usize = 256;
 
 /// Why an attempt has ended.
 #[derive(
@@ -120,6 +120,8 @@ pub struct Cause {
     /// The job and the role for which the task was evicted. They may be hidden from a reader.
     pub for_job: Option<JobId>,
     pub for_role: Option<String>,
+    /// The name of the sidecar that has failed.
+    pub sidecar: Option<String>,
 }
 
 impl From<EndReason> for Cause {
@@ -134,9 +136,10 @@ impl Cause {
         let principal = principal.filter(|it| !it.is_empty());
         Self {
             reason,
-            by: principal.map(|it| truncated(it, PRINCIPAL_BYTES_MAX).into_owned()),
+            by: principal.map(|it| truncated(it, NAME_BYTES_MAX).into_owned()),
             for_job: None,
             for_role: None,
+            sidecar: None,
         }
     }
 
@@ -150,7 +153,12 @@ impl Cause {
             (Some(Intervention::Signal(by)), _) => {
                 return Self::requested(EndReason::Kill, Some(&by));
             }
-            (Some(Intervention::Sidecar), _) => EndReason::Sidecar,
+            (Some(Intervention::Sidecar(name)), _) => {
+                return Self {
+                    sidecar: name.map(|it| truncated(&it, NAME_BYTES_MAX).into_owned()),
+                    ..EndReason::Sidecar.into()
+                };
+            }
             _ if state == TaskState::TaskFinished => EndReason::Completed,
             (_, Some(Reason::MaxCompletionTimeReached)) => EndReason::TimeLimit,
             (_, Some(Reason::ContainerLimitationMemory)) => EndReason::Memory,
@@ -256,7 +264,10 @@ mod tests {
             intervention.write(&mut status);
             Cause::reported(&status)
         };
-        assert_eq!(after(Intervention::Sidecar).reason, EndReason::Sidecar);
+        for name in [None, Some("proxy".to_owned())] {
+            let cause = after(Intervention::Sidecar(name.clone()));
+            assert_eq!((cause.reason, cause.sidecar), (EndReason::Sidecar, name));
+        }
         let killed = after(Intervention::Signal("ann".to_owned()));
         assert_eq!(killed.describe_stop().unwrap(), "killed by ann");
     }

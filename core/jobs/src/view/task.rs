@@ -58,6 +58,9 @@ pub struct Task {
     /// The role for whose guarantee it was evicted, if the caller may see that role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evicted_for_role: Option<String>,
+    /// The name of the sidecar whose failure has ended the attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_sidecar: Option<String>,
     /// The exit code of the command. It is absent if a signal terminated the command, or if the
     /// command did not start or its agent was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -31,6 +31,7 @@ pub(super) fn attempt_of(ended: &Ended, explainer: &Explainer<'_>) -> Attempt {
         requested_by: cause.by,
         evicted_for_job: cause.for_job,
         evicted_for_role: cause.for_role,
+        failed_sidecar: cause.sidecar,
         exit_code: ended.exit.code,
         signal: ended.exit.signal,
         cpu_ms: ended.exit.used.cpu_ms,
@@ -45,6 +46,7 @@ pub(super) fn visible(cause: &Cause, explainer: &Explainer<'_>) -> Cause {
     Cause {
         reason: cause.reason,
         by: cause.by.clone(),
+        sidecar: cause.sidecar.clone(),
         for_job: cause.for_job.filter(|id| explainer.may_name_job(*id)),
         for_role: role.filter(|it| explainer.may_name_role(it)).cloned(),
     }
