@@ -1,6 +1,7 @@
 //! The response of `POST /job-plan`: what a submission would change. It is a public API.
 
 mod lines;
+mod unified_diff;
 
 use std::collections::BTreeSet;
 

@@ -1,10 +1,9 @@
 //! The changed lines of a value that is too long to show twice.
 
 use serde_json::Value;
-use similar::TextDiff;
 
-/// The unchanged lines around each change.
-const CONTEXT_LINES: usize = 2;
+use super::unified_diff;
+
 /// Two values without line breaks fit on one line if they have at most this many bytes as JSON.
 const SHORT_BYTES_MAX: usize = 120;
 
@@ -23,13 +22,7 @@ pub(super) fn diff(old: &Value, new: &Value) -> Vec<String> {
     if old.lines().count().max(new.lines().count()) < 2 {
         return Vec::new();
     }
-    let diff = TextDiff::from_lines(old.as_str(), new.as_str());
-    let text = diff
-        .unified_diff()
-        .context_radius(CONTEXT_LINES)
-        .to_string();
-    // `lines` would drop a carriage return, which may be the change.
-    text.split_terminator('\n').map(str::to_owned).collect()
+    unified_diff::between(&old, &new)
 }
 
 /// Writes each scalar as a line with its path. Paths have no list positions, and text of several
