@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use chrono::DateTime;
+use jiff::Timestamp;
 
 /// The name of each step, and the text of the log line that marks its end.
 pub const STEPS: [(&str, &str); 5] = [
@@ -31,7 +31,7 @@ pub fn read(logs: &[String], kill: SystemTime) -> Steps {
 
 fn time(line: &str) -> Option<SystemTime> {
     let (stamp, _) = line.split_once(' ')?;
-    Some(DateTime::parse_from_rfc3339(stamp).ok()?.into())
+    stamp.parse::<Timestamp>().ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::sizes;
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
-use chrono::DateTime;
+use jiff::Timestamp;
 
 use crate::Status::{Critical, Off, Ok, Warning};
 use crate::{Check, Problem};
@@ -13,8 +13,10 @@ use crate::{Check, Problem};
 const OWNERS_NAMED: usize = 3;
 
 fn utc(ms: i64) -> String {
-    let time = DateTime::from_timestamp(ms.div_euclid(1000), 0);
-    time.map_or_else(|| format!("{ms} ms after 1970"), |time| time.to_string())
+    match Timestamp::from_millisecond(ms).ok() {
+        Some(time) => time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+        None => format!("{ms} ms after 1970"),
+    }
 }
 
 /// The scheduled snapshots of one member.

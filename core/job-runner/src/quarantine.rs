@@ -152,7 +152,8 @@ fn of_jobs(registry: &Registry) -> Vec<Item> {
 }
 
 pub(crate) fn missed_run(at: Millis) -> String {
-    let time = chrono::DateTime::from_timestamp_millis(at.0).unwrap_or_default();
+    let time = jiff::Timestamp::from_millisecond(at.0).unwrap_or_default();
+    let time = time.strftime("%Y-%m-%d %H:%M:%S UTC");
     format!("its runs since {time} may have started already")
 }
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_master_state::config::{BackupFlags, MasterConfig};
@@ -20,8 +20,10 @@ use caprock_pki::IdentityError;
 use caprock_process::metrics::Values;
 use caprock_process::version::CAPROCK_VERSION;
 use caprock_raft_store::{FileError, ProposeError, SnapshotFile};
-use chrono::{DateTime, NaiveDateTime, Utc};
 use futures::TryStreamExt;
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 
 use crate::pki::Pki;
 use crate::pki::restore::{key_file_of, save_key};
@@ -95,8 +97,8 @@ impl Series {
     fn list(&self) -> io::Result<Vec<(i64, PathBuf)>> {
         let time_of = |name: &str| {
             let time = name.strip_prefix(&self.prefix)?.strip_suffix(EXTENSION)?;
-            let time = NaiveDateTime::parse_from_str(time, TIME_FORMAT).ok()?;
-            Some(time.and_utc().timestamp())
+            let time = DateTime::strptime(TIME_FORMAT, time).ok()?;
+            Some(Offset::UTC.to_timestamp(time).ok()?.as_second())
         };
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -121,11 +123,11 @@ impl Series {
     }
 
     /// Writes and verifies a file before it gets its final name.
-    fn write(&self, at: DateTime<Utc>, pieces: &[Bytes]) -> Result<PathBuf, BackupError> {
+    fn write(&self, at: Timestamp, pieces: &[Bytes]) -> Result<PathBuf, BackupError> {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(&self.dir)?;
         let partial = self.dir.join(format!(".{}partial", self.prefix));
-        let name = format!("{}{}{EXTENSION}", self.prefix, at.format(TIME_FORMAT));
+        let name = format!("{}{}{EXTENSION}", self.prefix, at.strftime(TIME_FORMAT));
         let path = self.dir.join(name);
         // A crash may have left a partial file behind.
         remove_if_present(&partial)?;
@@ -218,15 +220,15 @@ async fn save_if_due(
         return Ok(READY_POLL);
     };
     let series = Series::new(dir, &cluster_id, task.member.id);
-    let now = DateTime::<Utc>::from(SystemTime::now());
+    let now = Timestamp::now();
     let last_success = &task.backups.last_success_secs;
     let listed = series.clone();
-    let newest = tokio::task::spawn_blocking(move || listed.newest(now.timestamp())).await??;
+    let newest = tokio::task::spawn_blocking(move || listed.newest(now.as_second())).await??;
     // The file may be gone, because another program may have moved it.
-    let written = Some(last_success.load(Ordering::Relaxed)).filter(|at| *at <= now.timestamp());
+    let written = Some(last_success.load(Ordering::Relaxed)).filter(|at| *at <= now.as_second());
     let newest = newest.max(written).unwrap_or(0);
     last_success.store(newest, Ordering::Relaxed);
-    let age = Duration::from_secs((now.timestamp() - newest).unsigned_abs());
+    let age = Duration::from_secs((now.as_second() - newest).unsigned_abs());
     if age < interval {
         return Ok(interval - age);
     }
@@ -235,7 +237,7 @@ async fn save_if_due(
         return Ok(READY_POLL);
     }
     let version = CAPROCK_VERSION.to_owned();
-    let saved_at_ms = now.timestamp_millis();
+    let saved_at_ms = now.as_millisecond();
     // The secrets may be re-encrypted before or after the snapshot is taken.
     let key_ids = task.published.registry().secret_key_ids();
     let mut secret_keys = crate::secrets::keys_for_backup(&task.secrets, &key_ids).await;
@@ -244,7 +246,7 @@ async fn save_if_due(
     let pieces = pieces.map_err(BackupError::Read)?;
     let writer = series.clone();
     let path = tokio::task::spawn_blocking(move || writer.write(now, &pieces)).await??;
-    last_success.store(now.timestamp(), Ordering::Relaxed);
+    last_success.store(now.as_second(), Ordering::Relaxed);
     tracing::info!(path = %path.display(), "scheduled snapshot written");
     let retain = task.config.backups.snapshot_retain;
     let registry = task.published.registry_to_keep();
@@ -322,7 +324,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let series = Series::new(dir.path(), "c", 1);
         fs::write(dir.path().join(".caprock-c-m1-partial"), "from a crash").unwrap();
-        let written = series.write(DateTime::UNIX_EPOCH, &[Bytes::from_static(b"garbage")]);
+        let written = series.write(Timestamp::UNIX_EPOCH, &[Bytes::from_static(b"garbage")]);
         assert!(
             matches!(written, Err(BackupError::Verify(_))),
             "{written:?}"

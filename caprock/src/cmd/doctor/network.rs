@@ -59,13 +59,13 @@ async fn measure(address: &str) -> anyhow::Result<Vec<Sample>> {
             response.map_err(|_| anyhow::anyhow!("no response in {TIMEOUT:?}"))??;
         let round_trip = begun.elapsed();
         let date = response.headers().get(http::header::DATE);
-        let date = date.and_then(|it| chrono::DateTime::parse_from_rfc2822(it.to_str().ok()?).ok());
+        let date = date.and_then(|it| jiff::fmt::rfc2822::parse(it.to_str().ok()?).ok());
         let response = expect_status(address, response, &[http::StatusCode::OK]).await?;
         body_of(address, response).await?;
         samples.push(Sample {
             sent_ms,
             round_trip,
-            date_ms: date.map(|date| date.timestamp_millis()),
+            date_ms: date.map(|date| date.timestamp().as_millisecond()),
         });
         tokio::time::sleep(SAMPLE_INTERVAL).await;
     }

@@ -4,8 +4,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use caprock_model::Millis;
-use chrono::{DateTime, NaiveDate, NaiveTime};
+use jiff::SignedDuration;
+use jiff::civil::{self, Date};
 
+const FIRST: Date = civil::date(1970, 1, 1);
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// 9999-12-31, the last day whose year has four digits.
 const LAST: i64 = 2_932_896;
@@ -41,8 +43,8 @@ impl Day {
 
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = DateTime::from_timestamp_millis(self.start().0).unwrap_or_default();
-        time.date_naive().fmt(f)
+        let elapsed = SignedDuration::from_millis(self.start().0);
+        FIRST.saturating_add(elapsed).fmt(f)
     }
 }
 
@@ -50,11 +52,30 @@ impl FromStr for Day {
     type Err = InvalidDay;
 
     fn from_str(text: &str) -> Result<Self, InvalidDay> {
-        let date = text.parse::<NaiveDate>().ok();
-        let start = date.map(|date| date.and_time(NaiveTime::MIN).and_utc().timestamp_millis());
+        let date = text.parse::<Date>().ok();
+        let start = date.map(|date| date.duration_since(FIRST).as_secs() * 1000);
         let day = start.map(|start| Self::of(Millis(start)));
         // This also rejects the dates that `of` has clamped.
         day.filter(|day| day.to_string() == text)
             .ok_or_else(|| InvalidDay(text.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_dates_from_1970_to_9999_are_read() {
+        for (text, day) in [
+            ("1970-01-01", 0),
+            ("2024-02-29", 19_782),
+            ("9999-12-31", 2_932_896),
+        ] {
+            assert_eq!(text.parse(), Ok(Day(day)));
+        }
+        for text in ["1969-12-31", "2023-02-29", "20240229", "2024-02-29T01:00"] {
+            assert!(text.parse::<Day>().is_err(), "{text}");
+        }
     }
 }
