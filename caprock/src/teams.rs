@@ -4,7 +4,7 @@
 use anyhow::{Context, bail, ensure};
 use caprock_auth::names;
 use caprock_client::{AccessProblem, ClientError, Operator};
-use caprock_master::teams::ShownPolicy;
+use caprock_master_api::responses::teams::ShownPolicy;
 use caprock_model::role;
 use caprock_model::team::{self, DEFAULT};
 use serde::{Deserialize, Serialize};

@@ -24,19 +24,9 @@ pub mod node;
 mod raft_threads;
 pub mod watchdog;
 
-pub use caprock_master_access::admission::{ClientLoad, OwnerLoad};
 pub use caprock_master_keys::{offline, pki, rehearsal};
 pub use caprock_master_monitoring::peer_identity;
-pub use caprock_master_own_api::cluster::{agent_problems, allocation};
 pub use caprock_master_own_api::routes::{api_reference, openapi};
-pub use caprock_master_own_api::{revoked_users, teams};
 pub use caprock_master_state::config::{FollowerMode, MasterConfig, MemberId};
-pub use caprock_master_state::{config, epochs, events};
-pub use caprock_process::version::{CAPROCK_VERSION, MESOS_VERSION};
+pub use caprock_master_state::{audit, config, epochs, events};
 pub use node::{is_permanent, run};
-
-/// The audit trail, as the CLI shows it.
-pub mod audit {
-    pub use caprock_master_own_api::audit::Shown;
-    pub use caprock_master_state::audit::Kind;
-}

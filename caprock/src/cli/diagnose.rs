@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use caprock_master::events::{self, Severity};
+use caprock_master::events;
+use caprock_master_api::responses::events::Severity;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
 

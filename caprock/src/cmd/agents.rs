@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use caprock_client::Operator;
 use caprock_health::AgentState;
-use caprock_master::agent_problems::{AgentProblems, Condition, UnusableVolume};
+use caprock_master_api::responses::agent_problems::{AgentProblems, Condition, UnusableVolume};
 use caprock_model::attribute;
 use caprock_proto::mesos::v1::master::response;
 use caprock_proto::mesos::v1::{DrainState, Resource, value};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use caprock_client::{ClientError, Operator};
-use caprock_master::allocation::{Allocation, Amounts, Holder, RoleQuota};
+use caprock_master_api::responses::allocation::{Allocation, Amounts, Holder, RoleQuota};
 use caprock_model::team::DEFAULT;
 use serde::Serialize;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use caprock_client::{AccessProblem, ClientError, Operator};
-use caprock_master::audit::Shown;
 use caprock_master_api::headers::{self, EVICTED_BEFORE};
+use caprock_master_api::responses::audit::Shown;
 use caprock_model::team::{DEFAULT, qualify};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 

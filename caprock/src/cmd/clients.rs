@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use caprock_client::Operator;
-use caprock_master::{ClientLoad, OwnerLoad};
+use caprock_master_api::responses::clients::{ClientLoad, OwnerLoad};
 
 use crate::block_on;
 use crate::cli::QueryFlags;

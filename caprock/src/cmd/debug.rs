@@ -72,7 +72,7 @@ pub fn run(flags: &DebugFlags) -> anyhow::Result<ExitCode> {
         archive: tar::Builder::new(GzEncoder::new(draft.reopen()?, Compression::fast())),
         manifest: Manifest {
             created,
-            cli_version: caprock_master::CAPROCK_VERSION,
+            cli_version: caprock_process::version::CAPROCK_VERSION,
             ..Manifest::default()
         },
         collected: 0,

@@ -11,7 +11,7 @@ use caprock_client::http::{Http, body_of, expect_status};
 use caprock_client::lines::Lines;
 use caprock_client::retry_after::RetryAfter;
 use caprock_client::{ClientError, Failover};
-use caprock_master::events::{Event, Incomplete, Page};
+use caprock_master_api::responses::events::{Event, Incomplete, Page};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::lookup::{self, Intent, Named};

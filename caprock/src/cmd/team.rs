@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use caprock_auth::names;
 use caprock_client::ClientError;
 use caprock_jobs::spec::Span;
-use caprock_master::allocation::{Amounts, RoleQuota};
+use caprock_master_api::responses::allocation::{Amounts, RoleQuota};
 use caprock_model::format_duration;
 use caprock_model::team::DEFAULT;
 use http::Method;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use caprock_client::ClientError;
-use caprock_master::revoked_users::{ChangedUser, RevokedUser, RevokedUsers};
+use caprock_master_api::responses::revoked_users::{ChangedUser, RevokedUser, RevokedUsers};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;

@@ -12,7 +12,10 @@ pub const NOT_OPTIMIZED: &str = "this binary is not optimized; for production or
 
 /// Prints Caprock's version, the Mesos API level that it implements, and its Git commit.
 pub fn run(format: Format) -> anyhow::Result<ExitCode> {
-    let (own, mesos) = (env!("CARGO_PKG_VERSION"), caprock_master::MESOS_VERSION);
+    let (own, mesos) = (
+        env!("CARGO_PKG_VERSION"),
+        caprock_process::version::MESOS_VERSION,
+    );
     let commit = env!("CAPROCK_COMMIT");
     match format {
         Format::Json => {

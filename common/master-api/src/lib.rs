@@ -1,11 +1,13 @@
 //! The part of a master's API that gateways must know: the routes and calls of Mesos, their access
 //! rules, and the headers of forwarded requests.
 //!
-//! Reading order: [`table`], [`route`], [`headers`].
+//! Reading order: [`table`], [`route`], [`headers`]. [`responses`] has the types that the CLI
+//! shares with the master.
 
 pub mod batch;
 pub mod headers;
 mod reference;
+pub mod responses;
 pub mod route;
 pub mod table;
 

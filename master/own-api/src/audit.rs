@@ -7,6 +7,7 @@ use caprock_auth::names;
 use caprock_http::{Reply, reply};
 use caprock_master_access::Caller;
 use caprock_master_api::headers::EVICTED_BEFORE;
+use caprock_master_api::responses::audit::Shown;
 use caprock_master_state::audit::{KIND_PREFIX, Kind, is_deletion_of_team};
 use caprock_master_state::events::page::Stored;
 use caprock_master_state::published::Published;
@@ -18,58 +19,31 @@ use caprock_registry::{Registry, team_of_record};
 use clap::ValueEnum;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::api::{Answer, Json, LooseQuery, Operation, Output, State};
-
-/// A record as the endpoint shows it.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "AuditRecord")]
-pub struct Shown {
-    pub index: u64,
-    pub time_ms: i64,
-    pub who: String,
-    pub from: String,
-    pub through: String,
-    pub what: String,
-    pub change: String,
-    /// The team of the changed object, unless it is the default team.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub team: Option<String>,
-    /// The name of the changed job.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub job: Option<String>,
-    /// The ID of the changed job.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub job_id: Option<u64>,
-    /// The run of the pipeline, or the task, whose token the request had.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub run: Option<String>,
-}
 
 /// Returns whether a record is about something that a team has owned, such as a secret or a job.
 pub(crate) fn is_about_work_of(record: &AuditRecord, team: &str) -> bool {
     team_of_record(record) == Some(team) && record.kind != Kind::Team.to_string()
 }
 
-impl From<&AuditRecord> for Shown {
-    fn from(record: &AuditRecord) -> Self {
-        let origin = record.origin.clone().unwrap_or_default();
-        Self {
-            index: record.index,
-            time_ms: record.time_ms,
-            who: record.principal.clone(),
-            from: origin.address,
-            through: origin.through,
-            what: record.kind.clone(),
-            change: record.text.clone(),
-            team: team_of_record(record).map(str::to_owned),
-            job: Stored(record).attribute("job").map(str::to_owned),
-            job_id: Stored(record)
-                .attribute("job_id")
-                .and_then(|id| id.parse().ok()),
-            run: Some(origin.run).filter(|run| !run.is_empty()),
-        }
+fn show(record: &AuditRecord) -> Shown {
+    let origin = record.origin.clone().unwrap_or_default();
+    Shown {
+        index: record.index,
+        time_ms: record.time_ms,
+        who: record.principal.clone(),
+        from: origin.address,
+        through: origin.through,
+        what: record.kind.clone(),
+        change: record.text.clone(),
+        team: team_of_record(record).map(str::to_owned),
+        job: Stored(record).attribute("job").map(str::to_owned),
+        job_id: Stored(record)
+            .attribute("job_id")
+            .and_then(|id| id.parse().ok()),
+        run: Some(origin.run).filter(|run| !run.is_empty()),
     }
 }
 
@@ -142,7 +116,7 @@ pub(crate) async fn list(
     let wanted = registry
         .audit_records()
         .filter(|record| selection.matches(record) && !is_hidden(record));
-    let mut shown: Vec<Shown> = wanted.map(Shown::from).collect();
+    let mut shown: Vec<Shown> = wanted.map(show).collect();
     shown.sort_by_key(|record| record.index);
     Ok(Records(Json::of(&shown), selection.evictions(&registry)))
 }

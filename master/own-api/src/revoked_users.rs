@@ -7,6 +7,7 @@ use caprock_auth::names::{self, PERSON, PIPELINE};
 use caprock_http::reply;
 use caprock_jobs::JobId;
 use caprock_master_access::Caller;
+use caprock_master_api::responses::revoked_users::{ChangedUser, RevokedUser, RevokedUsers};
 use caprock_master_state::audit::{self, Requester};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
@@ -14,7 +15,7 @@ use caprock_proto::caprock::registry::{RestoreUser, RevokedUserRecord};
 use caprock_registry::LOGIN_REVISION;
 use http::StatusCode;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::api::{Answer, Json, NoQuery, Path, Query, State};
 use crate::jobs::JobContext;
@@ -23,29 +24,6 @@ const PRINCIPAL_BYTES_MAX: usize = 255;
 /// The response to a revocation waits this long for the job runner.
 const JOBS_TIMEOUT: Duration = Duration::from_secs(3);
 const NAMED_JOBS_MAX: usize = 100;
-
-/// The people and pipelines whose tokens are refused.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RevokedUsers {
-    pub users: Vec<RevokedUser>,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RevokedUser {
-    pub principal: String,
-    /// The time of the revocation, in milliseconds since 1970.
-    pub revoked_ms: i64,
-    /// The administrator. It is empty without authentication.
-    pub revoked_by: String,
-}
-
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub struct ChangedUser {
-    pub principal: String,
-    /// The user's jobs that can still change other jobs, or why the name may be misspelled.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
-}
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct UserName {

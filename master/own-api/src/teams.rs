@@ -8,6 +8,7 @@ use caprock_auth::acl::{Action, permissions_name, permissions_named};
 use caprock_http::{Reply, reply};
 use caprock_jobs::api::Precondition;
 use caprock_master_access::{Approved, Caller, Selection, check_exists, members};
+use caprock_master_api::responses::teams::ShownPolicy;
 use caprock_master_state::audit::{self, Requester};
 use caprock_master_state::machine::Leading;
 use caprock_model::Role;
@@ -25,8 +26,6 @@ use serde::{Deserialize, Serialize};
 use crate::api::{self, Body, Condition, FromRef, Input, Json, MayCreate, OptionalBody, Path};
 use crate::jobs::JobContext;
 use settings::Settings;
-
-pub use settings::ShownPolicy;
 
 type Answered<T> = Result<T, Box<Reply>>;
 

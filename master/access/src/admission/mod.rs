@@ -35,7 +35,7 @@ pub use kind::Kind;
 pub use lane::Permit;
 use lane::{Joined, Lane};
 use rates::{Delay, Rates};
-pub use report::{ClientLoad, OwnerLoad, encoded};
+pub use report::encoded;
 
 /// A request costs one slot, and one more for each time this many bytes.
 const BYTES_PER_SLOT: usize = 16 << 10;

@@ -1,7 +1,6 @@
 //! The routes that show or change the cluster as a whole, one subject to a file.
 
 pub mod agent_problems;
-pub mod allocation;
 pub(crate) mod explain;
 pub(crate) mod kill_task;
 pub mod migration;

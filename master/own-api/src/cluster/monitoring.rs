@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use caprock_http::{prometheus, reply};
 use caprock_master_access::Caller;
-use caprock_master_access::admission::{Admission, ClientLoad};
+use caprock_master_access::admission::Admission;
+use caprock_master_api::responses::clients::ClientLoad;
 use caprock_master_monitoring::metrics::{self, MetricSources};
 use caprock_master_state::published::Published;
 use http::StatusCode;

@@ -6,13 +6,15 @@ use caprock_jobs::view::Summary;
 use caprock_jobs::{JobId, job_of_task};
 use caprock_master_access::owners::TaskOwner;
 use caprock_master_access::reads::{Snapshot, role_uses};
+use caprock_master_api::responses::allocation::{
+    Allocation, Amounts, Holder, RoleQuota, TeamAllocation,
+};
 use caprock_model::{FrameworkId, Name, Resources, Scalar, sort, team};
 use caprock_registry::Framework;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{Built, Reader, jobs};
-use crate::cluster::allocation::{Allocation, Amounts, Holder, RoleQuota, TeamAllocation};
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct Extent {

@@ -39,6 +39,7 @@ use caprock_http::{Reply, query, reply};
 use caprock_master_access::admission::{Admission, Kind};
 use caprock_master_access::reads::Snapshot;
 use caprock_master_access::{Acls, Authenticator, Caller, Selection};
+use caprock_master_api::responses::allocation::Amounts;
 use caprock_master_api::route;
 use caprock_master_driver::agent_versions::AgentVersions;
 use caprock_master_driver::jobs::{JobsHandle, LastKnown};
@@ -57,7 +58,6 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::api::{self, FromRef, Input, Json, Operation};
-use crate::cluster::allocation::Amounts;
 use crate::jobs::JobContext;
 use permissions::Permissions;
 

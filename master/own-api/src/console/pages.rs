@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use caprock_health::Verdict;
 use caprock_master_access::Caller;
+use caprock_master_api::responses::allocation::Allocation;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -12,7 +13,6 @@ use super::job_file::File;
 use super::members::{Transfer, Transferred};
 use super::{Built, Console, Reader, Timed, respond};
 use crate::api::{Body, Head, Json, LooseQuery, State};
-use crate::cluster::allocation::Allocation;
 
 type Page<T = Value> = Built<Json<Timed<T>>>;
 

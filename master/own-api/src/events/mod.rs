@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use caprock_http::{Reply, reply, stream};
 use caprock_master_access::Caller;
-use caprock_master_state::events::Page;
+use caprock_master_api::responses::events::Page;
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;

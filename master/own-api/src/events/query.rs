@@ -1,8 +1,9 @@
 //! Selects a page of events from the audit trail.
 
+use caprock_master_api::responses::events::{Incomplete, Page, Severity};
 use caprock_master_state::audit::KIND_PREFIX;
+use caprock_master_state::events;
 use caprock_master_state::events::page::Stored;
-use caprock_master_state::events::{self, Incomplete, Page, Severity};
 use caprock_model::{Millis, parse_duration};
 use caprock_registry::Registry;
 use clap::ValueEnum;

@@ -33,7 +33,6 @@ pub use alarms::differing_members;
 pub use elections::announce_transfer;
 pub use members::{MemberChange, note_member};
 pub use notice::Notice;
-pub use page::{Event, Incomplete, Page, Severity};
 
 /// Returns the names of all kinds of events, sorted.
 pub fn kinds() -> Vec<String> {

@@ -78,7 +78,7 @@ pub struct Amounts {
 }
 
 impl Amounts {
-    pub(crate) fn of(resources: &Resources) -> Self {
+    pub fn of(resources: &Resources) -> Self {
         Self {
             cpus: resources.cpus().to_f64(),
             mem: resources.mem().to_f64(),
@@ -87,12 +87,12 @@ impl Amounts {
         }
     }
 
-    pub(crate) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         *self = self.combine(other, |a, b| a + b);
     }
 
     /// Returns the part that exceeds `other`.
-    pub(crate) fn without(self, other: Self) -> Self {
+    pub fn without(self, other: Self) -> Self {
         self.combine(other, |a, b| (a - b).max(0.0))
     }
 
