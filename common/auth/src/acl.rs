@@ -1,6 +1,9 @@
 //! Reads the ACL file of `--acls`. Its rules are in `caprock-access`.
 
-pub use caprock_access::*;
+use caprock_access::unknown_keys;
+pub use caprock_access::{
+    Action, Common, Denial, Groups, Owner, Rights, permissions_name, permissions_named, reference,
+};
 use caprock_process::doubtful_files::{self, Doubtful};
 use caprock_process::{json_keys, source};
 use serde::de::DeserializeOwned;
