@@ -11,16 +11,16 @@
 //! | [`parent`] | whether the parent process is exiting |
 //! | [`hangup`] | SIGHUP: reloading files, and closed terminals |
 //! | [`source`] | files and inline values that flags name |
-//! | [`atomic_file`] | replaces a file atomically, with a stated durability |
 //! | [`doubtful_files`], [`json_keys`] | mistakes in those files, such as repeated keys |
+//! | [`atomic_file`] | replaces a file atomically, with a stated durability |
 //! | [`tree`] | removes and measures directory trees, without following links or entering mounts |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
 //! | [`log_line!`] | logs a line that a state machine has emitted |
 //! | [`prerequisites`] | for tests: reports those that this process or machine cannot run |
-pub mod atomic_file;
 
+pub mod atomic_file;
 pub mod clock;
 pub mod doubtful_files;
 pub mod hangup;
