@@ -9,11 +9,12 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use caprock_client::{ClientError, EventStream, Masters, Scheduler};
-use caprock_proto::mesos::v1::framework_info::{Capability, capability};
+use caprock_local_cluster::framework::info_of;
+use caprock_local_cluster::scheduler::subscribe_once;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
-use caprock_proto::mesos::v1::{FrameworkInfo, Offer, TaskState};
+use caprock_proto::mesos::v1::{Offer, TaskState};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
@@ -121,8 +122,9 @@ struct Framework {
 /// Fails if the first subscription fails.
 pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handle> {
     let masters: Masters = gateway.parse()?;
-    let mut scheduler = Scheduler::new(masters, info(&plan));
-    let stream = subscribe(&mut scheduler).await?;
+    let info = info_of(&format!("bench-{}", plan.number), "root", &plan.role);
+    let mut scheduler = Scheduler::new(masters, info);
+    let stream = subscribe_once(&mut scheduler).await?;
     let (orders, received) = mpsc::unbounded_channel();
     let (outcomes, done) = mpsc::unbounded_channel();
     let framework = Framework {
@@ -147,39 +149,6 @@ pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handl
     };
     let task = tokio::spawn(framework.run(stream, received, done));
     Ok(Handle { orders, task })
-}
-
-fn info(plan: &Plan) -> FrameworkInfo {
-    let kinds = [
-        capability::Type::MultiRole,
-        capability::Type::PartitionAware,
-        capability::Type::ReservationRefinement,
-    ];
-    let capability = |kind: capability::Type| Capability {
-        r#type: Some(kind as i32),
-    };
-    FrameworkInfo {
-        user: "root".to_owned(),
-        name: format!("bench-{}", plan.number),
-        roles: vec![plan.role.clone()],
-        failover_timeout: Some(3600.0),
-        checkpoint: Some(true),
-        capabilities: kinds.map(capability).to_vec(),
-        ..FrameworkInfo::default()
-    }
-}
-
-async fn subscribe(scheduler: &mut Scheduler) -> Result<EventStream<Event>> {
-    let mut stream = scheduler.subscribe().await?;
-    let first = stream
-        .next()
-        .await?
-        .context("the stream closed before its first event")?;
-    let subscribed = first
-        .subscribed
-        .context("the first event is not SUBSCRIBED")?;
-    scheduler.set_framework_id(subscribed.framework_id);
-    Ok(stream)
 }
 
 impl Framework {
@@ -224,7 +193,7 @@ impl Framework {
             .note(format!("the stream of framework {number} broke: {why}"));
         self.offers.clear();
         loop {
-            match subscribe(&mut self.scheduler).await {
+            match subscribe_once(&mut self.scheduler).await {
                 Ok(stream) => {
                     self.caller.use_stream_of(&self.scheduler);
                     return stream;
@@ -331,10 +300,10 @@ impl Framework {
             let tasks = ids.iter().map(|id| {
                 let runs = self.tasks.get(id).filter(|task| !task.steady);
                 let runs = runs.map(|_| self.plan.load_task);
-                task::task(id, task::command(runs), &offer)
+                task::task(id, &task::command(runs), &offer)
             });
             let tasks = tasks.collect();
-            self.caller.accept(offer.id, tasks, ids);
+            self.caller.accept(&offer, tasks, ids);
         }
     }
 

@@ -6,7 +6,6 @@
 //! ```
 
 pub mod executor;
-mod framework;
 pub mod latency;
 pub(crate) mod memory;
 pub(crate) mod observers;
@@ -17,15 +16,16 @@ use std::time::Duration;
 
 use anyhow::Result;
 use caprock_client::Scheduler;
+use caprock_local_cluster::framework::{Framework, Mode};
+use caprock_local_cluster::scheduler::{accept, decline, launch};
 use caprock_proto::mesos::v1::{
     CommandInfo, ExecutorInfo, FrameworkInfo, Offer, Resource, TaskId, TaskInfo, TaskStatus,
     executor_info, value,
 };
 
-pub use self::framework::Framework;
 use crate::{Cluster, Options};
 
-/// How long the framework waits for an event or for a task.
+/// How long the framework waits for a task.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The resources of one task.
 const TASK_CPUS: f64 = 0.01;
@@ -88,7 +88,7 @@ impl Testbed {
         };
         let scheduler = Scheduler::new(cluster.target()?, info);
         Ok(Self {
-            framework: Framework::subscribe(scheduler).await?,
+            framework: Framework::subscribe_in(Mode::Measuring, scheduler).await?,
             cluster,
             kind,
             command,
@@ -99,7 +99,7 @@ impl Testbed {
 
     /// Waits for the next event, and returns its status if it is an update.
     pub async fn next(&mut self) -> Result<Option<TaskStatus>> {
-        self.framework.next().await
+        Ok(self.framework.next().await?.update.map(|it| it.status))
     }
 
     /// Waits until the framework holds an offer.
@@ -155,7 +155,8 @@ impl Testbed {
     /// Launches `count` tasks in the background, and returns the ID of the last one.
     pub fn launch(&mut self, offer: &Offer, count: usize) -> TaskId {
         let tasks = (0..count).map(|_| self.task(offer)).collect();
-        self.framework.launch(offer.id.clone(), tasks);
+        let call = accept(offer, vec![launch(tasks)]);
+        self.framework.call_in_background(call);
         self.latest_task()
     }
 
@@ -166,7 +167,8 @@ impl Testbed {
     /// Declines all held offers in the background, without a filter.
     pub fn decline_all(&mut self) {
         for offer in std::mem::take(&mut self.framework.offers) {
-            self.framework.decline(offer.id);
+            let call = decline(vec![offer.id], Duration::ZERO);
+            self.framework.call_in_background(call);
         }
     }
 

@@ -2,17 +2,10 @@
 
 use std::time::Duration;
 
+pub use caprock_local_cluster::framework::{CPUS, MEM};
+use caprock_local_cluster::framework::{command_task, scalar};
 use caprock_model::DurationMs;
-use caprock_proto::mesos::v1::offer::{Operation, operation};
-use caprock_proto::mesos::v1::scheduler::{Call, call};
-use caprock_proto::mesos::v1::{
-    CommandInfo, Filters, Offer, OfferId, Resource, TaskInfo, resource, value,
-};
-
-/// The resources of one task.
-pub const CPUS: f64 = 0.1;
-/// The memory of one task, in MB.
-pub const MEM: f64 = 32.0;
+use caprock_proto::mesos::v1::{CommandInfo, Offer, TaskInfo};
 
 /// Returns the command of a task that runs for this duration, or forever.
 pub fn command(runs: Option<Duration>) -> String {
@@ -30,55 +23,16 @@ pub fn run_time(command: &CommandInfo) -> Option<DurationMs> {
 }
 
 /// Builds a task for the agent that an offer belongs to.
-pub fn task(id: &str, command: String, offer: &Offer) -> TaskInfo {
-    let role = offer.allocation_info.as_ref().and_then(|a| a.role.clone());
-    let resource = |name: &str, value: f64| Resource {
-        name: name.to_owned(),
-        r#type: value::Type::Scalar as i32,
-        scalar: Some(value::Scalar { value }),
-        allocation_info: Some(resource::AllocationInfo { role: role.clone() }),
-        ..Resource::default()
-    };
+pub fn task(id: &str, command: &str, offer: &Offer) -> TaskInfo {
     TaskInfo {
         name: "bench".to_owned(),
-        task_id: id.into(),
-        agent_id: offer.agent_id.clone(),
-        resources: vec![resource("cpus", CPUS), resource("mem", MEM)],
-        command: Some(CommandInfo {
-            value: Some(command),
-            ..CommandInfo::default()
-        }),
-        ..TaskInfo::default()
-    }
-}
-
-/// Builds the call that launches tasks, and lets the rest of the offer be offered again.
-pub fn launch(offer: OfferId, task_infos: Vec<TaskInfo>) -> Call {
-    let launch = Operation {
-        r#type: Some(operation::Type::Launch as i32),
-        launch: Some(operation::Launch { task_infos }),
-        ..Operation::default()
-    };
-    let accept = call::Accept {
-        offer_ids: vec![offer],
-        operations: vec![launch],
-        filters: Some(Filters {
-            refuse_seconds: Some(0.0),
-        }),
-    };
-    Call {
-        r#type: Some(call::Type::Accept as i32),
-        accept: Some(accept),
-        ..Call::default()
+        ..command_task(id, command, offer)
     }
 }
 
 /// Returns how many tasks fit in an offer.
 pub fn room(offer: &Offer) -> usize {
-    let sum = |name: &str| -> f64 {
-        let scalars = offer.resources.iter().filter(|r| r.name == name);
-        scalars.filter_map(|r| r.scalar).map(|s| s.value).sum()
-    };
+    let sum = |name| scalar(&offer.resources, name);
     // Scalars have three decimal places, but their floating-point sum may have more.
     let fits = |have: f64, each: f64| ((have * 1000.0).round() / (each * 1000.0)).floor();
     let tasks = fits(sum("cpus"), CPUS).min(fits(sum("mem"), MEM));
@@ -90,6 +44,8 @@ pub fn room(offer: &Offer) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use caprock_proto::mesos::v1::{Resource, value};
+
     use super::*;
 
     fn run_time_of(command: String) -> Option<DurationMs> {

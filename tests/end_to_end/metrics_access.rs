@@ -5,7 +5,7 @@ use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::call;
 use caprock_tests::framework::info;
-use caprock_tests::misbehave::of_type;
+use caprock_tests::scheduler::of_type;
 use caprock_tests::wire::{self, JSON, WireScheduler};
 use caprock_tests::{Cluster, eventually};
 use serde_json::json;

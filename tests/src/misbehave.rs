@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::framework::{command_task, info, scalar};
-use crate::scheduler::{accept, launch};
+use crate::scheduler::{accept, acknowledge, launch, of_type};
 use crate::wire::{self, Asked, WireScheduler};
 
 const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
@@ -213,36 +213,14 @@ async fn revive_flood(address: &str, in_flight: usize) -> Result<()> {
     }
 }
 
-pub fn of_type(kind: call::Type) -> Call {
-    Call {
-        r#type: Some(kind.into()),
-        ..Call::default()
-    }
-}
-
 /// Declines every offer and acknowledges every update until the stream ends.
 async fn decline_all(scheduler: &mut WireScheduler) -> Result<()> {
     while let Some(event) = scheduler.next().await? {
         if let Some(offers) = event.offers {
             decline(scheduler, offers.offers).await?;
         }
-        let Some(status) = event.update.map(|it| it.status) else {
-            continue;
-        };
-        let acknowledge = status.uuid.zip(status.agent_id);
-        let acknowledge = acknowledge.map(|(uuid, agent_id)| call::Acknowledge {
-            agent_id,
-            task_id: status.task_id,
-            uuid,
-        });
-        if acknowledge.is_some() {
-            let call = of_type(call::Type::Acknowledge);
-            scheduler
-                .call(Call {
-                    acknowledge,
-                    ..call
-                })
-                .await?;
+        if let Some(call) = event.update.and_then(|it| acknowledge(&it.status)) {
+            scheduler.call(call).await?;
         }
     }
     Ok(())
@@ -256,7 +234,8 @@ async fn hold_on(scheduler: &mut WireScheduler, time: Duration) -> Result<()> {
 
 /// Declines offers without a filter. It insists, because a lost call would hoard them.
 async fn decline(scheduler: &WireScheduler, offers: Vec<Offer>) -> Result<()> {
-    let decline = crate::scheduler::decline(&offers);
+    let ids = offers.into_iter().map(|offer| offer.id).collect();
+    let decline = crate::scheduler::decline(ids, Duration::ZERO);
     while scheduler.call(decline.clone()).await?.status == 429 {
         sleep(PAUSE).await;
     }

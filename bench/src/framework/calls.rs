@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use caprock_client::{ClientError, Scheduler};
+use caprock_local_cluster::scheduler::{accept, acknowledge, decline, launch, of_type, reconcile};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use caprock_proto::mesos::v1::{Filters, OfferId, TaskInfo, TaskStatus};
+use caprock_proto::mesos::v1::{Offer, OfferId, TaskInfo, TaskStatus};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::task;
 use crate::world::{World, count};
 
 /// The maximum number of launches and reconciliations in flight.
@@ -67,8 +67,8 @@ impl Caller {
     }
 
     /// Launches the tasks, whose IDs are `ids`.
-    pub fn accept(&self, offer: OfferId, tasks: Vec<TaskInfo>, ids: Vec<String>) {
-        let call = task::launch(offer, tasks);
+    pub fn accept(&self, offer: &Offer, tasks: Vec<TaskInfo>, ids: Vec<String>) {
+        let call = accept(offer, vec![launch(tasks)]);
         let (scheduler, world) = (Arc::clone(&self.scheduler), Arc::clone(&self.world));
         let (permits, outcomes) = (Arc::clone(&self.calls), self.outcomes.clone());
         tokio::spawn(async move {
@@ -87,61 +87,24 @@ impl Caller {
     pub fn decline(&self, offers: Vec<OfferId>, refusal: Duration) {
         let declined = &self.world.counts.declined;
         declined.fetch_add(offers.len() as u64, Ordering::Relaxed);
-        let decline = call::Decline {
-            offer_ids: offers,
-            filters: Some(refuse(refusal.as_secs_f64())),
-        };
-        let call = Call {
-            r#type: Some(call::Type::Decline as i32),
-            decline: Some(decline),
-            ..Call::default()
-        };
-        self.send("DECLINE", &self.answers, call);
+        self.send("DECLINE", &self.answers, decline(offers, refusal));
     }
 
     pub fn revive(&self) {
-        let call = Call {
-            r#type: Some(call::Type::Revive as i32),
-            ..Call::default()
-        };
-        self.send("REVIVE", &self.calls, call);
+        self.send("REVIVE", &self.calls, of_type(call::Type::Revive));
     }
 
     pub fn acknowledge(&self, status: &TaskStatus) {
-        let (Some(uuid), Some(agent_id)) = (status.uuid.clone(), status.agent_id.clone()) else {
-            return;
-        };
-        let acknowledge = call::Acknowledge {
-            agent_id,
-            task_id: status.task_id.clone(),
-            uuid,
-        };
-        let call = Call {
-            r#type: Some(call::Type::Acknowledge as i32),
-            acknowledge: Some(acknowledge),
-            ..Call::default()
-        };
-        self.send("ACKNOWLEDGE", &self.answers, call);
+        if let Some(call) = acknowledge(status) {
+            self.send("ACKNOWLEDGE", &self.answers, call);
+        }
     }
 
     /// Reconciles tasks.
     pub fn reconcile<'a>(&self, ids: impl Iterator<Item = &'a String>) {
-        let tasks: Vec<call::reconcile::Task> = ids
-            .map(|id| call::reconcile::Task {
-                task_id: id.as_str().into(),
-                agent_id: None,
-            })
-            .collect();
-        for tasks in tasks.chunks(TASKS_PER_QUESTION) {
-            let reconcile = call::Reconcile {
-                tasks: tasks.to_vec(),
-            };
-            let call = Call {
-                r#type: Some(call::Type::Reconcile as i32),
-                reconcile: Some(reconcile),
-                ..Call::default()
-            };
-            self.send("RECONCILE", &self.calls, call);
+        let ids: Vec<&str> = ids.map(String::as_str).collect();
+        for ids in ids.chunks(TASKS_PER_QUESTION) {
+            self.send("RECONCILE", &self.calls, reconcile(ids));
         }
     }
 
@@ -161,11 +124,5 @@ fn report(world: &World, name: &str, result: Result<(), ClientError>) {
     if let Err(error) = result {
         count(&world.counts.calls_failed);
         world.note(format!("{name} failed: {error}"));
-    }
-}
-
-fn refuse(seconds: f64) -> Filters {
-    Filters {
-        refuse_seconds: Some(seconds),
     }
 }

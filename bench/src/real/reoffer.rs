@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use anyhow::Result;
+use caprock_local_cluster::framework::scalar;
 use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
 
 use super::{Kind, Testbed};
@@ -42,8 +43,7 @@ pub async fn measure(options: &Options, tasks: usize) -> Result<Figures> {
 }
 
 fn cpus(offer: &Offer) -> f64 {
-    let all = offer.resources.iter().filter(|it| it.name == "cpus");
-    all.filter_map(|it| it.scalar).map(|it| it.value).sum()
+    scalar(&offer.resources, "cpus")
 }
 
 fn total_cpus(offers: &[Offer]) -> f64 {

@@ -1,19 +1,28 @@
-//! The scheduler of the end-to-end tests.
+//! The scheduler of the end-to-end tests, and of the benchmarks with real agents.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, bail};
 use caprock_client::{ClientError, EventStream, Masters, Scheduler};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
-use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
+use caprock_proto::mesos::v1::scheduler::{Call, Event, event};
 use caprock_proto::mesos::v1::{
     CommandInfo, FrameworkId, FrameworkInfo, Offer, Resource, TaskInfo, TaskState, TaskStatus,
     value,
 };
 
-use crate::scheduler::{accept, launch, subscribe, subscribe_once};
+use crate::scheduler::{
+    accept, acknowledge, launch, reconcile, subscribe, subscribe_despite, subscribe_once,
+};
 use crate::wait::WAIT_TIMEOUT;
+
+/// The CPUs of a [`command_task`].
+pub const CPUS: f64 = 0.1;
+/// The memory of a [`command_task`], in MB.
+pub const MEM: f64 = 32.0;
 
 /// How a framework treats failures and acknowledgements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,13 +31,17 @@ pub enum Mode {
     Resilient,
     /// It fails if its stream breaks or an acknowledgement is rejected.
     Strict,
+    /// It resubscribes despite any error, acknowledges in the background and keeps no statuses, so
+    /// that it does not limit a measurement.
+    Measuring,
 }
 
-/// A scheduler whose events the test consumes one at a time. It acknowledges every update.
+/// A scheduler whose events the caller consumes one at a time. It acknowledges every update.
 #[derive(Debug)]
 pub struct Framework {
-    scheduler: Scheduler,
+    scheduler: Arc<Scheduler>,
     mode: Mode,
+    failures: Arc<AtomicUsize>,
     stream: Option<EventStream<Event>>,
     /// Offers that have been neither used nor rescinded.
     pub offers: Vec<Offer>,
@@ -57,8 +70,9 @@ impl Framework {
     /// Subscribes in the given mode.
     pub async fn subscribe_in(mode: Mode, scheduler: Scheduler) -> Result<Self> {
         let mut framework = Framework {
-            scheduler,
+            scheduler: Arc::new(scheduler),
             mode,
+            failures: Arc::default(),
             stream: None,
             offers: Vec::new(),
             statuses: BTreeMap::new(),
@@ -81,12 +95,18 @@ impl Framework {
         &self.scheduler
     }
 
+    /// Returns how many streams broke and how many calls in the background failed, in total.
+    pub fn failures(&self) -> usize {
+        self.failures.load(Ordering::Relaxed)
+    }
+
     /// Opens the stream (again) and waits for SUBSCRIBED.
     pub async fn connect(&mut self) -> Result<()> {
-        let scheduler = &mut self.scheduler;
+        let scheduler = Arc::make_mut(&mut self.scheduler);
         self.stream = Some(match self.mode {
             Mode::Strict => subscribe_once(scheduler).await?,
             Mode::Resilient => subscribe(scheduler).await?,
+            Mode::Measuring => subscribe_despite(scheduler, |_| true).await?,
         });
         self.offers.clear();
         Ok(())
@@ -112,6 +132,7 @@ impl Framework {
                     return Ok(event);
                 }
                 Ok(None) | Err(ClientError::Broken { .. }) if self.mode != Mode::Strict => {
+                    self.failures.fetch_add(1, Ordering::Relaxed);
                     self.stream = None;
                 }
                 Ok(None) => bail!("the stream ended"),
@@ -131,8 +152,12 @@ impl Framework {
                 self.offers.retain(|o| Some(&o.id) != id);
             }
             event::Type::Update => {
-                let update = event.update.clone().context("UPDATE without update")?;
-                self.acknowledge(update.status).await?;
+                let update = event.update.as_ref().context("UPDATE without update")?;
+                if self.mode != Mode::Measuring {
+                    self.acknowledge(update.status.clone()).await?;
+                } else if let Some(call) = acknowledge(&update.status) {
+                    self.call_in_background(call);
+                }
             }
             event::Type::Subscribed if self.mode == Mode::Strict => bail!("a second SUBSCRIBED"),
             event::Type::Error => bail!("ERROR: {:?}", event.error),
@@ -204,7 +229,7 @@ impl Framework {
     /// Launches like `launch`, but with a task that `make` builds for the offer.
     pub async fn launch_made(&mut self, make: impl Fn(&Offer) -> TaskInfo) -> Result<TaskInfo> {
         loop {
-            let offer = self.offer_with(0.1, 32.0).await?;
+            let offer = self.offer_with(CPUS, MEM).await?;
             let task = make(&offer);
             match self.accept(&offer, vec![task.clone()]).await {
                 Ok(()) => return Ok(task),
@@ -230,6 +255,20 @@ impl Framework {
                 result => return Ok(result?),
             }
         }
+    }
+
+    /// Sends a call once, without waiting. An error counts in [`Framework::failures`].
+    pub fn call_in_background(&self, call: Call) {
+        let (scheduler, failures) = (Arc::clone(&self.scheduler), Arc::downgrade(&self.failures));
+        tokio::spawn(async move {
+            // The calls in flight at the end of a measurement fail because the cluster stops.
+            if let Err(error) = scheduler.call(call).await
+                && let Some(failures) = failures.upgrade()
+            {
+                failures.fetch_add(1, Ordering::Relaxed);
+                eprintln!("a call failed: {error}");
+            }
+        });
     }
 
     /// Sends an ACCEPT with one LAUNCH.
@@ -263,15 +302,7 @@ impl Framework {
     /// Asks for the state of one task and waits for the master's answer.
     pub async fn reconcile(&mut self, task_id: &str) -> Result<TaskStatus> {
         let seen = self.statuses.get(task_id).map_or(0, Vec::len);
-        let tasks = vec![call::reconcile::Task {
-            task_id: task_id.into(),
-            agent_id: None,
-        }];
-        let call = Call {
-            r#type: Some(call::Type::Reconcile as i32),
-            reconcile: Some(call::Reconcile { tasks }),
-            ..Default::default()
-        };
+        let call = reconcile(&[task_id]);
         let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         let mut ask = true;
         loop {
@@ -314,17 +345,22 @@ fn is_lost(error: &ClientError) -> bool {
     error.is_retryable() || error.is_stream_lost()
 }
 
-/// Builds the `FrameworkInfo` of a partition-aware framework with a long failover timeout.
+/// Calls [`info_of`] for the current user and the role `test`.
 pub fn info(name: &str) -> FrameworkInfo {
+    info_of(name, &own_user(), "test")
+}
+
+/// Builds the `FrameworkInfo` of a partition-aware framework with a long failover timeout.
+pub fn info_of(name: &str, user: &str, role: &str) -> FrameworkInfo {
     let kinds = [
         capability::Type::MultiRole,
         capability::Type::PartitionAware,
         capability::Type::ReservationRefinement,
     ];
     FrameworkInfo {
-        user: own_user(),
+        user: user.to_owned(),
         name: name.to_owned(),
-        roles: vec!["test".to_owned()],
+        roles: vec![role.to_owned()],
         failover_timeout: Some(3600.0),
         checkpoint: Some(true),
         capabilities: kinds
@@ -336,7 +372,7 @@ pub fn info(name: &str) -> FrameworkInfo {
     }
 }
 
-/// Builds a task of 0.1 CPUs and 32 MB on the offer's agent.
+/// Builds a small task on the offer's agent.
 pub fn command_task(task_id: &str, command: &str, offer: &Offer) -> TaskInfo {
     let role = offer.allocation_info.clone();
     let resource = |name: &str, value: f64| Resource {
@@ -352,7 +388,7 @@ pub fn command_task(task_id: &str, command: &str, offer: &Offer) -> TaskInfo {
         name: task_id.to_owned(),
         task_id: task_id.into(),
         agent_id: offer.agent_id.clone(),
-        resources: vec![resource("cpus", 0.1), resource("mem", 32.0)],
+        resources: vec![resource("cpus", CPUS), resource("mem", MEM)],
         command: Some(CommandInfo {
             value: Some(command.to_owned()),
             ..Default::default()
