@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use caprock_client::{Admin, Masters, Operator};
 use caprock_local_cluster::{
-    Certificates, Launcher, Net, Process, Signal, free_addresses, retry, wait_for,
+    Certificates, Launcher, Net, Process, Signal, active_agents, free_addresses, retry,
+    serving_leader, wait_for,
 };
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
@@ -161,9 +162,7 @@ impl Cluster {
         let operator = self.operator()?;
         wait_for("the agents to register", self.timeout, async || {
             self.check_runs()?;
-            let response = operator.get(call::Type::GetAgents).await?;
-            let known = response.get_agents.unwrap_or_default().agents;
-            let active = known.iter().filter(|agent| agent.active).count();
+            let active = active_agents(&operator).await?;
             Ok((active >= self.agents.len()).then_some(()))
         })
         .await
@@ -209,8 +208,7 @@ impl Cluster {
     pub async fn leader(&mut self) -> Result<usize> {
         wait_for("a leader", self.timeout, async || {
             self.check_runs()?;
-            let mut all = self.admin.status_of_each().await.into_iter();
-            Ok(all.position(|(_, status)| status.is_ok_and(|status| status.serving)))
+            Ok(serving_leader(&self.admin).await)
         })
         .await
     }

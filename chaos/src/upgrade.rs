@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use caprock_client::{Masters, Operator};
-use caprock_proto::mesos::v1::master::call;
+use caprock_local_cluster::active_agents;
 use tokio::process::Command;
 use tokio::time::Instant;
 
@@ -171,9 +171,7 @@ async fn agents_are_back(world: &World) -> Result<()> {
     let operator = Operator::new(masters, CATCH_UP);
     let started = Instant::now();
     loop {
-        let answer = operator.get(call::Type::GetAgents).await?;
-        let agents = answer.get_agents.unwrap_or_default().agents;
-        let active = agents.iter().filter(|agent| agent.active).count();
+        let active = active_agents(&operator).await?;
         if active == world.settings.agents + world.settings.shared_agents() {
             return Ok(());
         }

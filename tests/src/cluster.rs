@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use caprock_client::{Admin, Masters, Operator};
 pub use caprock_local_cluster::free_ports;
-use caprock_local_cluster::{Launcher, loopback};
+use caprock_local_cluster::{Launcher, active_agents, loopback, serving_leader};
 use caprock_proto::mesos::v1::master::{Response, call};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -157,17 +157,14 @@ impl Cluster {
 
     /// Waits until this many agents are active.
     pub async fn wait_for_agents(&self, count: usize) {
-        eventually(&format!("{count} active agents"), async || {
-            let response = self.operator().get(call::Type::GetAgents).await;
-            let response = response.map_err(|e| e.to_string())?;
-            let agents = response.get_agents.unwrap_or_default().agents;
-            let active = agents.iter().filter(|a| a.active).count();
-            if active == count {
-                Ok(())
-            } else {
-                Err(format!("{active} are active"))
-            }
-        })
+        eventually(
+            &format!("{count} active agents"),
+            async || match active_agents(&self.operator()).await {
+                Ok(active) if active == count => Ok(()),
+                Ok(active) => Err(format!("{active} are active")),
+                Err(error) => Err(error.to_string()),
+            },
+        )
         .await;
     }
 
@@ -180,12 +177,7 @@ impl Cluster {
     pub async fn leader(&self) -> usize {
         let admin = self.admin();
         eventually("a leader that serves", async || {
-            for (place, (_, status)) in admin.status_of_each().await.into_iter().enumerate() {
-                if status.is_ok_and(|s| s.serving) {
-                    return Ok(place);
-                }
-            }
-            Err("no leader is serving")
+            serving_leader(&admin).await.ok_or("no leader is serving")
         })
         .await
     }

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use caprock_client::{Masters, Operator};
-use caprock_local_cluster::{Certificates, Launcher, Process, Signal, Spec, loopback, wait_for};
-use caprock_proto::mesos::v1::master::call;
+use caprock_local_cluster::{
+    Certificates, Launcher, Process, Signal, Spec, active_agents, loopback, wait_for,
+};
 use caprock_tls::Role;
 use indicatif::ProgressBar;
 use tokio::signal::unix::{SignalKind, signal};
@@ -170,9 +171,8 @@ async fn wait_until_up(masters: &str, agents: usize, members: &mut [Member]) -> 
         for member in members.iter_mut() {
             member.process.check_runs()?;
         }
-        if let Ok(response) = operator.get(call::Type::GetAgents).await {
-            let found = response.get_agents.unwrap_or_default().agents;
-            if found.iter().filter(|a| a.active).count() >= agents {
+        if let Ok(active) = active_agents(&operator).await {
+            if active >= agents {
                 progress.finish_and_clear();
                 return Ok(Some(()));
             }

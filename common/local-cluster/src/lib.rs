@@ -13,6 +13,7 @@ mod process;
 pub mod raw_http;
 pub mod scheduler;
 mod small_disk;
+mod status;
 mod wait;
 
 pub use certificates::Certificates;
@@ -22,4 +23,5 @@ pub use ports::{free_addresses, free_ports, loopback};
 pub use process::{Process, Spec, signal_process};
 pub use rustix::process::Signal;
 pub use small_disk::SmallDisk;
+pub use status::{active_agents, serving_leader};
 pub use wait::{WAIT_TIMEOUT, retry, wait_for};
