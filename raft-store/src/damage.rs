@@ -122,6 +122,18 @@ struct SyncedState {
 }
 
 impl SyncedState {
+    /// Reads the file, which a new database does not have yet.
+    fn read(directory: &Path) -> io::Result<Self> {
+        match std::fs::read(directory.join(FILE)) {
+            Ok(bytes) => Self::decode(&bytes).ok_or_else(|| {
+                let text = "wrong length or checksum, which a power failure can cause";
+                io::Error::new(io::ErrorKind::InvalidData, text)
+            }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
     fn encode(self) -> Vec<u8> {
         let Manifest { id, length, digest } = self.manifest;
         let fields = [self.number, id, length, digest];
@@ -212,15 +224,14 @@ struct Record {
 
 impl Record {
     fn open(directory: &Path) -> Self {
-        let noted = match std::fs::read(directory.join(FILE)) {
-            Ok(bytes) => SyncedState::decode(&bytes).unwrap_or_default(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => SyncedState::default(),
-            Err(error) => {
-                let directory = directory.display();
-                tracing::warn!(%directory, %error, "cannot read the SYNCED file");
-                SyncedState::default()
-            }
-        };
+        let noted = SyncedState::read(directory).unwrap_or_else(|error| {
+            tracing::warn!(
+                directory = %directory.display(),
+                %error,
+                "cannot read the SYNCED file; damage at the end of the log may go undetected"
+            );
+            SyncedState::default()
+        });
         Self {
             directory: directory.to_owned(),
             noted,
@@ -258,5 +269,30 @@ impl Record {
         };
         let bytes = SyncedState { number, manifest }.encode();
         self.file.insert(file).write_all_at(&bytes, 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn torn_file_is_an_error_but_a_missing_one_is_not() {
+        let temporary = tempfile::tempdir().unwrap();
+        let (directory, empty) = (temporary.path(), SyncedState::default());
+        assert_eq!(SyncedState::read(directory).unwrap(), empty);
+
+        let state = SyncedState { number: 7, ..empty };
+        let mut bytes = state.encode();
+        std::fs::write(directory.join(FILE), &bytes).unwrap();
+        assert_eq!(SyncedState::read(directory).unwrap(), state);
+
+        bytes[0] ^= 1;
+        for length in [0, 9, bytes.len()] {
+            std::fs::write(directory.join(FILE), &bytes[..length]).unwrap();
+            let error = SyncedState::read(directory).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+            assert_eq!(Record::open(directory).noted, empty);
+        }
     }
 }
