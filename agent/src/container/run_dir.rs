@@ -3,6 +3,8 @@
 //! launcher holds a lock on it), `processes` (the PIDs), `status` (the raw wait(2) status of the
 //! command) and `grace` (present during a grace period).
 
+mod unreadable;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -16,6 +18,7 @@ use caprock_runtime::{Bundle, ExecRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use self::unreadable::ok_or_report;
 use super::account::Account;
 use super::engine::EngineContainer;
 use super::rlimit::ResourceLimit;
@@ -232,7 +235,8 @@ impl RunDir {
 
     /// Returns the names of the nested containers.
     pub fn names_below(&self) -> Vec<String> {
-        let found = Self::list(&self.path.join(BELOW)).unwrap_or_default();
+        let path = self.path.join(BELOW);
+        let found = ok_or_report(&path, Self::list(&path)).unwrap_or_default();
         found.iter().map(ToString::to_string).collect()
     }
 
@@ -287,9 +291,18 @@ impl RunDir {
         self.write_atomically(name, &serde_json::to_string(record)?)
     }
 
-    /// Reads a record, or returns `None` if it is missing or was truncated by a power failure.
+    /// Reads a record. Returns `None` if it is missing or unreadable, for example because a power
+    /// failure has truncated it. The latter is logged.
     pub fn read_record<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        serde_json::from_slice(&fs::read(self.path.join(name)).ok()?).ok()
+        // The parser's message is omitted, because it may quote a secret.
+        self.read(name, |text| serde_json::from_str(text).ok())
+    }
+
+    fn read<T>(&self, name: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        let path = self.path.join(name);
+        let malformed = || io::Error::new(io::ErrorKind::InvalidData, "truncated or malformed");
+        let read = fs::read_to_string(&path).and_then(|text| parse(&text).ok_or_else(malformed));
+        ok_or_report(&path, read)
     }
 
     /// Records how long the container has run. The file is overwritten in place and keeps its size,
@@ -358,15 +371,13 @@ impl RunDir {
 
     /// Returns the path of the container's own sandbox.
     pub fn sandbox(&self) -> Option<PathBuf> {
-        fs::read_to_string(self.path.join(SANDBOX))
-            .ok()
-            .map(PathBuf::from)
+        self.read(SANDBOX, |text| Some(text.into()))
     }
 
     /// Returns the command's working directory.
     pub fn directory(&self) -> Option<PathBuf> {
-        let spec = self.read_spec().map(|spec| spec.directory);
-        spec.ok().or_else(|| self.sandbox())
+        let spec = self.read_record::<LaunchInfo>(SPEC);
+        spec.map(|spec| spec.directory).or_else(|| self.sandbox())
     }
 
     /// Records the termination, and keeps only what garbage collection needs. Returns whether the
@@ -390,11 +401,7 @@ impl RunDir {
 
     /// Returns the time at which the container terminated, if it has.
     pub fn collect_after(&self) -> Option<Millis> {
-        fs::read_to_string(self.path.join(ENDED))
-            .ok()?
-            .parse()
-            .ok()
-            .map(Millis)
+        self.read_record(ENDED).map(Millis)
     }
 
     /// Removes the launcher's files. The others stay for garbage collection.
@@ -522,8 +529,7 @@ impl RunDir {
 
     /// Returns the limit that the container exceeded, if any.
     pub fn limitation(&self) -> Option<LimitExceeded> {
-        let text = fs::read_to_string(self.path.join(LIMITATION)).ok()?;
-        serde_json::from_str(&text).ok()
+        self.read_record(LIMITATION)
     }
 
     /// Records a cgroup before it is created, so that a restarted agent can remove it.
@@ -534,8 +540,7 @@ impl RunDir {
 
     /// Returns the recorded cgroup, which may not exist.
     pub fn group(&self) -> Option<GroupRecord> {
-        let text = fs::read_to_string(self.path.join(GROUP)).ok()?;
-        serde_json::from_str(&text).ok()
+        self.read_record(GROUP)
     }
 
     /// Records that the cgroup was removed.
@@ -561,8 +566,7 @@ impl RunDir {
 
     /// Returns the container's record in a Docker engine, if any.
     pub fn engine(&self) -> Option<EngineContainer> {
-        let text = fs::read_to_string(self.path.join(ENGINE)).ok()?;
-        serde_json::from_str(&text).ok()
+        self.read_record(ENGINE)
     }
 
     /// Removes the engine record and the files that the engine read.
@@ -608,29 +612,26 @@ impl RunDir {
 
     /// Returns the current grace period.
     pub fn grace(&self) -> Option<Grace> {
-        let text = fs::read_to_string(self.path.join(GRACE)).ok()?;
-        Some(match text.as_str() {
-            "signalled" => Grace::Signalled,
-            _ => Grace::WhenCommandEnds,
+        self.read(GRACE, |text| match text {
+            "signalled" => Some(Grace::Signalled),
+            _ => Some(Grace::WhenCommandEnds),
         })
     }
 
     /// Returns the command's wait(2) status, if it has exited.
     pub fn status(&self) -> Option<i32> {
-        let text = fs::read_to_string(self.path.join(STATUS)).ok()?;
-        text.split_whitespace().next()?.parse().ok()
+        self.read(STATUS, |text| text.split_whitespace().next()?.parse().ok())
     }
 
     /// Returns whether the launcher received SIGTERM before the command exited, as all processes do
     /// at a shutdown of the machine.
     pub fn was_signalled(&self) -> bool {
-        fs::read_to_string(self.path.join(STATUS)).is_ok_and(|text| text.contains(SIGNALLED))
+        self.read(STATUS, |text| Some(text.contains(SIGNALLED))) == Some(true)
     }
 
     /// Returns the PIDs, if the command was started.
     pub fn processes(&self) -> Option<Processes> {
-        let text = fs::read_to_string(self.path.join(PROCESSES)).ok()?;
-        Processes::parse(&text)
+        self.read(PROCESSES, Processes::parse)
     }
 
     /// Returns whether the container's launcher is running, but has locked another directory. The
@@ -654,7 +655,7 @@ impl RunDir {
     /// cannot start.
     pub fn probe(&self) -> Found {
         let spec = self.path.join(SPEC);
-        if let Ok(file) = File::open(&spec) {
+        if let Some(file) = ok_or_report(&spec, File::open(&spec)) {
             match file.try_lock() {
                 Err(fs::TryLockError::WouldBlock) => return Found::Alive(self.processes()),
                 // While the lock is held here, no launcher is running and none can start.
