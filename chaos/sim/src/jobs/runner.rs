@@ -261,7 +261,10 @@ impl World {
         self.observe_finished_jobs(member);
         let log_length = self.quorum.log.len() + 1;
         let receipt = match &answer {
-            Some((request, Ok(ids))) => self.receipt(member, *request, ids),
+            Some((request, Ok(ids))) => {
+                self.observe_accepted_request(member, *request, ids);
+                self.receipt(member, *request, ids)
+            }
             _ => None,
         };
         let Some(runner) = &mut self.members[member].runner else {

@@ -75,6 +75,7 @@ pub struct JobHistory {
     given_up: BTreeSet<String>,
     updates: rollbacks::Updates,
     tasks: arrays::Tasks,
+    retries: arrays::Retries,
 }
 
 /// Splits a task ID of the form `NAME.JOB.INDEX.ATTEMPT`.
@@ -219,7 +220,9 @@ impl World {
         }
         let is_repeated = match self.planned_job(name).filter(|job| job.gang) {
             Some(gang) => self.repeats_gang(task, slot, gang),
-            None => self.certain_success(slot).is_some() && !self.is_retried_by_index(name, slot.1),
+            None => self
+                .certain_success(slot)
+                .is_some_and(|earlier| !history.retries.separate(earlier, task)),
         };
         if is_repeated {
             self.fail(JOBS, format!("{task} repeats work that succeeded"));
@@ -253,8 +256,12 @@ impl World {
                 format!("no job waits, but the runner keeps agent {agent}"),
             );
         }
+        let is_in_office = self.is_in_office(member);
         let history = &mut self.oracles.jobs;
         for task in call.tasks() {
+            if is_in_office {
+                history.retries.note_launch(&task.task_id.value);
+            }
             history.updates.note_launch(task);
             let launched = history.launched.entry(task.agent_id.value.clone());
             launched.or_default().push(task.task_id.value.clone());

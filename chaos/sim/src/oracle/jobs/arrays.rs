@@ -1,12 +1,12 @@
 //! Promises about single tasks of an array: a cancelled one stops and stays finished, and one that
 //! is run again does not stay cancelled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Detail, RunState};
 
-use super::Slot;
+use super::{Slot, parse};
 use crate::jobs::Request;
 use crate::world::World;
 
@@ -46,15 +46,45 @@ impl Tasks {
     }
 }
 
+/// The accepted retries that name an index. Each allows one more success, because the cancellation
+/// before it may have hidden a success from the runner.
+#[derive(Debug, Default)]
+pub(super) struct Retries {
+    /// The numbers of the requests. A request is accepted again if its response was lost.
+    accepted: BTreeMap<Slot, BTreeSet<usize>>,
+    /// How many retries of its slot had been accepted when each task was launched.
+    at_launch: BTreeMap<String, usize>,
+}
+
+impl Retries {
+    pub fn note_launch(&mut self, task: &str) {
+        if let Some((_, slot)) = parse(task) {
+            let count = self.accepted.get(&slot).map_or(0, BTreeSet::len);
+            self.at_launch.insert(task.to_owned(), count);
+        }
+    }
+
+    /// Returns whether a retry was accepted between the launches of two tasks of one slot.
+    pub fn separate(&self, one: &str, other: &str) -> bool {
+        let count = |task: &str| self.at_launch.get(task).copied().unwrap_or(0);
+        count(one) != count(other)
+    }
+}
+
 impl World {
-    /// Returns whether the user asks to run this task again. Its cancellation may have hidden a
-    /// success from the runner.
-    pub(super) fn is_retried_by_index(&self, name: &str, index: u32) -> bool {
-        self.case.job_requests.iter().any(|it| match &it.what {
-            Request::Retry(job, Some(indexes)) => {
-                job == name && indexes.position_of(index).is_some()
+    /// Records that a runner has accepted a request. A retried task may start before the user
+    /// receives the response.
+    pub fn observe_accepted_request(&mut self, member: usize, number: usize, ids: &[JobId]) {
+        let request = self.case.job_requests.iter().find(|it| it.number == number);
+        if let Some(Request::Retry(_, Some(indexes))) = request.map(|it| &it.what)
+            && self.is_in_office(member)
+        {
+            let accepted = &mut self.oracles.jobs.retries.accepted;
+            for id in ids {
+                for index in indexes.iter() {
+                    accepted.entry((*id, index)).or_default().insert(number);
+                }
             }
-            _ => false,
-        })
+        }
     }
 }

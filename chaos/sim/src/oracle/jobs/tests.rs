@@ -1,7 +1,7 @@
 //! States that are too rare for a seed to keep. Each test shows the oracle a legal case, and then
 //! the nearest illegal one.
 
-use caprock_jobs::spec::{Megabytes, Service};
+use caprock_jobs::spec::{IndexSet, Megabytes, Service};
 use caprock_proto::mesos::v1::scheduler::call::Kill;
 
 use super::*;
@@ -78,4 +78,37 @@ fn rank_may_start_after_the_end_of_its_gang_only_in_the_same_attempt() {
         let violation = format!("{task} repeats work that succeeded");
         assert_eq!(start(&mut world, task), Some(violation));
     }
+}
+
+#[test]
+fn each_accepted_retry_allows_one_more_success() {
+    let what = Request::Retry("sweep".to_owned(), IndexSet::parse("4").ok());
+    let (number, at) = (7, 0);
+    let mut world = World::calm(vec![Planned { number, at, what }]);
+    world.run_until(world.now + 60_000);
+    assert!(
+        world.user.pending.is_empty(),
+        "it names no job, so it is refused"
+    );
+    let leader = world.quorum.leader.unwrap();
+    let (_, (id, _)) = parse("sweep.1.4.1").unwrap();
+    let may_start = |world: &mut World, task| {
+        world.oracles.jobs.retries.note_launch(task);
+        world.judge_job_start(task, 0, "agent");
+        world.violation.take().is_none()
+    };
+    for task in ["sweep.1.4.1", "sweep.1.5.1"] {
+        assert!(may_start(&mut world, task));
+        world.oracles.jobs.note_success(task);
+    }
+    assert!(!may_start(&mut world, "sweep.1.4.2"), "a refused retry");
+
+    world.observe_accepted_request(leader, number, &[id]);
+    assert!(!may_start(&mut world, "sweep.1.5.2"), "another index");
+    assert!(may_start(&mut world, "sweep.1.4.3"));
+    assert!(may_start(&mut world, "sweep.1.4.4"), "the attempt was lost");
+    world.oracles.jobs.note_success("sweep.1.4.4");
+
+    world.observe_accepted_request(leader, number, &[id]);
+    assert!(!may_start(&mut world, "sweep.1.4.5"), "the same request");
 }
