@@ -12,7 +12,7 @@ clean_up() {
 trap clean_up EXIT
 
 say() { printf '== %s\n' "$*"; }
-fail() { tail -n 30 "$dir"/*.log >&2; echo "test-packages: $*" >&2; exit 1; }
+fail() { tail -n 30 "$dir"/*.log >&2; echo "suites/packages: $*" >&2; exit 1; }
 
 # run_cluster PROGRAM: starts three masters, an agent and a task, which run until the script exits.
 run_cluster() {

@@ -12,7 +12,7 @@ collect_logs() { :; }
 fail() {
   collect_logs
   tail -n 15 "$dir"/*.log >&2
-  echo "test-packages: $*" >&2
+  echo "suites/packages: $*" >&2
   exit 1
 }
 
