@@ -7,6 +7,7 @@ pub use caprock_access::{
 use caprock_process::doubtful_files::{self, Doubtful};
 use caprock_process::{json_keys, source};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 /// Why a value of `--acls` cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -49,12 +50,58 @@ fn with_mistakes<T: DeserializeOwned + Default>(
     let unknown = unknown_keys(&text)?.into_iter();
     let mut mistakes = json_keys::repeated(&text);
     mistakes.extend(unknown.map(|key| format!("unknown key '{key}'; correct or remove it")));
+    let file: Value = serde_json::from_str(&text)?;
+    for action in Action::ALL {
+        let entries = file[action.name()].as_array().into_iter().flatten();
+        for (index, entry) in entries.enumerate() {
+            let place = |text: String| format!("{action}, entry {}: {text}", index + 1);
+            mistakes.extend(ignored_in(entry).map(place));
+        }
+    }
     Ok((serde_json::from_str(&text)?, mistakes))
+}
+
+/// Describes a part of an entry that the parser ignores. With `value` for `values`, a ban would
+/// match nobody.
+fn ignored_in(entry: &Value) -> Option<String> {
+    let sides = entry.as_object()?;
+    if sides.len() > 2 {
+        return Some("it takes only 'principals' and its action's objects".to_owned());
+    }
+    sides.iter().find_map(|(side, entity)| {
+        let mut keys = entity.as_object()?.keys();
+        if let Some(key) = keys.find(|key| !matches!(key.as_str(), "type" | "values")) {
+            return Some(format!("'{side}' takes 'type' or 'values', not '{key}'"));
+        }
+        let is_for_all = matches!(entity["type"].as_str(), Some("ANY" | "NONE"));
+        let is_ignored = is_for_all && entity["values"].get(0).is_some();
+        is_ignored.then(|| format!("the 'type' of '{side}' overrides its 'values'; remove one"))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ignored_part_of_an_entry_is_refused_by_a_reload() {
+        for (users, is_accepted) in [
+            (r#"{"type": "SOME", "values": ["root"]}"#, true),
+            (r#"{"type": "ANY", "values": []}"#, true),
+            (r#"{"value": ["root"]}"#, false),
+            (r#"{"type": "ANY", "values": ["nobody"]}"#, false),
+            (r#"{"type": "ANY"}, "roles": {"values": ["a"]}"#, false),
+        ] {
+            let file = r#"{"run_tasks": [{"principals": {"type": "NONE"}, "users": USERS}]}"#;
+            let file = file.replace("USERS", users);
+            assert!(read::<Common>(Some(&file)).is_ok(), "{users}");
+            assert_eq!(
+                reload::<Common>(Some(&file)).is_ok(),
+                is_accepted,
+                "{users}"
+            );
+        }
+    }
 
     #[test]
     fn empty_file_is_refused() {
