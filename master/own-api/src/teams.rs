@@ -23,7 +23,9 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{self, Body, Condition, FromRef, Input, Json, MayCreate, OptionalBody, Path};
+use crate::api::{
+    self, Body, Condition, FromRef, Input, Json, MayCreate, NoQuery, OptionalBody, Path, Query,
+};
 use crate::jobs::JobContext;
 use settings::Settings;
 
@@ -164,6 +166,7 @@ pub(crate) async fn list(
 
 pub(crate) async fn create(
     mut editor: Editor,
+    _: Query<NoQuery>,
     MayCreate(condition): MayCreate,
     body: Body<Settings>,
 ) -> Answered<Json<Changed>> {
@@ -179,6 +182,7 @@ pub(crate) async fn create(
 
 pub(crate) async fn update(
     editor: Editor,
+    _: Query<NoQuery>,
     Path(TeamName { team }): Path<TeamName>,
     condition: Condition,
     body: Body<Settings>,
@@ -197,6 +201,7 @@ pub(crate) async fn update(
 
 pub(crate) async fn delete(
     editor: Editor,
+    _: Query<NoQuery>,
     Path(TeamName { team }): Path<TeamName>,
     condition: Condition,
 ) -> Answered<Json<Changed>> {
@@ -206,6 +211,7 @@ pub(crate) async fn delete(
 
 pub(crate) async fn set_member(
     editor: Editor,
+    _: Query<NoQuery>,
     Path(MemberName { team, principal }): Path<MemberName>,
     MayCreate(condition): MayCreate,
     body: OptionalBody<Membership>,
@@ -228,6 +234,7 @@ pub(crate) async fn set_member(
 
 pub(crate) async fn remove_member(
     editor: Editor,
+    _: Query<NoQuery>,
     Path(MemberName { team, principal }): Path<MemberName>,
     condition: Condition,
 ) -> Answered<Json<Changed>> {

@@ -66,7 +66,13 @@ async fn secret_in_use_is_deleted_only_if_force_is_on() -> Result<()> {
     let mut job = service("true");
     job["secrets"] = json!({"KEY": "key"});
     ann.insist("POST /jobs", &[], &job).await;
-    for (force, status) in [("False", 409), ("0", 409), ("None", 400), ("True", 200)] {
+    for (force, status) in [
+        ("False", 409),
+        ("0", 409),
+        ("None", 400),
+        ("1&tem=blog", 400),
+        ("True", 200),
+    ] {
         let request = format!("DELETE /secrets/key?force={force}");
         let answer = ann.send(&request, &[], &Value::Null).await?;
         assert_eq!(answer.status, status, "{force}: {}", answer.text());

@@ -26,7 +26,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{
-    self, Condition, FromRef, Head, Input, Json, LooseQuery, MayCreate, Operation, Path,
+    self, Condition, FromRef, Head, Input, Json, MayCreate, NoQuery, Operation, Path, Query,
 };
 
 /// The maximum size of a value. Every master keeps all secrets in memory.
@@ -197,6 +197,7 @@ impl Request {
     pub async fn set(
         self,
         Path(path): Path<SecretName>,
+        _: Query<NoQuery>,
         MayCreate(condition): MayCreate,
         Value(value): Value,
     ) -> Answered<Json<StoredSecret<'static>>> {
@@ -273,7 +274,7 @@ impl Request {
     pub async fn delete(
         self,
         Path(path): Path<SecretName>,
-        LooseQuery(Deletion { force }): LooseQuery<Deletion>,
+        Query(Deletion { force }): Query<Deletion>,
         condition: Condition,
     ) -> Answered<Json<DeletedSecret<'static>>> {
         let approved = self.caller.approve_secret(&path.name)?;
