@@ -9,7 +9,9 @@ const TOLERANCE: f64 = 0.000_5;
 pub(super) fn can_hold_more(new: &Spec, old: &Spec) -> bool {
     let overlaps = |spec: &Spec| spec.overlap == Some(true);
     let mut amounts = peak(new).into_iter().zip(peak(old));
+    let is_dropped = |constraint: &String| !new.constraints.contains(constraint);
     new.every_agent != old.every_agent
+        || (new.every_agent && old.constraints.iter().any(is_dropped))
         || (overlaps(new) && !overlaps(old))
         || amounts.any(|(new, old)| new > old + TOLERANCE)
 }
@@ -31,4 +33,23 @@ fn peak(spec: &Spec) -> [f64; 4] {
         f64::from(spec.gpus),
     ];
     of_task.map(|amount| amount * f64::from(tasks))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn service_on_every_agent_grows_by_dropping_a_constraint() {
+        let wide = Spec {
+            every_agent: true,
+            ..Spec::new("probe", "true")
+        };
+        let narrow = Spec {
+            constraints: vec!["rack == north".to_owned()],
+            ..wide.clone()
+        };
+        assert!(can_hold_more(&wide, &narrow));
+        assert!(!can_hold_more(&narrow, &wide));
+    }
 }
