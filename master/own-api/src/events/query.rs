@@ -5,7 +5,7 @@ use caprock_master_state::audit::KIND_PREFIX;
 use caprock_master_state::events;
 use caprock_master_state::events::page::Stored;
 use caprock_model::{Millis, parse_duration};
-use caprock_registry::Registry;
+use caprock_registry::{Registry, team_of_record};
 use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -104,7 +104,7 @@ pub(super) struct Query {
     kinds: Vec<String>,
     severity: Severity,
     objects: Vec<([&'static str; 2], String)>,
-    /// Omits the events of other teams' jobs, frameworks and tasks.
+    /// Omits the events of other teams.
     team: Option<String>,
     /// The search text, in lower case.
     search: Option<String>,
@@ -184,7 +184,7 @@ impl Query {
             let contains = |text: &str| text.to_lowercase().contains(word);
             contains(&event.message()) || event.values().any(|value| contains(value))
         };
-        let is_of_team = |team: &String| match event.attribute("team") {
+        let is_of_team = |team: &String| match team_of_record(record) {
             Some(owner) => owner == team,
             None => team == caprock_model::team::DEFAULT || event.attribute("user").is_none(),
         };
@@ -326,6 +326,19 @@ mod tests {
         assert_eq!(page(&registry, "after=1").incomplete[0].before_index, 3);
         assert_eq!(page(&registry, "after=3").incomplete, []);
         assert_eq!(page(&registry, "limit=10").incomplete, []);
+    }
+
+    #[test]
+    fn team_filter_omits_the_secrets_of_other_teams() {
+        let mut registry = Registry::new(Limits::default());
+        for team in ["shop", "blog"] {
+            let record = AuditRecord {
+                team: team.to_owned(),
+                ..event("secret", "")
+            };
+            add(&mut registry, vec![record]);
+        }
+        assert_eq!(indexes(&page(&registry, "team=blog")), [2]);
     }
 
     #[test]
