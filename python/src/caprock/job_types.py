@@ -50,6 +50,8 @@ class Attempt(_Attempt, total=False):
     """The role for whose guarantee it was evicted, if the caller may see that role."""
     exit_code: int
     """The exit code of the command. It is absent if a signal terminated the command, or if the command did not start or its agent was lost."""
+    failed_sidecar: str
+    """The name of the sidecar whose failure has ended the attempt."""
     has_sidecars: bool
     peak_mem_bytes: int
     """The most memory that the attempt has used, without the file cache. It is absent like `cpu_ms`."""
@@ -339,6 +341,8 @@ class JobStatus(_JobStatus, total=False):
     """When that task is expected to start, by the time limits of the work before it. It is absent if that cannot be predicted."""
     history: list[VersionSummary]
     """The recent versions of a service, oldest first."""
+    hostnames: dict[str, str]
+    """The host names of the tasks' agents, by agent ID. Agents that were removed are missing."""
     labels: dict[str, str]
     next_start: int
     """When a scheduled job starts next."""
@@ -563,6 +567,8 @@ class Run(_Run, total=False):
     """The role for whose guarantee it was evicted, if the caller may see that role."""
     exit_code: int
     """The exit code of the command. It is absent if a signal terminated the command, or if the command did not start or its agent was lost."""
+    failed_sidecar: str
+    """The name of the sidecar whose failure has ended the attempt."""
     has_sidecars: bool
     """Whether the task has sidecars, and so runs in a task group."""
     healthy: bool
