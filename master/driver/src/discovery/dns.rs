@@ -143,7 +143,12 @@ impl Responder {
                 tokio::time::sleep(stale::DELAY).await;
                 Some(bytes)
             }
-            Response::Send(bytes) => Some(bytes),
+            Response::Send(bytes) => {
+                if stale::may_be_behind(&discovery.published) {
+                    tokio::time::sleep(stale::DELAY).await;
+                }
+                Some(bytes)
+            }
             Response::Ignore => None,
             Response::Forward { on_failure } => {
                 self.forwarder.forward(query, transport, on_failure).await

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use caprock_discovery::dns::{Response, Server, Transport};
-use caprock_master_state::published::Published;
+use caprock_master_state::published::{Published, Standing};
 
 /// The age from which the state counts as stale. It is longer than an election.
 const AGE_MAX_MS: u64 = 5_000;
@@ -16,6 +16,11 @@ const TRUNCATED: u8 = 0b10;
 
 /// Stale records are sent this late, so that a client which asks all masters takes current ones.
 pub(super) const DELAY: Duration = Duration::from_millis(250);
+
+/// Returns whether another master may have a newer answer, although this one is not stale yet.
+pub(super) fn may_be_behind(published: &Published) -> bool {
+    published.standing() != Standing::Current
+}
 
 pub(super) fn is_stale(published: &Published) -> bool {
     published.age_ms() > AGE_MAX_MS
