@@ -28,6 +28,16 @@ flock --shared "gate-$2" echo "$1 $2" >>finished
 """
 
 
+def groups_at(address: str) -> set[int]:
+    """Returns the process groups that have a connection to this address."""
+    sockets = ["ss", "-Htnp", "state", "established", "dst", address]
+    groups = set()
+    for pid in re.findall(r"pid=(\d+)", subprocess.check_output(sockets, text=True)):
+        with suppress(ProcessLookupError):
+            groups.add(os.getpgid(int(pid)))
+    return groups
+
+
 class Column:
     def __init__(self, bed: Testbed, role: str, fault: str) -> None:
         self.bed, self.role, self.fault = bed, role, fault
@@ -50,11 +60,20 @@ class Column:
             own = variables | {"TASK": f"sh {task} {row.name}"}
             self.clients.append(Client(row, bed.directory / row.name, bed.config, own))
             if not row.is_command:
-                self.clients[-1].start()
-        self.wait_for_tasks(START_TIMEOUT)
+                self.start_alone(self.clients[-1])
         self.round("start", timeout=START_TIMEOUT)
         self.round("warm")
         self.round("healthy")
+
+    def start_alone(self, client: Client) -> None:
+        """Lets a client connect before the next starts. On busy CPUs it would change masters."""
+        client.start()
+        if client.row.runs_tasks:
+            self.wait_for_tasks(START_TIMEOUT)
+        elif client.row.is_direct:
+            first = self.bed.given[0]
+            with suppress(TimeoutError):  # The tables mark a client that is not at the victim.
+                wait_until("a connection", lambda: client.process.pid in groups_at(first), 2)
 
     def prepare_clients(self) -> dict[str, str]:
         """Starts the job whose log the clients follow, and returns their variables."""
@@ -135,11 +154,7 @@ class Column:
 
     def note_connections(self) -> None:
         """Notes the clients that have left the victim, as after an election on a busy machine."""
-        sockets = ["ss", "-Htnp", "state", "established", "dst", HOSTS[0]]
-        groups = set()
-        for pid in re.findall(r"pid=(\d+)", subprocess.check_output(sockets, text=True)):
-            with suppress(ProcessLookupError):
-                groups.add(os.getpgid(int(pid)))
+        groups = groups_at(HOSTS[0])
         for client in self.active():
             if client.row.is_direct and not client.row.is_command:
                 client.cell.missed_the_fault = client.process.pid not in groups
