@@ -1,4 +1,4 @@
-//! The fields of a job file. [`crate::check`] validates them.
+//! The fields of a job file. [`crate::check()`] validates them.
 //!
 //! The job schema, the OpenAPI description and the Python types are generated from these types, so
 //! their doc comments are written for users.

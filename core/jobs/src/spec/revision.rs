@@ -1,7 +1,7 @@
 //! The log revision that a job needs. A leader of an older release ignores the fields that it does
 //! not know, so a job may use a field only when all masters have the field's revision.
 //!
-//! Each field states its revision with [`Since`]. A field without it needs a revision that no
+//! Each field states its revision with `Since`. A field without it needs a revision that no
 //! cluster has, so it cannot be used by accident.
 
 use std::collections::BTreeMap;

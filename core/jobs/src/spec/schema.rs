@@ -1,7 +1,7 @@
 //! The JSON Schema of job files, which is generated from [`Spec`].
 //!
 //! The schema accepts every form that the parser accepts. It also accepts some values that
-//! [`crate::check`] rejects, because only that module knows the rules between fields.
+//! [`crate::check()`] rejects, because only that module knows the rules between fields.
 
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
