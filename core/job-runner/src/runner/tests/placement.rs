@@ -71,7 +71,7 @@ fn job_that_cannot_fit_names_the_cause_and_blocks_nothing() {
                 assert_eq!(
                     world.submit("db", "ok 900", service),
                     caprock_jobs::JobId(1)
-                )
+                );
             },
             |spec| spec.cpus = 8.0,
             "not enough free cpus",
