@@ -18,10 +18,6 @@ use serde::{Deserialize, Serialize};
 
 pub use cause::{Cause, EXCEEDED, EndReason, describe};
 
-/// The first log revision whose leaders keep the causes.
-pub const REVISION: u32 = 8;
-/// The first log revision whose leaders keep [`Cause::sidecar`].
-pub const SIDECAR_REVISION: u32 = 9;
 /// The number of attempts that a service keeps of the instances that it no longer has.
 const REMOVED_MAX: usize = 50;
 

@@ -38,6 +38,7 @@ mod drain;
 mod executor;
 mod failures;
 mod faults;
+mod features;
 mod framework;
 mod freed_ports;
 mod history;
@@ -81,6 +82,7 @@ pub use digest::{Digest, Hasher};
 pub use drain::{Drain, DrainDeadline};
 pub use executor::Executor;
 pub use failures::FAILURES_KIND;
+pub use features::{Feature, REVISION};
 pub use framework::{Framework, NAMED_AT_LABEL};
 pub use freed_ports::FreedPorts;
 pub use history::History;
@@ -109,86 +111,6 @@ pub type LogIndex = u64;
 
 /// The format version of the entries and records that this build writes. It cannot read newer ones.
 pub const FORMAT: u32 = 1;
-
-/// The revision of the entry format, which increases with each addition; see [`to_revision`].
-pub const REVISION: u32 = 9;
-
-/// The first revision that records the SUBSCRIBE attempts and the departure of a scheduler.
-pub const ATTEMPTS_REVISION: u32 = 9;
-
-/// The first revision that keeps audit records for each team, and names the job of a failed task.
-pub const AUDIT_BY_TEAM_REVISION: u32 = 9;
-
-/// The first revision that supports the hold after a restore or a recovery.
-pub const HOLD_REVISION: u32 = 8;
-
-/// The first revision in which a drain can have a deadline, and can be cancelled.
-pub const DRAINS_REVISION: u32 = 8;
-
-/// The first revision whose members know the DNS names in the templates of jobs.
-pub const DNS_NAMES_REVISION: u32 = 8;
-
-/// The first revision that supports the policies of teams, and moving a job to another team.
-pub const OWNERS_REVISION: u32 = 8;
-
-/// The first revision that supports revoked users, RS256 task tokens, and the tokens that masters
-/// sign for people.
-pub const LOGIN_REVISION: u32 = 8;
-
-/// The first revision that supports teams. They must not be written earlier.
-pub const TEAMS_REVISION: u32 = 7;
-
-/// The first revision with the environments of scripts, and their dependencies and constraints.
-pub const SLURM_REVISION: u32 = 8;
-
-/// The first revision that stores the rules of time zones, and knows the filters of templates.
-pub const JOB_VALUES_REVISION: u32 = 8;
-
-/// The first revision whose members take the limits of the history from the log.
-pub const HISTORY_REVISION: u32 = 6;
-
-/// The first revision whose members accept launches on revocable resources that an agent lends.
-pub const LENDING_REVISION: u32 = 6;
-
-/// The first revision whose members record which scheduler instance has subscribed.
-pub const SCHEDULER_FENCE_REVISION: u32 = 5;
-
-/// The first revision whose members store receipts with idempotency keys.
-pub const RECEIPTS_REVISION: u32 = 6;
-
-/// The first revision that supports job records. They must not be written earlier.
-pub const JOBS_REVISION: u32 = 2;
-
-/// The first revision whose members understand schema 2 of the job records.
-pub const JOBS_SCHEMA_2_REVISION: u32 = 5;
-
-/// The first revision whose members understand routes and sidecars in job records.
-pub const JOB_ROUTES_REVISION: u32 = 6;
-
-/// The first revision that supports CAs, join tokens and certificates.
-pub const IDENTITY_REVISION: u32 = 3;
-
-/// The first revision whose members enforce the name in a join token, and do not identify an agent
-/// by a host name in a certificate of the cluster's own CA.
-pub const CERTIFIED_NAMES_REVISION: u32 = 5;
-
-/// The first revision whose members keep their state at a checkpoint entry.
-pub const CHECKPOINT_REVISION: u32 = 6;
-
-/// The first revision that supports secrets. They must not be written earlier.
-pub const SECRETS_REVISION: u32 = 5;
-
-/// The first revision in which an audit record has its own timestamp.
-pub const AUDIT_TIME_REVISION: u32 = 5;
-
-/// The first revision whose members keep the details of events, and record task failures.
-pub const EVENTS_REVISION: u32 = 5;
-
-/// The first revision whose imports have unreachable and gone agents, and can be incomplete.
-pub const LOST_AGENTS_IMPORT_REVISION: u32 = 6;
-
-/// The first revision that supports Mesos agents, imports and the state of a migration.
-pub const MIGRATION_REVISION: u32 = 5;
 
 /// Persistent ordered map: its clone costs O(1).
 pub type Map<K, V> = rpds::RedBlackTreeMapSync<K, V>;

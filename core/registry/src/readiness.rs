@@ -10,8 +10,6 @@ use crate::Registry;
 
 /// The prefix of the job records that name the agents which have stopped answering the leader.
 pub const SILENT_PREFIX: &str = "silent/";
-/// The first revision whose leaders maintain these records.
-pub const SILENT_REVISION: u32 = 7;
 
 /// The latest result of a health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

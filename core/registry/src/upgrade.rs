@@ -6,7 +6,7 @@ use caprock_proto::caprock::registry::change_team::Change;
 use caprock_proto::caprock::registry::{AcceptStep, AttachAgent, ChangeTeam, Entry};
 use caprock_proto::caprock::registry::{accept_step::Step, entry::Command};
 
-use crate::{FORMAT, SCHEDULER_FENCE_REVISION};
+use crate::{FORMAT, Feature};
 
 /// An entry that this build cannot apply. The member must stop, because others may have applied it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,17 +61,17 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
 pub fn to_revision(entry: &mut Entry, revision: u32) {
-    if revision < crate::ATTEMPTS_REVISION {
+    if !Feature::Attempts.is_in(revision) {
         match &mut entry.command {
             Some(Command::SubscribeFramework(subscribe)) => subscribe.attempt = None,
             Some(Command::DisconnectFramework(disconnect)) => disconnect.has_left = false,
             _ => {}
         }
     }
-    if revision < crate::AUDIT_BY_TEAM_REVISION {
+    if !Feature::AuditByTeam.is_in(revision) {
         entry.audit_by_team = false;
     }
-    if revision < crate::OWNERS_REVISION {
+    if !Feature::Owners.is_in(revision) {
         for record in &mut entry.audit {
             record.team.clear();
         }
@@ -83,36 +83,36 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
             remove_killers(command);
         }
     }
-    if revision < crate::CHECKPOINT_REVISION {
+    if !Feature::Checkpoint.is_in(revision) {
         entry.checkpoint = false;
     }
-    if revision < crate::HISTORY_REVISION {
+    if !Feature::History.is_in(revision) {
         entry.history_limits = None;
     }
-    if revision < crate::EVENTS_REVISION {
+    if !Feature::Events.is_in(revision) {
         entry.failure_time_ms = 0;
         for record in &mut entry.audit {
             record.event = None;
         }
     }
-    if revision < crate::AUDIT_TIME_REVISION {
+    if !Feature::AuditTime.is_in(revision) {
         for record in &mut entry.audit {
             record.time_ms = 0;
         }
     }
-    if revision < crate::RECEIPTS_REVISION {
+    if !Feature::Receipts.is_in(revision) {
         entry.receipts.clear();
     }
-    if revision < 4 {
+    if !Feature::Audit.is_in(revision) {
         entry.audit.clear();
     }
-    if revision < SCHEDULER_FENCE_REVISION
+    if !Feature::SchedulerFence.is_in(revision)
         && let Some(Command::SubscribeFramework(subscribe)) = &mut entry.command
     {
         subscribe.scheduler_id.clear();
         subscribe.resumes = false;
     }
-    if revision < 1 {
+    if !Feature::KeyExpiry.is_in(revision) {
         entry.forget_keys_to = None;
     }
 }
@@ -144,17 +144,17 @@ pub fn needed_revision(entry: &Entry) -> u32 {
         Some(Command::Import(it))
             if it.incomplete || !it.unreachable_agents.is_empty() || !it.gone_agents.is_empty() =>
         {
-            crate::LOST_AGENTS_IMPORT_REVISION
+            Feature::LostAgentsImport.revision()
         }
-        Some(Command::Import(_) | Command::FinishMigration(_)) => crate::MIGRATION_REVISION,
-        Some(Command::ChangeTeam(it)) if has_policy(it) => crate::OWNERS_REVISION,
-        Some(Command::ChangeTeam(_)) => crate::TEAMS_REVISION,
-        Some(Command::RevokeUser(_) | Command::RestoreUser(_)) => crate::LOGIN_REVISION,
-        Some(Command::DrainAgent(it)) if it.force_after_ms.is_some() => crate::DRAINS_REVISION,
-        Some(Command::ReactivateAgent(it)) if it.cancels_drain => crate::DRAINS_REVISION,
-        Some(Command::DiscardHeld(_)) => crate::HOLD_REVISION,
-        Some(Command::Launch(it)) if it.borrows => crate::LENDING_REVISION,
-        Some(Command::Accept(it)) if it.steps.iter().any(borrows) => crate::LENDING_REVISION,
+        Some(Command::Import(_) | Command::FinishMigration(_)) => Feature::Migration.revision(),
+        Some(Command::ChangeTeam(it)) if has_policy(it) => Feature::Owners.revision(),
+        Some(Command::ChangeTeam(_)) => Feature::Teams.revision(),
+        Some(Command::RevokeUser(_) | Command::RestoreUser(_)) => Feature::Login.revision(),
+        Some(Command::DrainAgent(it)) if it.force_after_ms.is_some() => Feature::Drains.revision(),
+        Some(Command::ReactivateAgent(it)) if it.cancels_drain => Feature::Drains.revision(),
+        Some(Command::DiscardHeld(_)) => Feature::Hold.revision(),
+        Some(Command::Launch(it)) if it.borrows => Feature::Lending.revision(),
+        Some(Command::Accept(it)) if it.steps.iter().any(borrows) => Feature::Lending.revision(),
         _ => 0,
     }
 }

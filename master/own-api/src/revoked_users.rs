@@ -12,7 +12,7 @@ use caprock_master_state::audit::{self, Requester};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{RestoreUser, RevokedUserRecord};
-use caprock_registry::LOGIN_REVISION;
+use caprock_registry::Feature;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -158,7 +158,7 @@ async fn commit(
     changed: ChangedUser,
 ) -> Answer<Json<ChangedUser>> {
     let refuse = |status, text: String| Box::new(reply::text(status, text));
-    if master.store.common_revision() < LOGIN_REVISION {
+    if !Feature::Login.is_in(master.store.common_revision()) {
         let text = "A master runs an older release that cannot revoke users: try again when all \
                     masters are upgraded";
         return Err(refuse(StatusCode::CONFLICT, text.to_owned()));

@@ -7,7 +7,8 @@ use std::mem::take;
 use caprock_jobs::JobId;
 use caprock_jobs::changes::{Change, JobChange};
 use caprock_jobs::record::Key;
-use caprock_jobs::timeline::{self, Cause};
+use caprock_jobs::timeline::Cause;
+use caprock_registry::Feature;
 
 use super::mode::Mode;
 use super::{Changed, JobTable};
@@ -71,7 +72,7 @@ impl Changes {
         }
         let stops = take(&mut self.stops).into_iter();
         // Until the records have the causes, the next leader could not tell what was reported.
-        if mode.supports(timeline::REVISION) {
+        if mode.supports(Feature::Timeline) {
             all.extend(stops.map(|((id, cause), tasks)| (id, Change::Stopped { tasks, cause })));
         }
         for key in changed.range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX)) {

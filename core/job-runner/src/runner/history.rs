@@ -13,12 +13,11 @@ use caprock_jobs::record::{Key, Stored};
 use caprock_jobs::{Index, JobId};
 use caprock_model::account::{Share, Work};
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::Feature;
 
 use super::{Changed, JobTable, Refusal};
 use crate::job::Job;
 
-/// The first log revision whose leaders know that a job may have lost its details.
-const OUTCOMES_REVISION: u32 = 8;
 pub(crate) const JOBS_MAX: usize = 1_000;
 const RUNS_MAX: usize = 20_000;
 /// The records of finished jobs may take this fraction of the quota, because no user can delete
@@ -105,7 +104,7 @@ impl History {
     ) {
         let size = [JOBS_MAX, RUNS_MAX, limits.quota / QUOTA_DIVISOR];
         while let Some(id) = self.evict(now, size) {
-            if (limits.common_revision).is_some_and(|it| it < OUTCOMES_REVISION) {
+            if (limits.common_revision).is_some_and(|it| !Feature::Outcomes.is_in(it)) {
                 delete(id, jobs, changed);
                 continue;
             }

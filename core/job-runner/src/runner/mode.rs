@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::JobId;
 use caprock_jobs::record::Key;
-use caprock_registry::REVISION;
+use caprock_registry::{Feature, REVISION};
 
 use super::Refusal;
 
@@ -48,9 +48,9 @@ impl Mode {
         corrupt.unwrap_or_default()
     }
 
-    /// Returns whether all masters support a log revision.
-    pub fn supports(&self, revision: u32) -> bool {
-        revision <= self.revision()
+    /// Returns whether the cluster's log revision has a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.is_in(self.revision())
     }
 
     /// Returns the newest log revision that all masters have.
@@ -58,8 +58,12 @@ impl Mode {
         self.common_revision.unwrap_or(REVISION)
     }
 
+    pub fn require(&self, feature: Feature, what: &str) -> Result<(), Refusal> {
+        self.require_revision(feature.revision(), what)
+    }
+
     pub fn require_revision(&self, revision: u32, feature: &str) -> Result<(), Refusal> {
-        match self.supports(revision) {
+        match revision <= self.revision() {
             true => Ok(()),
             false => Err(Refusal::Conflict(format!(
                 "a master runs an older release that does not support {feature}: try again when \

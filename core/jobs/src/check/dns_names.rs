@@ -52,7 +52,7 @@ mod tests {
             let spec: Spec = serde_json::from_value(job).unwrap();
             crate::check(&spec).unwrap();
             let (revision, _) = crate::spec::revision::needed_by(&spec);
-            assert_eq!(revision, caprock_registry::DNS_NAMES_REVISION);
+            assert_eq!(revision, caprock_registry::Feature::DnsNames.revision());
         }
     }
 }

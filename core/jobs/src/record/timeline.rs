@@ -3,11 +3,12 @@
 use caprock_model::Millis;
 use caprock_model::exit::{Consumption, ExitReport};
 use caprock_proto::mesos::v1::TaskState;
+use caprock_registry::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
 use crate::ids::JobId;
-use crate::timeline::{self, Agent, Cause, EndReason, Ended, Redeployment, Timeline};
+use crate::timeline::{Agent, Cause, EndReason, Ended, Redeployment, Timeline};
 
 #[derive(Debug, Serialize, Deserialize, PartialEq)]
 pub struct EndedRecord {
@@ -140,10 +141,10 @@ impl Stored for Ended {
     }
 
     fn withhold(record: &mut EndedRecord, revision: u32) {
-        if revision < timeline::REVISION {
+        if !Feature::Timeline.is_in(revision) {
             (record.version, record.cause) = (0, None);
         }
-        if revision < timeline::SIDECAR_REVISION
+        if !Feature::FailedSidecar.is_in(revision)
             && let Some(cause) = &mut record.cause
         {
             cause.sidecar = None;
@@ -175,7 +176,7 @@ impl Stored for Timeline {
     type Record = TimelineRecord;
 
     fn withhold(record: &mut TimelineRecord, revision: u32) {
-        if revision < timeline::REVISION {
+        if !Feature::Timeline.is_in(revision) {
             *record = TimelineRecord::default();
         }
         for attempt in &mut record.removed {

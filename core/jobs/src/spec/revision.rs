@@ -8,10 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use caprock_model::template::Part;
-use caprock_registry::{
-    JOB_ROUTES_REVISION, JOB_VALUES_REVISION, JOBS_REVISION, JOBS_SCHEMA_2_REVISION,
-    SLURM_REVISION, TEAMS_REVISION,
-};
+use caprock_registry::Feature;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
@@ -19,9 +16,6 @@ use serde_json::{Value, json};
 
 use super::constraint::Constraint;
 use super::{Awaited, Spec};
-
-/// The first log revision whose leaders keep deployments, and let jobs wait for them.
-pub const DEPLOYMENTS_REVISION: u32 = 8;
 
 /// The keyword that holds the revision in the schema of a field.
 const KEYWORD: &str = "x-revision";
@@ -68,59 +62,61 @@ pub fn needed_by(spec: &Spec) -> Need {
     let values = [
         (
             spec.uses_dns_names(),
-            caprock_registry::DNS_NAMES_REVISION,
+            Feature::DnsNames,
             "a DNS name in a template",
         ),
         (
             parts.any(|it| matches!(it, Part::Encoded(..))),
-            JOB_VALUES_REVISION,
+            Feature::JobValues,
             "a filter in a template",
         ),
         (
             templates().any(|it| it.field == "args"),
-            JOB_VALUES_REVISION,
+            Feature::JobValues,
             "a template in 'args'",
         ),
         (
             zone.is_some_and(|it| super::zones::built_in(it).is_none()),
-            JOB_VALUES_REVISION,
+            Feature::JobValues,
             "a time zone that is newer than this release",
         ),
         (
             constraints.any(|it| it.is_for_any_attribute()),
-            SLURM_REVISION,
+            Feature::Slurm,
             "a constraint on any attribute",
         ),
         (
             spec.awaited().any(|it| it.1 == Awaited::Failure),
-            SLURM_REVISION,
+            Feature::Slurm,
             "waiting for a failure",
         ),
         (
             spec.schedule.is_some() && !spec.after.is_empty(),
-            DEPLOYMENTS_REVISION,
+            Feature::Deployments,
             "a schedule that waits for other jobs",
         ),
         (
             spec.command.is_empty(),
-            JOBS_SCHEMA_2_REVISION,
+            Feature::JobsSchema2,
             "an image without a command",
         ),
-        (spec.count == 0, JOBS_SCHEMA_2_REVISION, "a count of 0"),
+        (spec.count == 0, Feature::JobsSchema2, "a count of 0"),
         (
             !spec.named_ports.keys().is_sorted(),
-            TEAMS_REVISION,
+            Feature::Teams,
             "named ports that are not in alphabetical order",
         ),
         (
             checks_number,
-            JOB_ROUTES_REVISION,
+            Feature::JobRoutes,
             "a health check on a port number",
         ),
     ];
     let values = values.into_iter().filter(|(is_used, ..)| *is_used);
-    let values = values.map(|(_, revision, feature)| (revision, feature.to_owned()));
-    let mut highest = values.max().unwrap_or((JOBS_REVISION, "jobs".to_owned()));
+    let values = values.map(|(_, feature, what)| (feature.revision(), what.to_owned()));
+    let mut highest = values
+        .max()
+        .unwrap_or((Feature::Jobs.revision(), "jobs".to_owned()));
     // Fields that were added later are only serialized if they differ from their defaults.
     visit("", &json!(spec), &mut highest);
     highest
@@ -196,7 +192,7 @@ mod tests {
     #[test]
     fn every_field_has_a_revision_that_exists() {
         for (path, revision) in fields() {
-            let revisions = JOBS_REVISION..=caprock_registry::REVISION;
+            let revisions = Feature::Jobs.revision()..=caprock_registry::REVISION;
             let hint = "needs #[schemars(transform = Since(N))] with the next release's revision";
             assert!(revisions.contains(&revision), "'{path}' {hint}");
         }
@@ -231,6 +227,6 @@ mod tests {
             &json!({"env": {"template": "a", "*.template": "b"}}),
             &mut highest,
         );
-        assert_eq!(highest.0, JOBS_REVISION);
+        assert_eq!(highest.0, Feature::Jobs.revision());
     }
 }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_pki::IdentityError;
+use caprock_registry::Feature;
 use caprock_tls::Tls;
 
 pub(crate) use keep::keep;
@@ -28,9 +29,6 @@ pub use local::key_id;
 pub(crate) use local::{Keyring, SECRETS_FILE, Wanted};
 pub use needs::Needs;
 pub(crate) use sharing::Holders;
-
-/// The log revision from which masters report their keys, and store a CA's key on request.
-const REPORTS_REVISION: u32 = 8;
 
 /// The keyring, with the parts of the master that share keys.
 #[derive(Debug)]
@@ -80,6 +78,6 @@ impl Keys {
 
     /// Returns whether a member is too old to report its keys.
     pub(crate) fn has_older_members(&self) -> bool {
-        self.store.common_revision() < REPORTS_REVISION
+        !Feature::KeyReports.is_in(self.store.common_revision())
     }
 }

@@ -22,7 +22,7 @@ use caprock_proto::caprock::registry::{
     AuthorityRecord, CreateJoinToken, JoinTokenRecord, RevokeCertificates, RevokeJoinToken,
 };
 use caprock_raft_store::Purpose;
-use caprock_registry::CERTIFIED_NAMES_REVISION;
+use caprock_registry::Feature;
 use caprock_tls::{Identity, Peer, Role};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
@@ -301,7 +301,7 @@ impl identities_server::Identities for CertificateService {
         if !name.is_empty() {
             let valid = Identity::of_any_cluster(Role::Operator, &name);
             valid.map_err(|error| Status::invalid_argument(error.to_string()))?;
-            if self.pki.store.common_revision() < CERTIFIED_NAMES_REVISION {
+            if !Feature::CertifiedNames.is_in(self.pki.store.common_revision()) {
                 return Err(Status::invalid_argument(
                     "a master runs an older version that ignores names in join tokens: upgrade \
                      all masters first",

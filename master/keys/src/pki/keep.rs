@@ -11,7 +11,7 @@ use caprock_pki::{LocalCertificate, Masters, Request, sha256};
 use caprock_process::threads;
 use caprock_proto::caprock::identity::RenewRequest;
 use caprock_proto::caprock::registry::IdentityRole;
-use caprock_registry::IDENTITY_REVISION;
+use caprock_registry::Feature;
 use caprock_tls::{Identity, Role};
 use rustls::pki_types::CertificateDer;
 
@@ -85,7 +85,7 @@ impl Keystore {
         let registry = pki.published.registry_to_keep();
         let leads = pki.store.leads();
         let Some(record) = registry.pki().authorities().last().cloned() else {
-            let ready = leads && pki.store.common_revision() >= IDENTITY_REVISION;
+            let ready = leads && Feature::Identity.is_in(pki.store.common_revision());
             if ready && registry.cluster_id().is_some() {
                 let made = self.make_authority(pki).await;
                 made.map_err(|status| failure(&status))?;

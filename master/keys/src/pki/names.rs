@@ -9,7 +9,7 @@ use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_pki::authority::NAMES_MAX;
 use caprock_pki::names::{host_of, names_of, normalized};
-use caprock_registry::CERTIFIED_NAMES_REVISION;
+use caprock_registry::Feature;
 use caprock_tls::Role;
 
 use super::Pki;
@@ -56,7 +56,7 @@ pub(crate) async fn granted(pki: &Pki, role: Role, wanted: &[String], from: IpAd
 async fn of_agent(pki: &Pki, wanted: &[String], from: IpAddr) -> Vec<String> {
     let mut names = BTreeSet::from([from.to_string()]);
     // Older masters accept a certificate as proof for any agent whose host name it contains.
-    if pki.store.common_revision() >= CERTIFIED_NAMES_REVISION {
+    if Feature::CertifiedNames.is_in(pki.store.common_revision()) {
         let mut reserved = member_hosts(&pki.store).await;
         if from.is_loopback() || reserved.contains(&from.to_string()) {
             reserved.clear();

@@ -15,7 +15,7 @@ use caprock_master_state::secret_names::is_environment;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, PutSecret};
-use caprock_registry::SLURM_REVISION;
+use caprock_registry::Feature;
 use caprock_tls::Mode;
 use futures::future::BoxFuture;
 use http::StatusCode;
@@ -92,7 +92,7 @@ async fn put(
     spec: &Spec,
     value: &str,
 ) -> Result<String, Box<Reply>> {
-    if secrets.store.common_revision() < SLURM_REVISION {
+    if !Feature::Slurm.is_in(secrets.store.common_revision()) {
         let text = "a master runs an older release: try again when all masters are upgraded";
         return Err(refuse(StatusCode::CONFLICT, spec, &text));
     }

@@ -19,7 +19,7 @@ use caprock_master_state::secret_names::{ALGORITHMS, secret_name};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::PutSecret;
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_registry::LOGIN_REVISION;
+use caprock_registry::Feature;
 use tokio::task::JoinHandle;
 
 use super::{SecretError, SecretStore, cipher, propose};
@@ -145,7 +145,7 @@ pub(crate) fn login_audience(secrets: &SecretStore) -> String {
 
 /// Returns the key that signs the tokens of people, unless a master could not verify them.
 pub async fn login_key(secrets: Arc<SecretStore>) -> Result<Option<ClusterKey>, Refusal> {
-    if secrets.store.leads() && secrets.store.common_revision() < LOGIN_REVISION {
+    if secrets.store.leads() && !Feature::Login.is_in(secrets.store.common_revision()) {
         return Ok(None);
     }
     let keys = load_or_create(&secrets, Algorithm::Es256).await;

@@ -8,7 +8,7 @@ use caprock_master_driver::{Answer, answer};
 use caprock_model::{AgentId, FrameworkId};
 use caprock_proto::call::OperatorChange;
 use caprock_proto::mesos::v1::master::call;
-use caprock_registry::{DRAINS_REVISION, Registry};
+use caprock_registry::{Feature, Registry};
 use http::StatusCode;
 
 use super::OperatorApi;
@@ -42,7 +42,7 @@ pub async fn submit(api: &OperatorApi, asker: Asker<'_>, change: Box<OperatorCha
         Ok(change) => change,
         Err(denied) => return reply::text(StatusCode::FORBIDDEN, denied.to_string()),
     };
-    if api.store.common_revision() < DRAINS_REVISION
+    if !Feature::Drains.is_in(api.store.common_revision())
         && let Some(refusal) = refusal_by_older_masters(&change, &registry)
     {
         return reply::bad_request(refusal);

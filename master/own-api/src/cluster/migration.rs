@@ -16,7 +16,7 @@ use caprock_mesos::migrate::{AwaitedFramework, Progress};
 use caprock_model::{Confinement, Protection};
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::Import;
-use caprock_registry::{LOST_AGENTS_IMPORT_REVISION, MIGRATION_REVISION};
+use caprock_registry::Feature;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -101,12 +101,12 @@ pub(crate) async fn finish(
 }
 
 async fn migrate(migration: &Migration, caller: &Caller, mut step: MigrationStep) -> Reply {
-    if migration.store.common_revision() < MIGRATION_REVISION {
+    if !Feature::Migration.is_in(migration.store.common_revision()) {
         let text = "A migration requires that all masters run Caprock 0.3.0 or newer";
         return reply::text(StatusCode::CONFLICT, text);
     }
     if let MigrationStep::Import(import) = &mut step
-        && migration.store.common_revision() < LOST_AGENTS_IMPORT_REVISION
+        && !Feature::LostAgentsImport.is_in(migration.store.common_revision())
     {
         if !(import.unreachable_agents.is_empty() && import.gone_agents.is_empty()) {
             let text = "Cannot import unreachable and gone agents while a master runs Caprock \

@@ -25,7 +25,7 @@ use caprock_master_state::audit::{Requester, Run};
 use caprock_master_state::idempotency::Claim;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::AuditRecord;
-use caprock_registry::{JOBS_REVISION, RECEIPTS_REVISION};
+use caprock_registry::Feature;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -190,7 +190,7 @@ impl Request {
     /// Returns the key to store in a job's record, which recognises a retry after its receipt has
     /// expired. Older masters look for the key as the client sent it.
     fn stored_key(&self) -> Result<String, Box<Reply>> {
-        if self.master.store.common_revision() >= RECEIPTS_REVISION {
+        if Feature::Receipts.is_in(self.master.store.common_revision()) {
             let key = Requester::current().claim().map(Claim::lasting_key);
             return Ok(key.unwrap_or_default());
         }
@@ -201,7 +201,7 @@ impl Request {
     /// Checks that all members support jobs. A member that runs an older release would stop when it
     /// reads a job record.
     fn check_revision(&self) -> Result<(), Box<Reply>> {
-        match self.master.store.common_revision() >= JOBS_REVISION {
+        match Feature::Jobs.is_in(self.master.store.common_revision()) {
             true => Ok(()),
             false => Err(Box::new(reply::text(StatusCode::CONFLICT, TOO_OLD))),
         }

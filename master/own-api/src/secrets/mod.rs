@@ -19,7 +19,7 @@ use caprock_model::team;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret, SecretRecord};
-use caprock_registry::{RECEIPTS_REVISION, Registry, SECRETS_REVISION};
+use caprock_registry::{Feature, Registry};
 use caprock_tls::Mode;
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -208,7 +208,7 @@ impl Request {
             let text = format!("The value has {size} bytes: a secret needs 1 to {VALUE_BYTES_MAX}");
             return Err(refuse(StatusCode::BAD_REQUEST, text));
         }
-        if secrets.store.common_revision() < SECRETS_REVISION {
+        if !Feature::Secrets.is_in(secrets.store.common_revision()) {
             let text = "A master runs an older release that does not support secrets: try again \
                         when all masters are upgraded";
             return Err(refuse(StatusCode::CONFLICT, text));
@@ -336,7 +336,7 @@ impl Request {
             .clone_into(&mut entry.principal);
         let requester = Requester::current();
         requester.stamp(&mut entry);
-        let has_receipts = self.secrets.store.common_revision() >= RECEIPTS_REVISION;
+        let has_receipts = Feature::Receipts.is_in(self.secrets.store.common_revision());
         if let Some(claim) = requester.claim().filter(|_| has_receipts) {
             claim.bind(&mut entry, answer);
         } else if let Some(key) = idempotency_key(&self.parts.headers)? {

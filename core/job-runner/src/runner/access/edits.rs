@@ -10,14 +10,12 @@ use caprock_jobs::timeline::{Cause, EndReason};
 use caprock_jobs::view::dry_run::CountChange;
 use caprock_jobs::view::quarantine::Item;
 use caprock_model::Millis;
+use caprock_registry::Feature;
 
 use super::change::Request;
 use super::{Guarded, Rejection};
 use crate::job::{Job, Phase};
 use crate::runner::{Action, Submission};
-
-/// The first log revision whose leaders keep `on_behalf_of` in the record of a job.
-const ON_BEHALF_REVISION: u32 = 9;
 
 /// What all edits have in common.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +52,7 @@ impl Guarded<'_> {
         let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs, &jobs.teams));
         let submitter = principal.clone();
         let sender = edit.sender.and_then(|id| jobs.jobs.get(&id));
-        let sender = sender.filter(|_| jobs.mode.supports(ON_BEHALF_REVISION));
+        let sender = sender.filter(|_| jobs.mode.supports(Feature::OnBehalf));
         let on_behalf_of =
             sender.and_then(|it| it.on_behalf_of.as_ref().or(it.principal.as_ref()).cloned());
         let ids = jobs.submit(

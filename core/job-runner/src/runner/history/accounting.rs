@@ -13,13 +13,12 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::exit::Consumption;
 use caprock_model::sizes::truncated;
 use caprock_model::{Millis, account, team};
+use caprock_registry::Feature;
 
 use crate::job::{Counted, Job, Live, Run};
 use crate::runner::mode::Mode;
 use crate::runner::{Changed, JobTable, Jobs};
 
-/// The first log revision whose leaders maintain the totals.
-const TOTALS_REVISION: u32 = 7;
 /// A longer name is shortened, so that the size of a row is bounded.
 const USER_BYTES_MAX: usize = 256;
 /// A run waits for the ends of this many tasks that the runner does not know. They have usually
@@ -90,7 +89,7 @@ pub(crate) fn store_totals(
     let surplus: Vec<Key> = surplus.collect();
     changed.extend(surplus);
     // An older leader would not continue the totals. They wait in memory for its upgrade.
-    if mode.supports(TOTALS_REVISION) {
+    if mode.supports(Feature::Totals) {
         let rows = ledger.take_changed();
         changed.extend(rows.into_iter().map(Key::Totals));
     }

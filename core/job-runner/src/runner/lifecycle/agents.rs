@@ -10,7 +10,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::exit::Consumption;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
-use caprock_registry::readiness::SILENT_REVISION;
+use caprock_registry::Feature;
 
 use super::end::End;
 use super::live::LiveRuns;
@@ -64,7 +64,7 @@ impl Jobs {
     /// Withdraws the instances on exactly these agents. Every master learns that from the log.
     pub(crate) fn withdraw_agents(&mut self, mut agents: BTreeSet<String>) {
         // A leader of an older release would never delete the records.
-        if !self.mode.supports(SILENT_REVISION) {
+        if !self.mode.supports(Feature::SilentAgents) {
             agents.clear();
         }
         self.hosts.have_changed |= self.services.withdraw(agents, &mut self.changed);

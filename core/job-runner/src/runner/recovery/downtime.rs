@@ -4,13 +4,12 @@
 //! not charged for their downtime. To measure it, leaders leave the time in the log now and then.
 
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::Feature;
 
 use crate::job::Live;
 use crate::runner::JobTable;
 use crate::runner::mode::Mode;
 
-/// The first log revision whose leaders record the time.
-const REVISION: u32 = 8;
 /// How often a leader records the time, if a task has been running for at least as long.
 const INTERVAL: DurationMs = DurationMs::from_secs(10 * 60);
 
@@ -55,6 +54,6 @@ impl Downtime {
 
     /// Returns the time for the common record, unless it must have none.
     pub fn stamp(now: Millis, mode: &Mode) -> Option<Millis> {
-        (mode.is_enabled() && mode.supports(REVISION)).then_some(now)
+        (mode.is_enabled() && mode.supports(Feature::Downtime)).then_some(now)
     }
 }

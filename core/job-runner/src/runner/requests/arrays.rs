@@ -4,13 +4,11 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::IndexSet;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
+use caprock_registry::Feature;
 
 use crate::job::{Job, Killed, Outcome, Phase, Readiness, Run};
 use crate::runner::limits::time_limits::check_team_maximum;
 use crate::runner::{Changed, JobTable, Jobs, Refusal};
-
-/// The first log revision whose leaders know that a task was cancelled by itself.
-const SINGLE_TASKS_REVISION: u32 = 8;
 
 impl JobTable {
     /// Returns a batch job that still has its tasks.
@@ -43,7 +41,7 @@ impl Jobs {
         key: &str,
     ) -> Result<Option<IndexSet>, Refusal> {
         self.mode
-            .require_revision(SINGLE_TASKS_REVISION, "cancelling single tasks")?;
+            .require(Feature::SingleTasks, "cancelling single tasks")?;
         self.mode.require_enabled()?;
         let job = self.jobs.batch_job(id)?;
         if job.spec.gang {
@@ -109,7 +107,7 @@ impl Jobs {
         key: &str,
     ) -> Result<Option<IndexSet>, Refusal> {
         self.mode
-            .require_revision(SINGLE_TASKS_REVISION, "running tasks again")?;
+            .require(Feature::SingleTasks, "running tasks again")?;
         self.mode.require_enabled()?;
         let job = self.jobs.batch_job(id)?;
         if job.repeats_action(key) {

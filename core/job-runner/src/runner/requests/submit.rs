@@ -6,12 +6,11 @@ use std::sync::Arc;
 use caprock_jobs::deployment::{DeploymentId, DeploymentRequest, Membership};
 use caprock_jobs::queue::{Order, Rules};
 use caprock_jobs::record::Key;
-use caprock_jobs::spec::revision::DEPLOYMENTS_REVISION;
 use caprock_jobs::spec::{Spec, revision};
 use caprock_jobs::view::dry_run::CountChange;
 use caprock_jobs::{JobId, Problem, QueueLimits, check};
 use caprock_model::Millis;
-use caprock_registry::{JOB_ROUTES_REVISION, JOBS_SCHEMA_2_REVISION};
+use caprock_registry::Feature;
 
 use super::after::Siblings;
 use crate::faults::{self, Fault};
@@ -188,7 +187,7 @@ impl Jobs {
         for job in jobs {
             added += job.width();
             if job.after.iter().any(|it| it.readiness.is_some()) {
-                (self.mode).require_revision(DEPLOYMENTS_REVISION, "waiting for a service")?;
+                (self.mode).require(Feature::Deployments, "waiting for a service")?;
             }
             let Some(present) = self.jobs.get(&job.id) else {
                 new_jobs += 1;
@@ -204,10 +203,8 @@ impl Jobs {
                 return Err(invalid(&job.spec, "constraints", text));
             }
             if job.phase == Phase::Blocked && present.phase == Phase::Active {
-                self.mode.require_revision(
-                    JOBS_SCHEMA_2_REVISION,
-                    "an update that waits for other jobs",
-                )?;
+                self.mode
+                    .require(Feature::JobsSchema2, "an update that waits for other jobs")?;
             }
         }
         let more_runs = added.saturating_sub(removed);
@@ -241,13 +238,14 @@ impl Jobs {
     /// A master does not support the policy.
     pub fn set_rules(&mut self, rules: Rules) -> Result<(), Refusal> {
         if rules.order == Order::Fair {
-            self.mode
-                .require_revision(JOB_ROUTES_REVISION, "the fair policy")?;
+            self.mode.require(Feature::JobRoutes, "the fair policy")?;
         }
         if rules.is_strict() {
             // An older leader would store this choice like its default, which now means backfill.
-            self.mode
-                .require_revision(8, "a lasting choice of fcfs without backfill")?;
+            self.mode.require(
+                Feature::StrictOrder,
+                "a lasting choice of fcfs without backfill",
+            )?;
         }
         if self.common.rules != rules {
             self.common.rules = rules;

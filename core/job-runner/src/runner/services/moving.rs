@@ -13,7 +13,7 @@ use caprock_jobs::spec::Spec;
 use caprock_leader::{JobCall, VolumeMove};
 use caprock_model::team::{self, Teams};
 use caprock_model::{Millis, Resource};
-use caprock_registry::OWNERS_REVISION;
+use caprock_registry::Feature;
 
 use super::volume_bindings::VolumeBindings;
 use super::{Origin, Services};
@@ -195,7 +195,7 @@ impl Jobs {
     ) -> Result<(), Refusal> {
         self.mode.require_enabled()?;
         self.mode
-            .require_revision(OWNERS_REVISION, "moving a job to another team")?;
+            .require(Feature::Owners, "moving a job to another team")?;
         let job = &self.jobs[&id];
         if job.spec.team() == spec.team() {
             return Ok(());

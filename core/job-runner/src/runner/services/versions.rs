@@ -5,10 +5,10 @@ use std::sync::Arc;
 use caprock_jobs::JobId;
 use caprock_jobs::deployment::DeploymentState;
 use caprock_jobs::record::Key;
-use caprock_jobs::spec::revision::DEPLOYMENTS_REVISION;
 use caprock_jobs::spec::{Route, Spec};
 use caprock_jobs::view::RolloutState;
 use caprock_model::{Millis, team};
+use caprock_registry::Feature;
 
 use super::{Goals, Origin};
 use crate::faults::{self, Fault};
@@ -169,7 +169,7 @@ impl Jobs {
         let job = &mut self.jobs[&id];
         job.follow_goals(before, origin.request);
         // An older leader would drop the deployments, and their numbers would be used again.
-        if self.mode.supports(DEPLOYMENTS_REVISION) {
+        if self.mode.supports(Feature::Deployments) {
             job.add_deployment(origin);
         }
         self.changed.insert(Key::Job(id));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use caprock_jobs::JobId;
 use caprock_jobs::spec::zones::{Database, Release, built_in};
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::JOB_VALUES_REVISION;
+use caprock_registry::Feature;
 
 use super::world::{World, spec};
 
@@ -77,10 +77,14 @@ fn new_rules_do_not_repeat_the_last_run() {
 #[test]
 fn rules_are_written_when_all_masters_know_them() {
     let mut world = World::new(&[4]);
-    world.jobs.set_common_revision(JOB_VALUES_REVISION - 1);
+    world
+        .jobs
+        .set_common_revision(Feature::JobValues.revision() - 1);
     submit_noon(&mut world);
     assert!(!world.records.contains_key(RECORD));
-    world.jobs.set_common_revision(JOB_VALUES_REVISION);
+    world
+        .jobs
+        .set_common_revision(Feature::JobValues.revision());
     world.run(1);
     assert!(world.records.contains_key(RECORD));
 }

@@ -9,13 +9,10 @@ use caprock_jobs::JobId;
 use caprock_jobs::api::{Precondition, Unmet};
 use caprock_jobs::record::Stored;
 use caprock_jobs::spec::Spec;
-use caprock_registry::{TEAMS_REVISION, request_digest};
+use caprock_registry::{Feature, request_digest};
 
 use crate::job::{Job, Phase};
 use crate::runner::{JobTable, Jobs};
-
-/// The first log revision whose leaders check preconditions. Older ones would ignore them.
-const PRECONDITIONS_REVISION: u32 = TEAMS_REVISION;
 
 /// Checks preconditions against the jobs.
 pub(crate) struct Preconditions<'a> {
@@ -27,7 +24,7 @@ impl Jobs {
     pub(crate) fn preconditions(&self) -> Preconditions<'_> {
         Preconditions {
             jobs: &self.jobs,
-            are_supported: self.mode.supports(PRECONDITIONS_REVISION),
+            are_supported: self.mode.supports(Feature::Preconditions),
         }
     }
 }
