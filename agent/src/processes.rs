@@ -96,6 +96,12 @@ pub fn all() -> BTreeMap<u32, Process> {
     all.map(|process| (process.pid, process)).collect()
 }
 
+/// Returns the processes that have these PIDs now.
+pub fn with_pids(pids: impl IntoIterator<Item = u32>) -> BTreeMap<u32, Process> {
+    let found = pids.into_iter().filter_map(find);
+    found.map(|process| (process.pid, process)).collect()
+}
+
 /// Returns the PID of a child that has not been awaited.
 pub fn pid_of(child: &tokio::process::Child) -> io::Result<u32> {
     let reaped = || io::Error::other("the process has already exited");

@@ -187,7 +187,8 @@ impl EngineContainer {
         let Some((processes, chosen)) = self.processes().zip(chosen) else {
             return false;
         };
-        signal::send_to_programs(processes, chosen);
+        let below = processes::descendants(&processes::all(), processes.launcher);
+        signal::send_to_programs(&below, processes, chosen);
         true
     }
 

@@ -5,13 +5,16 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 
-use super::run_dir::{HOLDER, LaunchInfo, RunDir};
+use super::run_dir::{HOLDER, LaunchInfo, Processes, RunDir};
 use super::{hierarchies, team_file};
 use crate::processes::{self, Identity, Process};
 
 /// Returns the processes of a container, without its launcher, its checks and its sessions.
 pub fn of(run: &RunDir, launcher: u32) -> Vec<Process> {
-    let mut found = processes::descendants(&processes::all(), launcher);
+    let mut found = match run.processes().filter(|it| it.launcher == launcher) {
+        Some(container) => below_launcher(run, container),
+        None => processes::descendants(&processes::all(), launcher),
+    };
     // The spec is missing only after the container has exited.
     let adopted = run.read_spec().map(|info| orphans(run, &info));
     match adopted.unwrap_or(Ok(Vec::new())) {
@@ -24,6 +27,20 @@ pub fn of(run: &RunDir, launcher: u32) -> Vec<Process> {
     found
 }
 
+/// Returns the descendants of a container's launcher. While the command runs in the container's
+/// cgroup, only that is read. Otherwise all of `/proc` is, which also finds the processes that root
+/// has moved elsewhere.
+pub fn below_launcher(run: &RunDir, container: Processes) -> Vec<Process> {
+    // After an error, the search of /proc gives the answer.
+    let listed = run.read_spec().and_then(|info| in_cgroup(&info));
+    let listed = processes::with_pids(listed.ok().flatten().unwrap_or_default());
+    let found = processes::descendants(&listed, container.launcher);
+    match found.iter().any(|it| it.pid == container.command) {
+        true => found,
+        false => processes::descendants(&processes::all(), container.launcher),
+    }
+}
+
 /// Returns the processes of a container that descend from the init process of its team.
 pub fn orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<Vec<Process>> {
     let Some(path) = info.view.as_ref().and_then(|it| it.team_file.as_ref()) else {
@@ -33,16 +50,25 @@ pub fn orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<Vec<Process>> {
     let Some(init) = init.filter(may_have_children) else {
         return Ok(Vec::new());
     };
-    let own = match &info.group {
-        Some(paths) => hierarchies()?.group(&paths.container).processes()?,
-        None => in_mount_namespace(run),
-    };
-    if own.is_empty() || !init.exists() {
-        return Ok(Vec::new());
+    // One search can miss a process whose parent exits at that moment.
+    for _ in 0..2 {
+        let own = in_cgroup(info)?.unwrap_or_else(|| in_mount_namespace(run));
+        if own.is_empty() || !init.exists() {
+            break;
+        }
+        let adopted = processes::descendants(&processes::with_pids(own), init.pid);
+        if !adopted.is_empty() {
+            return Ok(adopted);
+        }
     }
-    let mut adopted = processes::descendants(&processes::all(), init.pid);
-    adopted.retain(|process| own.contains(&process.pid));
-    Ok(adopted)
+    Ok(Vec::new())
+}
+
+/// Returns `None` if the container has no cgroup.
+fn in_cgroup(info: &LaunchInfo) -> io::Result<Option<BTreeSet<u32>>> {
+    let paths = info.group.as_ref();
+    let listed = paths.map(|paths| hierarchies()?.group(&paths.container).processes());
+    listed.transpose()
 }
 
 /// Saves most containers the search. Not every kernel has this file.

@@ -80,7 +80,7 @@ pub fn send(run: &RunDir, container: Processes, signal: Signal) -> bool {
 /// Signals PID 1 of a container with an image, as `docker stop` does, and replaces SIGTERM with the
 /// image's stop signal. A shell that does not trap the signal would neither exit nor forward it,
 /// so the programs that it has started receive it too.
-pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
+pub fn send_to_main(run: &RunDir, bundle: &Bundle, container: Processes, signal: Signal) {
     let stop_signal = bundle
         .container
         .stop_signal
@@ -92,19 +92,19 @@ pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
         }
         return;
     };
-    send_to_programs(container, signal);
+    send_to_programs(&members::below_launcher(run, container), container, signal);
 }
 
-/// Signals the main process of a container, and the programs behind it if it is a shell.
-pub fn send_to_programs(container: Processes, signal: Signal) {
+/// Signals the main process of a container, and the programs behind it if it is a shell. `below`
+/// are the descendants of its launcher.
+pub fn send_to_programs(below: &[Process], container: Processes, signal: Signal) {
     let number = signal.as_raw();
-    let below = processes::descendants(&processes::all(), container.launcher);
     // The PID may have been reused if the process is no longer below the launcher.
     if !below.iter().any(|process| process.pid == container.command) {
         return;
     }
     let is_wrapper = |pid| processes::is_shell_without_trap(pid, number);
-    for pid in recipients(&below, container.command, is_wrapper) {
+    for pid in recipients(below, container.command, is_wrapper) {
         with_pid(pid, |pid| kill_process(pid, signal));
     }
 }

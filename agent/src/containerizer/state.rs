@@ -168,7 +168,7 @@ impl Containerizer {
             tracing::warn!(%error, "cannot change the grace period of a container");
         }
         let (counts, run) = (Arc::clone(&self.shared.counts), run.clone());
-        // This scans /proc, which blocks.
+        // This reads /proc, which blocks.
         tokio::task::spawn_blocking(move || {
             let bundle = run.bundle().ok().flatten().map(|record| record.bundle);
             let chosen = (signal == Signal::TERM).then(|| signal::chosen_to_stop(&run));
@@ -180,7 +180,7 @@ impl Containerizer {
                     if let Some(chosen) = chosen {
                         bundle.container.stop_signal = Some(chosen.as_raw());
                     }
-                    signal::send_to_main(&bundle, processes, signal);
+                    signal::send_to_main(&run, &bundle, processes, signal);
                 }
                 _ => {
                     let signal = chosen.unwrap_or(signal);

@@ -62,12 +62,7 @@ pub(super) fn end_leftovers(run: &RunDir) {
 
 /// Does the same for the processes that the init process of the container's team has adopted.
 pub(super) fn end_orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<()> {
-    // One search can miss a process whose parent exits at that moment.
-    let search = || match members::orphans(run, info)? {
-        found if found.is_empty() => members::orphans(run, info),
-        found => Ok(found),
-    };
-    let mut left = search()?;
+    let mut left = members::orphans(run, info)?;
     if !left.is_empty() && run.grace() == Some(Grace::WhenCommandEnds) {
         signal_each(&left, Signal::TERM);
     }
@@ -76,7 +71,7 @@ pub(super) fn end_orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<()> {
             signal_each(&left, Signal::KILL);
         }
         exits_within(first.pid, ORPHAN_INTERVAL);
-        left = search()?;
+        left = members::orphans(run, info)?;
     }
     Ok(())
 }

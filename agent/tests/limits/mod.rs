@@ -193,6 +193,34 @@ async fn session_of_a_plain_task_runs_below_its_cgroup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn kill_reaches_a_command_that_has_left_its_cgroup() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let mut world = world().await;
+    // The command moves into the cgroups of its launcher.
+    let script = "trap 'echo yes > told; exit' TERM; \
+                  path=$(grep -m 1 /launchers /proc/$PPID/cgroup | cut -d: -f3); \
+                  for dir in /sys/fs/cgroup$path /sys/fs/cgroup/*$path; do \
+                  echo $$ > $dir/cgroup.procs; done; echo $$ > ready; sleep 1000 & wait";
+    world.master.launch(command_task("t1", script));
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
+    let sandbox = sandbox(world.work.path(), "t1");
+    let command = text_of(&sandbox.join("ready"));
+    let members = group_of_only_container(&world).processes().unwrap();
+    assert!(!members.contains(&command.parse().unwrap()));
+    world.master.order(super::order::Order::Kill(super::Kill {
+        framework_id: "F0".into(),
+        task_id: "t1".into(),
+        kill_policy: None,
+    }));
+    assert_eq!(text_of(&sandbox.join("told")), "yes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn containers_are_not_in_the_agents_cgroup() {
     if caprock_process::prerequisites::skip_without_root() {
         return;
