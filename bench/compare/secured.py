@@ -96,7 +96,9 @@ def job_rate(cluster: SecuredCaprock, scale: float, *, is_confined: bool) -> dic
             settings = json.dumps({"users": [USER], "relaxed": PROTECTIONS})
             request(cluster.leader(), f"/teams/{TEAM}", settings, "PUT", login=cluster.login)
         cluster.run_job("warm", 20)
-        return {quorum.JOB: quorum.job_rate(cluster, "measured", max(10, round(1000 * scale)))}
+        tasks = max(10, round(1000 * scale))
+        row = Row(f"a job of {tasks} `true` commands", "tasks/s", True)
+        return {row: quorum.job_rate(cluster, "measured", tasks)}
 
 
 def measure(create: Callable[[], LimitedCaprock], scale: float) -> dict[Row, float]:
