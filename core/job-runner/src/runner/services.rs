@@ -3,6 +3,7 @@
 //! | Module | Subject |
 //! |---|---|
 //! | `versions`, `canaries` | changes of a definition, which touch nothing but its job |
+//! | `rollbacks` | which earlier definition a rollback returns to |
 //! | `rollout`, `surplus` | starting and stopping instances until they match that definition |
 //! | `deployments` | the result of each request that has changed that definition |
 //! | `every_agent` | constraints that match no agent |
@@ -17,6 +18,7 @@ mod deployments;
 mod drains;
 pub(super) mod every_agent;
 mod moving;
+mod rollbacks;
 mod rollout;
 mod routing;
 pub(super) mod secrets;
