@@ -16,6 +16,7 @@ const PRIORITY: &str = "caprock_priority";
 const STOP_DELAY: &str = "caprock_stop_delay";
 const SECRETS: &str = "caprock_job_secrets";
 const RESOURCES: &str = "caprock_job_resources";
+const ROUTES: &str = "caprock_job_routes";
 const START_ORDER: &str = "caprock_start_order";
 
 /// What the job runner states about one of its tasks.
@@ -44,6 +45,8 @@ pub struct JobTask {
     pub secret_stamps: Vec<String>,
     /// The resources of a task with its sidecars, such as `cpus:1;mem:64`, for older leaders.
     pub group_resources: Option<String>,
+    /// The routes of an instance at its launch, as JSON, for masters that have lost its job.
+    pub routes: Option<String>,
 }
 
 impl JobTask {
@@ -71,6 +74,7 @@ impl JobTask {
             stop_delay: get(STOP_DELAY).and_then(|it| parse_duration(it).ok()),
             secret_stamps: list(get(SECRETS)).map(str::to_owned).collect(),
             group_resources: get(RESOURCES).map(str::to_owned),
+            routes: get(ROUTES).map(str::to_owned),
         }
     }
 
@@ -101,7 +105,7 @@ impl JobTask {
     }
 
     /// Returns every label of this type, with its value if it is set.
-    fn fields(self) -> [Field; 11] {
+    fn fields(self) -> [Field; 12] {
         let Self {
             team,
             version,
@@ -114,6 +118,7 @@ impl JobTask {
             stop_delay,
             secret_stamps,
             group_resources,
+            routes,
         } = self;
         let flag = |is_set: bool| is_set.then(|| "true".to_owned());
         let stamps = (!secret_stamps.is_empty()).then(|| secret_stamps.join(","));
@@ -129,6 +134,7 @@ impl JobTask {
             (STOP_DELAY, stop_delay.map(|it| format!("{}ms", it.0))),
             (SECRETS, stamps),
             (RESOURCES, group_resources),
+            (ROUTES, routes),
         ]
     }
 }
@@ -139,9 +145,9 @@ pub fn stop_delay(labels: Option<&Labels>) -> Option<DurationMs> {
 }
 
 /// Returns whether service discovery omits a label. Its clients need not know who has submitted a
-/// service.
+/// service, and must not rely on routes that may have changed since the launch.
 pub fn is_confidential_label(key: &str) -> bool {
-    key == PAYER
+    key == PAYER || key == ROUTES
 }
 
 /// The tasks of a default executor in the order in which they start, or none if they start
