@@ -13,6 +13,7 @@ impl Agent {
             Some(Order::Launch(launch)) => self.launch(launch),
             Some(Order::LaunchGroup(launch)) => self.launch_group(launch),
             Some(Order::Kill(kill)) => self.kill_task(kill),
+            Some(Order::ExtendTimeLimit(order)) => self.extend_time_limit(order),
             Some(Order::Acknowledge(acknowledge)) => self.acknowledge(&acknowledge),
             Some(Order::ShutdownExecutor(shutdown)) => {
                 let framework = FrameworkId::from(shutdown.framework_id);

@@ -30,6 +30,8 @@ pub(crate) struct Task {
     pub process: Option<Process>,
     /// A KILL that arrived while the custom executor had no stream.
     pub held_kill: Option<Option<KillPolicy>>,
+    /// The longer time limit that it was given after its launch, or zero.
+    pub extended_limit: DurationMs,
 }
 
 /// The process of a task that the agent runs itself.
@@ -86,11 +88,17 @@ impl Task {
             statuses: Vec::new(),
             process: None,
             held_kill: None,
+            extended_limit: DurationMs::ZERO,
         }
     }
 
     pub fn is_terminal(&self) -> bool {
         is_terminal(self.state)
+    }
+
+    pub fn time_limit(&self) -> Option<DurationMs> {
+        let launched = DurationMs::from(self.info.max_completion_time.as_ref()?);
+        Some(launched.max(self.extended_limit))
     }
 
     /// Returns the priority by which evictions are ordered, if the task of a job is preemptible.
@@ -143,6 +151,7 @@ impl Task {
             state: self.state as i32,
             statuses: self.statuses.clone(),
             process: self.process.as_ref().map(|it| it.to_record(paused)),
+            extended_limit_ms: self.extended_limit.0,
         }
     }
 
@@ -157,6 +166,7 @@ impl Task {
             statuses: record.statuses,
             process: record.process.map(Process::from_record),
             held_kill: None,
+            extended_limit: DurationMs(record.extended_limit_ms),
         })
     }
 }

@@ -3,7 +3,8 @@
 //! Mesos kills such a task without a signal that it could handle, and frameworks rely on that. The
 //! task of a job gets its grace period, and a warning beforehand if it has asked for one.
 
-use caprock_model::{ContainerId, DurationMs, Millis};
+use caprock_model::{ContainerId, DurationMs, FrameworkId, Millis, TaskId};
+use caprock_proto::caprock::session::ExtendTimeLimit;
 
 use crate::agent::{Agent, ContainerOwner};
 use crate::checkpoint::Key;
@@ -20,6 +21,23 @@ impl Agent {
         if let Some(at) = self.warning_time(container) {
             self.wake(at, TimerKey::Warning(container.clone()));
         }
+    }
+
+    /// Gives a task more time. One that has been warned is warned again before its new limit.
+    pub(crate) fn extend_time_limit(&mut self, order: ExtendTimeLimit) {
+        let framework = FrameworkId::from(order.framework_id);
+        let (id, limit) = (TaskId::from(order.task_id), DurationMs(order.limit_ms));
+        let task = self.task_mut(&framework, &id);
+        let Some(task) = task.filter(|it| it.time_limit().is_some_and(|own| own < limit)) else {
+            return;
+        };
+        task.extended_limit = limit;
+        if let Some(process) = &mut task.process {
+            process.is_warned = false;
+            let container = process.container.clone();
+            self.watch_time_limit(&container);
+        }
+        self.mark(Key::Task(framework, id));
     }
 
     pub(crate) fn completion_timeout(&mut self, container: &ContainerId) {
@@ -66,7 +84,7 @@ impl Agent {
         let process = task.process.as_ref().filter(|it| it.kill.is_none())?;
         let executor = self.executor(&owner.framework, &owner.executor)?;
         let (limited, since) = executor.time_limit_of(task, process.started_at?)?;
-        Some(since + DurationMs::from(limited.info.max_completion_time.as_ref()?))
+        Some(since + limited.time_limit()?)
     }
 
     /// Returns when a process has to be warned, unless that has been done.

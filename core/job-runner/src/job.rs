@@ -22,7 +22,7 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::spec::zones::ZoneRules;
 use caprock_jobs::timeline::Timeline;
 use caprock_jobs::{Index, JobId};
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 
 pub use live::{Killed, Live};
 use timeline::Attempts;
@@ -139,6 +139,9 @@ pub struct Job {
     pub phase: Phase,
     /// Whether a user keeps this batch job from starting tasks.
     pub is_on_hold: bool,
+    /// The administrator whose hold only an administrator can release. It outlasts the job, so that
+    /// cancelling and retrying does not end it.
+    pub held_by: Option<String>,
     /// The authenticated submitter, if any.
     pub principal: Option<String>,
     /// If the submitter is another job, the principal that has submitted the first such job.
@@ -203,6 +206,7 @@ impl Job {
             submitted_at: now,
             phase: Phase::Active,
             is_on_hold: false,
+            held_by: None,
             principal: None,
             on_behalf_of: None,
             key: String::new(),
@@ -417,6 +421,8 @@ pub struct Run {
     pub joined: u32,
     /// The tasks that are in the usage totals. It is absent until the first one is entered.
     pub counted: Option<Counted>,
+    /// The number of a task that was given more time after its launch, and its new limit.
+    pub extension: Option<(u32, DurationMs)>,
 
     /// The run's main task. It is absent while the run waits to start a task.
     pub live: Option<Live>,

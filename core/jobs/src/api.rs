@@ -79,7 +79,7 @@ pub struct Scale {
 pub struct Amendment {
     /// Jobs with higher priorities start first.
     pub priority: Option<i32>,
-    /// The time limit of each task. Running tasks get a shorter limit, but not a longer one.
+    /// The time limit of each task. Only an administrator can extend that of running tasks.
     pub time_limit: Option<Span>,
 }
 

@@ -243,6 +243,9 @@ pub struct JobRecord {
     /// Added in log revision 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub on_hold: bool,
+    /// Added in log revision 9.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub held_by: Option<String>,
     /// Added in log revision 8.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeline: TimelineRecord,
@@ -348,6 +351,9 @@ pub struct RunRecord {
     /// Added in log revision 8.
     #[serde(skip_serializing_if = "is_default")]
     pub cancelled_by: Option<String>,
+    /// Added in log revision 9: the number of a task, and its extended time limit in milliseconds.
+    #[serde(skip_serializing_if = "is_default")]
+    pub extension: Option<(u32, i64)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -441,8 +441,8 @@ impl Adapter {
             },
             Order::AcknowledgeOperation(order) => self.operations.acknowledge(order),
             Order::Drain(drain) => Some(orders::drain(&drain)),
-            // A Mesos agent ends its drain by itself once it is empty.
-            Order::Reactivate(_) => None,
+            // A Mesos agent ends its drain by itself once it is empty, and cannot change a limit.
+            Order::Reactivate(_) | Order::ExtendTimeLimit(_) => None,
         };
         self.send(message);
     }

@@ -8,7 +8,7 @@ use caprock_jobs::record::{
     PhaseRecord, ReadinessRecord, RunRecord, SCHEMA, ScheduleRecord, Stored, VersionRecord,
 };
 use caprock_jobs::timeline::{Ended, Timeline};
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 
 use super::{
     Counted, Dependency, Eviction, Fallback, Job, Outcome, Phase, Readiness, Run, ScheduleLog,
@@ -70,6 +70,7 @@ impl Stored for Job {
             pins: self.pins.clone(),
             unpromoted: self.unpromoted,
             on_hold: self.is_on_hold,
+            held_by: self.held_by.clone(),
             timeline: self.timeline.to_record(),
             deployments: self.deployments.0.iter().map(Stored::to_record).collect(),
             before_routes: self.before_routes.as_ref().map(Stored::to_record),
@@ -135,6 +136,7 @@ impl Stored for Job {
             pins: record.pins,
             unpromoted: record.unpromoted,
             is_on_hold: record.on_hold,
+            held_by: record.held_by,
             timeline: Timeline::from_record(record.timeline),
             deployments: Deployments(Vec::from_iter(
                 record.deployments.into_iter().map(Stored::from_record),
@@ -214,6 +216,7 @@ impl Stored for Run {
             joined: self.joined,
             cancelled: self.is_cancelled,
             cancelled_by: self.cancelled_by.clone(),
+            extension: self.extension.map(|(number, limit)| (number, limit.0)),
             counted: self.counted.as_ref().map(|it| it.up_to),
             uncounted: self.counted.clone().unwrap_or_default().except,
             eviction: self.eviction.as_ref().map(|eviction| EvictionRecord {
@@ -244,6 +247,7 @@ impl Stored for Run {
             }),
             attempts: attempts.map(Ended::from_record).collect(),
             cancelled_by: record.cancelled_by,
+            extension: (record.extension).map(|(number, limit)| (number, DurationMs(limit))),
             failed_on: record.failed_on,
             joined: record.joined,
             is_cancelled: record.cancelled,

@@ -17,7 +17,7 @@ pub(crate) mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::Booked;
-use caprock_model::{AgentId, FrameworkId, Resource, Resources, Role};
+use caprock_model::{AgentId, DurationMs, FrameworkId, Resource, Resources, Role, TaskId};
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::Operation;
 
@@ -39,6 +39,8 @@ pub enum JobCall {
     /// Pings these agents. The view shows which of them have not answered.
     Ping(Vec<AgentId>),
     MoveVolume(VolumeMove),
+    /// Sends longer time limits to the agents of these tasks, if they are attached.
+    Extend(Vec<(TaskId, DurationMs)>),
 }
 
 /// The volume of a service that has moved to another team.
@@ -85,7 +87,7 @@ impl JobCall {
     pub fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
         let shares = match self {
             Self::Claim(claim) => Some(claim.shares.values()),
-            Self::Demand(_) | Self::Ping(_) | Self::MoveVolume(_) => None,
+            Self::Demand(_) | Self::Ping(_) | Self::MoveVolume(_) | Self::Extend(_) => None,
         };
         let operations = shares.into_iter().flatten().flat_map(|it| &it.operations);
         operations.flat_map(crate::offers::accept::tasks_of)
@@ -117,6 +119,12 @@ impl LeaderState {
                 cx.accepted(request);
             }
             JobCall::MoveVolume(moved) => self.move_volume(cx, request, &moved),
+            JobCall::Extend(limits) => {
+                for limit in limits {
+                    crate::orders::extend_time_limit(cx, &self.agents, framework, limit);
+                }
+                cx.accepted(request);
+            }
             JobCall::Ping(agents) => {
                 self.probe_agents(cx, agents);
                 cx.accepted(request);

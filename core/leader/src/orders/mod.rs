@@ -6,7 +6,7 @@ pub(crate) mod tasks;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use caprock_model::{AgentId, ExecutorId, FrameworkId, TaskId};
+use caprock_model::{AgentId, DurationMs, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session::{
     self, Acknowledge, AcknowledgeOperation, ApplyOperation, FrameworkMessage, Kill, Reactivate,
     ShutdownExecutor, ShutdownFramework, from_master, order::Order,
@@ -250,6 +250,23 @@ pub(crate) fn drain_order(drain: &Drain) -> session::Drain {
     session::Drain {
         config: Some(drain.config),
         started_ms: drain.started_at.0,
+    }
+}
+
+/// Gives a task more time. The job runner repeats this when the agent attaches.
+pub(crate) fn extend_time_limit(
+    cx: &mut StepContext<'_>,
+    agents: &Agents,
+    framework: &Framework,
+    (task, limit): (TaskId, DurationMs),
+) {
+    if let Some(known) = framework.tasks.get(&task) {
+        let order = session::ExtendTimeLimit {
+            framework_id: framework.id.to_string(),
+            task_id: task.to_string(),
+            limit_ms: limit.0,
+        };
+        send(cx, agents, &known.agent_id, Order::ExtendTimeLimit(order));
     }
 }
 

@@ -533,7 +533,7 @@ impl World {
             match call {
                 JobCall::Claim(claim) if self.launch(claim.clone()) => {}
                 JobCall::Claim(_) => return self.elect(),
-                JobCall::Ping(_) => {}
+                JobCall::Ping(_) | JobCall::Extend(_) => {}
                 JobCall::MoveVolume(moved) => {
                     let used = self.used(moved.agent.as_str()).unallocated();
                     assert!(
