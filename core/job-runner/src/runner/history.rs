@@ -1,45 +1,36 @@
-//! Which finished jobs keep their details. The others are reduced to their outcomes.
+//! The finished jobs, and the one budget that bounds them. It never refuses work.
 //!
-//! An owner loses a recent result only if its own jobs exceed the limits. When all owners together
-//! exceed them, those with more than an equal part lose results that are no longer recent. Recent
-//! results are bounded by refusing new jobs, which takes more than ten very busy owners.
+//! A job first loses its details, in the order of `details`. Its outcome is deleted later, oldest
+//! first and regardless of the owner, so that a sweep that fits into the queue can be collected.
 
 pub(super) mod accounting;
+mod details;
 mod outcomes;
 
 use std::collections::BTreeMap;
 
 use caprock_jobs::record::{Key, Stored};
 use caprock_jobs::{Index, JobId};
-use caprock_model::account::{Share, Work};
-use caprock_model::{DurationMs, Millis};
+use caprock_model::Millis;
 use caprock_registry::Feature;
 
-use super::{Changed, JobTable, Refusal};
+use super::{Changed, JobTable};
 use crate::job::Job;
 
-pub(crate) const JOBS_MAX: usize = 1_000;
-const RUNS_MAX: usize = 20_000;
+/// However short the queue is, this many jobs and tasks can keep their details.
+pub(crate) const JOBS_MIN: usize = 1_000;
+const RUNS_MIN: usize = 20_000;
+const RUNS_PER_JOB: usize = 10;
 /// The records of finished jobs may take this fraction of the quota, because no user can delete
 /// them.
-const QUOTA_DIVISOR: usize = 16;
-/// The time for which no other owner can displace a result.
-const RECENT: DurationMs = DurationMs::from_secs(10 * 60);
-/// The shared limit of recent results, as a multiple of the limits above. Their bytes need none,
-/// because they count as part of the state.
-const RECENT_FACTOR: usize = 10;
+const QUOTA_DIVISOR: usize = 8;
 
 /// Numbers of jobs, of runs and of bytes.
 type Size = [usize; 3];
+/// When a job ended, and its ID.
+type Age = (Millis, JobId);
 
-/// The finished jobs of one owner, oldest first.
-#[derive(Clone, Debug, Default)]
-struct Results {
-    jobs: BTreeMap<(Millis, JobId), Size>,
-    size: Size,
-}
-
-/// What the limits of the history follow from.
+/// What the budget of the history follows from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// The quota of the replicated state, in bytes.
@@ -49,52 +40,92 @@ pub(crate) struct Limits {
     pub common_revision: Option<u32>,
 }
 
+impl Limits {
+    /// Divides the budget between details and outcomes. Otherwise the outcomes of an old cluster
+    /// would fill it. They are as many as all owners together may queue jobs.
+    fn parts(self) -> (Size, Size) {
+        let jobs = self.queued_jobs.div_ceil(2).max(JOBS_MIN);
+        let runs = jobs.saturating_mul(RUNS_PER_JOB).max(RUNS_MIN);
+        let bytes = self.quota / QUOTA_DIVISOR / 2;
+        (
+            [jobs, runs, bytes],
+            [jobs.saturating_mul(3), usize::MAX, bytes],
+        )
+    }
+}
+
+/// Jobs in the order in which they leave, and their total size.
+#[derive(Clone, Debug)]
+struct Line<K> {
+    jobs: BTreeMap<K, Size>,
+    size: Size,
+}
+
+impl<K> Default for Line<K> {
+    fn default() -> Self {
+        Self {
+            jobs: BTreeMap::new(),
+            size: [0; 3],
+        }
+    }
+}
+
+impl<K: Ord + Copy> Line<K> {
+    fn insert(&mut self, key: K, size: Size) {
+        self.jobs.insert(key, size);
+        self.size = std::array::from_fn(|at| self.size[at] + size[at]);
+    }
+
+    fn remove(&mut self, key: K) -> Option<Size> {
+        let size = self.jobs.remove(&key)?;
+        self.size = std::array::from_fn(|at| self.size[at] - size[at]);
+        Some(size)
+    }
+
+    fn first(&self) -> Option<K> {
+        self.jobs.keys().next().copied()
+    }
+
+    /// Returns the position of a number that exceeds its limit.
+    fn excess(&self, limit: Size) -> Option<usize> {
+        (0..limit.len()).rfind(|at| self.size[*at] > limit[*at])
+    }
+}
+
 /// The finished jobs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    /// The jobs that have their details, by owner.
-    owners: BTreeMap<String, Results>,
-    total: Size,
-    outcomes: outcomes::Outcomes,
+    ended_at: BTreeMap<JobId, Millis>,
+    details: details::Details,
+    outcomes: Line<Age>,
 }
 
 impl History {
+    /// Adds a finished job, or replaces its entry.
     pub fn add(&mut self, now: Millis, job: &Job) {
-        if job.expired.is_some() {
-            return self.outcomes.add(now, job);
-        }
+        self.remove(job);
         let runs = job.runs.iter().map(|run| run.encode().len());
         let versions = job.history.values().map(|version| version.encode().len());
         let bytes = job.encode().len() + runs.chain(versions).sum::<usize>();
         let size = [1, job.runs.len(), bytes];
         // The clock of the previous leader may have been ahead by any amount.
         let ended_at = job.ended_at.unwrap_or(now).min(now);
-        let results = self.owners.entry(job.owner().into_owned()).or_default();
-        results.jobs.insert((ended_at, job.id), size);
-        for (at, amount) in size.into_iter().enumerate() {
-            results.size[at] += amount;
-            self.total[at] += amount;
+        self.ended_at.insert(job.id, ended_at);
+        match job.expired {
+            Some(_) => self.outcomes.insert((ended_at, job.id), size),
+            None => self.details.insert((ended_at, job.id), size, job),
         }
     }
 
-    /// Checks that the recent results leave space for another job of this owner.
-    pub fn admit(&self, owner: &str) -> Result<(), Refusal> {
-        let own = self.owners.get(owner).map_or([0; 3], |it| it.size);
-        let fits = |at: usize, limit| {
-            let (own, used) = (own[at], self.total[at]);
-            Share { own, used, limit }.fits(1, Work::New)
-        };
-        if fits(0, RECENT_FACTOR * JOBS_MAX) && fits(1, RECENT_FACTOR * RUNS_MAX) {
-            return Ok(());
+    /// Undoes [`History::add`].
+    pub fn remove(&mut self, job: &Job) {
+        if let Some(ended_at) = self.ended_at.remove(&job.id) {
+            self.details.remove((ended_at, job.id));
+            self.outcomes.remove((ended_at, job.id));
         }
-        Err(Refusal::Conflict(format!(
-            "the history is full of recent results: it holds {} jobs with {} tasks, of which you \
-             have {} with {}; try again in a few minutes",
-            self.total[0], self.total[1], own[0], own[1]
-        )))
     }
 
-    /// Reduces the jobs that exceed the limits to their outcomes, and deletes the oldest of those.
+    /// Reduces the jobs that exceed the budget to their outcomes, and deletes the oldest of those.
     pub fn limit(
         &mut self,
         now: Millis,
@@ -102,60 +133,24 @@ impl History {
         jobs: &mut JobTable,
         changed: &mut Changed,
     ) {
-        let size = [JOBS_MAX, RUNS_MAX, limits.quota / QUOTA_DIVISOR];
-        while let Some(id) = self.evict(now, size) {
-            if (limits.common_revision).is_some_and(|it| !Feature::Outcomes.is_in(it)) {
+        let (details, outcomes) = limits.parts();
+        let has_outcomes = (limits.common_revision).is_none_or(|it| Feature::Outcomes.is_in(it));
+        while let Some(id) = self.details.next_to_reduce(details) {
+            if !has_outcomes {
+                self.remove(&jobs[&id]);
                 delete(id, jobs, changed);
                 continue;
             }
-            let job = &mut jobs[&id];
-            changed.extend(keys_of(job));
-            *job = job.outcome();
-            self.outcomes.add(now, job);
+            changed.extend(keys_of(&jobs[&id]));
+            jobs[&id] = jobs[&id].outcome();
+            self.add(now, &jobs[&id]);
         }
-        // All owners together may queue half as many jobs again as the limit.
-        let count = (limits.queued_jobs).saturating_add(limits.queued_jobs.div_ceil(2));
-        for id in self.outcomes.evict(count, limits.quota) {
+        while self.outcomes.excess(outcomes).is_some()
+            && let Some((_, id)) = self.outcomes.first()
+        {
+            self.remove(&jobs[&id]);
             delete(id, jobs, changed);
         }
-    }
-
-    /// Removes the oldest job that has to go, if there is one.
-    fn evict(&mut self, now: Millis, limits: Size) -> Option<JobId> {
-        let exceeded = || (0..limits.len()).filter(|at| self.total[*at] > limits[*at]);
-        exceeded().next()?;
-        let candidates = self.owners.iter().filter_map(|(owner, results)| {
-            let (oldest, _) = results.jobs.first_key_value()?;
-            let exceeds = |parts: usize| exceeded().any(|at| results.size[at] > limits[at] / parts);
-            let has_to_go = match now.since(oldest.0) < RECENT {
-                // The newest job stays, because its user may be waiting for the result.
-                true => exceeds(1) && results.jobs.len() > 1,
-                false => exceeds(self.owners.len()),
-            };
-            has_to_go.then_some((oldest, owner))
-        });
-        let owner = candidates.min()?.1.clone();
-        self.take(&owner, |_| true)
-    }
-
-    /// Removes a job that runs again.
-    pub fn remove(&mut self, job: &Job) {
-        self.take(&job.owner(), |id| id == job.id);
-    }
-
-    /// Removes the oldest of an owner's jobs that match.
-    fn take(&mut self, owner: &str, matches: impl Fn(JobId) -> bool) -> Option<JobId> {
-        let results = self.owners.get_mut(owner)?;
-        let key = *results.jobs.keys().find(|(_, id)| matches(*id))?;
-        let ((_, id), size) = results.jobs.remove_entry(&key)?;
-        for (at, amount) in size.into_iter().enumerate() {
-            results.size[at] -= amount;
-            self.total[at] -= amount;
-        }
-        if results.jobs.is_empty() {
-            self.owners.remove(owner);
-        }
-        Some(id)
     }
 }
 

@@ -392,21 +392,6 @@ fn removed_framework_continues_with_a_new_id() {
     assert_eq!(world.jobs.framework_id(), "caprock-jobs-2");
 }
 
-#[test]
-fn history_keeps_the_details_of_the_newest_jobs() {
-    let mut world = World::new(&[1000]);
-    let count = super::history::JOBS_MAX + 10;
-    for _ in 0..count {
-        world.submit("a", "ok 1", |_| {});
-    }
-    world.run(20);
-    assert_eq!(world.started.len(), count);
-    assert_eq!(world.jobs.list(true).len(), super::history::JOBS_MAX);
-    world.elect();
-    assert_eq!(world.jobs.list(true).len(), super::history::JOBS_MAX);
-    assert_eq!(world.jobs.list(true)[0].id, JobId(11));
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     /// Crashes leaders between any two calls. Every job must finish as it would with one leader,

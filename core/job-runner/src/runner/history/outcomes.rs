@@ -1,90 +1,19 @@
 //! Keeps the outcome of a job that has left the history, for those who wait for it or depend on it.
 //!
 //! The job stays under its ID, its name and its idempotency key, and loses everything that can be
-//! large. The newest outcomes are as many as the queue admits jobs, so a sweep that fits into the
-//! queue can be collected. The same number of older ones is divided among the owners, so that a
-//! busy owner cannot displace all outcomes of the others.
+//! large.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_jobs::JobId;
-use caprock_jobs::record::Stored;
 use caprock_jobs::spec::{Service, Spec};
-use caprock_model::Millis;
 use caprock_model::sizes::truncated;
 
-use super::JOBS_MAX;
 use crate::job::{Job, Outcome, Run, Totals};
 
 /// A longer reason or message is shortened.
 const TEXT_BYTES: usize = 256;
 /// Labels that are larger than this together are dropped.
 const LABEL_BYTES: usize = 512;
-/// The fractions of the quota that the newest and the older outcomes may take.
-const NEWEST_DIVISOR: usize = 16;
-const OLDER_DIVISOR: usize = 64;
-
-/// When a job ended, and its ID.
-type Age = (Millis, JobId);
-
-/// The jobs that have only their outcome.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Outcomes {
-    /// Each with its owner and its size in bytes.
-    newest: BTreeMap<Age, (String, usize)>,
-    newest_bytes: usize,
-    /// By owner, each with its size in bytes.
-    older: BTreeMap<String, BTreeMap<Age, usize>>,
-    older_count: usize,
-    older_bytes: usize,
-}
-
-impl Outcomes {
-    pub fn add(&mut self, now: Millis, job: &Job) {
-        let runs = job.runs.iter().map(|run| run.encode().len());
-        let bytes = job.encode().len() + runs.sum::<usize>();
-        // The clock of the previous leader may have been ahead by any amount.
-        let age = (job.ended_at.unwrap_or(now).min(now), job.id);
-        self.newest.insert(age, (job.owner().into_owned(), bytes));
-        self.newest_bytes += bytes;
-    }
-
-    /// Removes the outcomes that exceed the limits, and returns their jobs.
-    pub fn evict(&mut self, count: usize, quota: usize) -> Vec<JobId> {
-        let mut evicted = Vec::new();
-        while (self.newest.len() > count || self.newest_bytes > quota / NEWEST_DIVISOR)
-            && let Some((age, (owner, bytes))) = self.newest.pop_first()
-        {
-            self.newest_bytes -= bytes;
-            let own = self.older.entry(owner.clone()).or_default();
-            own.insert(age, bytes);
-            self.older_count += 1;
-            self.older_bytes += bytes;
-            if own.len() > JOBS_MAX {
-                evicted.extend(self.remove_oldest(&owner));
-            }
-        }
-        while (self.older_count > count || self.older_bytes > quota / OLDER_DIVISOR)
-            && let Some((owner, _)) = self.older.iter().max_by_key(|(_, own)| own.len())
-        {
-            let owner = owner.clone();
-            evicted.extend(self.remove_oldest(&owner));
-        }
-        evicted
-    }
-
-    fn remove_oldest(&mut self, owner: &str) -> Option<JobId> {
-        let own = self.older.get_mut(owner)?;
-        let ((_, id), bytes) = own.pop_first()?;
-        if own.is_empty() {
-            self.older.remove(owner);
-        }
-        self.older_count -= 1;
-        self.older_bytes -= bytes;
-        Some(id)
-    }
-}
 
 impl Job {
     /// Returns what remains of a finished job. A single task keeps its last attempt, and so its

@@ -65,9 +65,6 @@ impl Jobs {
         more_jobs: usize,
         more_runs: usize,
     ) -> Result<(), Refusal> {
-        if more_jobs > 0 {
-            self.history.admit(owner)?;
-        }
         let (jobs, runs) = (self.occupancy.counted.len(), self.occupancy.runs);
         let own = self.occupancy.owners.get(owner);
         let (own_jobs, own_runs) = own.copied().unwrap_or_default();

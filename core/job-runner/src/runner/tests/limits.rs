@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::State;
-use caprock_jobs::{JobId, QueueLimits, check};
+use caprock_jobs::{QueueLimits, check};
 
 use super::service;
 use super::world::{World, spec};
@@ -30,7 +30,7 @@ fn longest_chain_fails_without_recursion_in_either_order() {
         world.elect();
         world.run(4);
         assert_eq!((world.started.len(), world.jobs.list(false).len()), (1, 0));
-        assert_eq!(world.jobs.list(true).len(), 1_000);
+        assert_eq!(world.jobs.list(true).len(), 5_000);
         // Besides the jobs and their runs, there are the common record and one row of totals.
         assert_eq!(world.records.len(), 2 + 2 * 10_000);
     }
@@ -69,9 +69,9 @@ fn full_queue_still_accepts_updates_and_skips_scheduled_runs() {
 }
 
 #[test]
-fn history_keeps_twenty_thousand_tasks() {
+fn history_keeps_fifty_thousand_tasks() {
     let mut world = World::new(&[]);
-    for (count, kept) in [(10_000, 1), (10_000, 2), (1, 2)] {
+    for (count, kept) in (1..=5).map(|kept| (10_000, kept)).chain([(1, 5)]) {
         let id = world.submit("array", "ok 1", |spec| spec.count = count);
         world.jobs.cancel(world.now, "array").unwrap();
         world.step();
@@ -191,47 +191,6 @@ fn owner_with_a_hundred_roles_leaves_some_for_others() {
     assert_eq!((0..200).filter(|role| submit("shop", *role)).count(), 100);
     assert_eq!((0..200).filter(|role| submit("blog", *role)).count(), 33);
     assert!(submit("shop", 0));
-}
-
-/// Submits an array of a team and cancels it.
-fn cancel_array(world: &mut World, team: &str, count: u32) -> Result<JobId, Refusal> {
-    let mut spec = in_team(team, "www");
-    spec.count = count;
-    let id = world.submit_all(vec![spec])?[0];
-    world.jobs.cancel(world.now, &id.to_string())?;
-    world.step();
-    Ok(id)
-}
-
-#[test]
-fn other_owners_displace_neither_a_recent_result_nor_an_equal_part_of_the_history() {
-    let mut world = World::new(&[]);
-    let small = cancel_array(&mut world, "blog", 1).unwrap();
-    let large = cancel_array(&mut world, "data", 10_000).unwrap();
-    let mistakes = [0; 3].map(|_| cancel_array(&mut world, "shop", 10_000).unwrap());
-    let kept = |world: &World| Vec::from_iter(world.jobs.list(true).iter().map(|it| it.id));
-    assert_eq!(kept(&world), [small, large, mistakes[1], mistakes[2]]);
-    world.elect();
-    world.run(590);
-    assert_eq!(kept(&world).len(), 4);
-    world.run(20);
-    assert_eq!(kept(&world), [small, mistakes[2]]);
-}
-
-#[test]
-fn recent_results_of_many_owners_are_bounded_by_refusing_jobs_for_a_while() {
-    let mut world = World::new(&[]);
-    let mut submit = |team: &str| {
-        let ids = world.submit_all(vec![in_team(team, "www"); 1_000]).ok()?;
-        for id in ids {
-            world.jobs.cancel(world.now, &id.to_string()).unwrap();
-        }
-        Some(())
-    };
-    assert_eq!((0..20).filter_map(|n| submit(&format!("t{n}"))).count(), 15);
-    world.run(610);
-    assert_eq!(world.jobs.list(true).len(), 1_000);
-    world.submit_all(vec![in_team("late", "www")]).unwrap();
 }
 
 #[test]

@@ -5,8 +5,23 @@ use caprock_jobs::view::{Filter, LogName, NoLog, State};
 use caprock_jobs::{JobId, QueueLimits};
 
 use super::world::{World, spec};
-use crate::runner::history::JOBS_MAX;
-use crate::runner::{Refusal, Submission};
+use crate::runner::history::JOBS_MIN;
+use crate::runner::{Action, Refusal, Submission};
+
+const QUEUE: QueueLimits = QueueLimits {
+    jobs: 2 * JOBS_MIN,
+    tasks: 100_000,
+};
+
+fn with_short_history(agents: &[u32]) -> World {
+    let mut world = World::new(agents);
+    world.jobs.set_queue_limits(QUEUE);
+    world
+}
+
+fn has_details(world: &World, id: JobId) -> bool {
+    !world.detail(id).details_expired
+}
 
 /// Submits jobs as a user, and cancels them.
 fn finish_jobs(world: &mut World, user: &str, count: usize) -> Vec<JobId> {
@@ -22,7 +37,7 @@ fn finish_jobs(world: &mut World, user: &str, count: usize) -> Vec<JobId> {
 
 #[test]
 fn outcome_serves_status_dependencies_and_keys_after_a_failover() {
-    let mut world = World::new(&[4]);
+    let mut world = with_short_history(&[4]);
     let mut good = spec("good", "ok 1");
     good.labels.insert("sweep".to_owned(), "7".to_owned());
     good.env.insert("A".to_owned(), "x".repeat(50_000).into());
@@ -36,7 +51,7 @@ fn outcome_serves_status_dependencies_and_keys_after_a_failover() {
     let ids = world.jobs.submit(world.now, submission.clone()).unwrap();
     world.run(10);
     let before = Vec::from_iter(ids.iter().map(|id| world.detail(*id)));
-    finish_jobs(&mut world, "me", JOBS_MAX);
+    finish_jobs(&mut world, "me", JOBS_MIN);
     world.elect();
 
     for (id, before) in ids.iter().zip(&before) {
@@ -72,29 +87,69 @@ fn outcome_serves_status_dependencies_and_keys_after_a_failover() {
 }
 
 #[test]
-fn outcomes_cover_the_queue_are_bounded_and_survive_a_busy_owner() {
-    let mut world = World::new(&[]);
-    let (jobs, tasks) = (1_500, 100_000);
-    world.jobs.set_queue_limits(QueueLimits { jobs, tasks });
-    let rare = finish_jobs(&mut world, "rare", JOBS_MAX + 1);
-    let mut sweep = Vec::new();
-    for _ in 0..4 {
-        sweep = finish_jobs(&mut world, "busy", jobs);
-    }
-    let is_known = |id: &JobId| world.jobs.state(*id).is_some();
-    assert!(sweep.iter().all(is_known) && rare.iter().all(is_known));
-    assert!(world.detail(rare[0]).details_expired);
-    let kept = rare.len() + JOBS_MAX + jobs * 3 / 2 + JOBS_MAX;
-    assert_eq!(world.jobs.jobs.len(), kept);
+fn outcomes_cover_the_queue_are_bounded_and_a_busy_owner_displaces_only_its_own_jobs() {
+    let mut world = with_short_history(&[]);
+    let rare = finish_jobs(&mut world, "rare", 200);
+    let sweeps = [0; 3].map(|_| finish_jobs(&mut world, "busy", QUEUE.jobs));
+    assert!(sweeps[2].iter().all(|id| world.jobs.state(*id).is_some()));
+    assert!(rare.iter().all(|id| has_details(&world, *id)));
+    assert_eq!(world.jobs.list(true).len(), JOBS_MIN);
+    assert_eq!(world.jobs.list(true)[200].id, sweeps[2][1_200]);
     let stored = world.records.keys().filter(|key| key.starts_with("job/"));
-    assert_eq!(stored.count(), kept);
+    assert_eq!([stored.count(), world.jobs.jobs.len()], [2 * QUEUE.jobs; 2]);
+}
+
+#[test]
+fn results_of_many_owners_never_keep_a_job_out() {
+    let mut world = World::new(&[]);
+    for user in 0..20 {
+        finish_jobs(&mut world, &format!("user{user}"), 800);
+    }
+    finish_jobs(&mut world, "late", 1);
+    assert_eq!(world.jobs.jobs.len(), 16_001);
+}
+
+#[test]
+fn older_successes_of_a_schedule_go_before_an_earlier_failure() {
+    let mut world = with_short_history(&[100]);
+    let failed = world.submit("nightly", "fail 1", |spec| spec.count = 4);
+    world.run_until_over(failed);
+    finish_jobs(&mut world, "me", JOBS_MIN - 21);
+    let schedule = world.submit("minutely", "ok 1", |spec| {
+        (spec.schedule, spec.overlap) = (Some("@yearly".to_owned()), Some(true));
+    });
+    for _ in 0..2 {
+        let runs = [0; 30].map(|_| world.act(schedule, Action::Run).unwrap());
+        world.run_until_over(runs[29]);
+        assert!(!has_details(&world, runs[9]) && has_details(&world, runs[10]));
+        world.elect();
+        world.jobs.set_queue_limits(QUEUE);
+    }
+    world.jobs.retry(failed, None, "").unwrap();
+}
+
+#[test]
+fn new_array_keeps_its_details_although_its_owner_is_the_largest() {
+    let mut world = with_short_history(&[]);
+    let mut finish = |user: &str, count| {
+        let id = world.submit("a", "ok 1", |it| {
+            (it.user, it.count) = (user.to_owned(), count)
+        });
+        world.jobs.cancel_id(world.now, id, false);
+        world.run(1);
+        id
+    };
+    let old = ["a", "b", "c", "d", "e"].map(|user| finish(user, 4_000));
+    let (large, report) = (finish("f", 7_000), finish("f", 1));
+    let kept = Vec::from_iter(world.jobs.list(true).iter().map(|it| it.id));
+    assert_eq!(kept, [old[2], old[3], old[4], large, report]);
 }
 
 #[test]
 fn no_outcome_is_kept_while_a_master_would_take_it_for_a_whole_job() {
-    let mut world = World::new(&[]);
+    let mut world = with_short_history(&[]);
     world.jobs.set_common_revision(7);
-    let ids = finish_jobs(&mut world, "me", JOBS_MAX + 1);
+    let ids = finish_jobs(&mut world, "me", JOBS_MIN + 1);
     assert_eq!(world.jobs.state(ids[0]), None);
     assert!(!world.records.contains_key("job/1"));
 }
