@@ -5,6 +5,7 @@ mod after;
 mod arrays;
 pub(super) mod assignments;
 mod names;
+mod overlap;
 mod private_locks;
 pub(super) mod submit;
 mod warnings;

@@ -22,6 +22,7 @@ mod limits;
 mod long_queues;
 mod losses;
 mod outcomes;
+mod overlap;
 mod owners;
 mod placement;
 mod preemption;

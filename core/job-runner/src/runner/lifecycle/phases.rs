@@ -149,6 +149,7 @@ impl Jobs {
         match how.filter(|_| !any || is_needless) {
             Some(how) => self.give_up_waiting(now, id, done, how),
             None => {
+                self.await_remaining_predecessors(id);
                 self.start_if_unblocked(now, id);
                 false
             }
@@ -172,6 +173,7 @@ impl Jobs {
                     self.changed.insert(Key::Job(id));
                     self.dependents.unlink(&mut self.jobs, id);
                     self.dependents.link(&mut self.jobs, id);
+                    self.await_remaining_predecessors(id);
                     self.start_if_unblocked(now, id);
                 }
                 Some(Err(how)) => {

@@ -6,8 +6,10 @@ use caprock_jobs::JobId;
 use caprock_jobs::spec::{Awaited, Spec};
 use caprock_model::team;
 
+use super::overlap::predecessors;
 use super::submit::invalid;
-use crate::job::{Dependency, Job, Phase, Readiness};
+use crate::job::{Dependency, Phase, Readiness};
+use crate::runner::mode::Mode;
 use crate::runner::{JobTable, Refusal};
 
 /// The jobs of a submission, which can wait for each other.
@@ -17,6 +19,7 @@ pub(crate) struct Siblings<'a> {
     /// The positions of the jobs, by qualified name.
     pub positions: &'a BTreeMap<String, Vec<usize>>,
     pub principal: Option<&'a str>,
+    pub mode: &'a Mode,
 }
 
 impl Siblings<'_> {
@@ -54,7 +57,11 @@ impl JobTable {
     fn resolve(&self, at: usize, siblings: &Siblings<'_>) -> Result<Vec<Dependency>, Refusal> {
         let Siblings { specs, ids, .. } = *siblings;
         let spec = &specs[at];
-        let mut found = self.namesakes(spec, siblings.principal, specs[..at].iter().zip(ids));
+        let named = &siblings.positions[&spec.qualified_name()];
+        let earlier = named[..named.partition_point(|other| *other < at)].iter();
+        let earlier = earlier.rev().map(|other| (ids[*other], &specs[*other]));
+        let earlier = earlier.chain(self.namesakes(spec, siblings.principal, JobId::MAX));
+        let mut found = predecessors(spec, earlier, siblings.mode);
         for (name, awaited) in spec.awaited() {
             let any = matches!(awaited, Awaited::Any | Awaited::Failure);
             let unless_succeeded = awaited == Awaited::Failure;
@@ -96,44 +103,6 @@ impl JobTable {
             });
         }
         Ok(found)
-    }
-
-    /// Returns the batch jobs of the same name that a job must not overlap with, including the
-    /// `earlier` ones of its submission.
-    pub(crate) fn namesakes<'a>(
-        &'a self,
-        spec: &Spec,
-        principal: Option<&str>,
-        earlier: impl Iterator<Item = (&'a Spec, &'a JobId)>,
-    ) -> Vec<Dependency> {
-        let is_exclusive = spec.overlap == Some(false) && spec.is_batch();
-        let is_singleton = spec.slurm.as_ref().is_some_and(|it| it.singleton);
-        if !is_exclusive && !is_singleton {
-            return Vec::new();
-        }
-        // Those who share the default team must not be able to hold up each other's jobs.
-        let is_own = |job: &Job| {
-            spec.team().is_some()
-                || job.spec.user == spec.user
-                || job.principal.as_deref() == principal
-        };
-        let open = self.named(&spec.qualified_name());
-        let open = open.filter(|job| !job.phase.is_finished() && is_own(job));
-        let all = open.map(|job| (&*job.spec, &job.id)).chain(earlier);
-        let same = all.filter(|(other, _)| {
-            let is_same = match is_exclusive {
-                true => other.name == spec.name,
-                false => other.slurm_name() == spec.slurm_name() && other.user == spec.user,
-            };
-            is_same && other.team() == spec.team() && other.is_batch()
-        });
-        let dependency = |(_, job): (&Spec, &JobId)| Dependency {
-            job: *job,
-            any: true,
-            unless_succeeded: false,
-            readiness: None,
-        };
-        same.map(dependency).collect()
     }
 }
 

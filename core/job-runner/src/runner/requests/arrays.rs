@@ -151,9 +151,7 @@ impl Jobs {
                 "must not overlap with job {other} of the same schedule: wait for that job"
             )));
         }
-        let principal = job.principal.as_deref();
-        let namesakes = (self.jobs).namesakes(&job.spec, principal, std::iter::empty());
-        if let Some(other) = namesakes.first() {
+        if let Some(other) = self.predecessors_of(job, JobId::MAX).first() {
             let text = format!(
                 "is a singleton: wait for job {} of the same name",
                 other.job

@@ -96,6 +96,7 @@ impl Jobs {
             specs: &specs,
             ids: &ids,
             positions: &positions,
+            mode: &self.mode,
             principal: principal.as_deref(),
         })?;
         let mut jobs = Vec::new();
