@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_jobs::spec::Spec;
 use caprock_model::Role;
 use caprock_model::account::{self, Share, Work};
+use caprock_model::team::Teams;
 use caprock_proto::mesos::v1::FrameworkInfo;
 
 use super::requests::submit::invalid;
@@ -15,6 +16,7 @@ use crate::runner::registry::framework_info;
 /// The role of jobs that specify no role.
 const DEFAULT_ROLE: &str = "jobs";
 /// The shared limit of the roles that unfinished jobs name. A round compares all for each run.
+/// The roles that an administrator has given to teams do not count, but their subroles do.
 const ROLES_MAX: usize = 100;
 
 #[derive(Clone, Debug, Default)]
@@ -85,7 +87,7 @@ impl Roles {
     /// Checks that the masters allow the roles of a submission, and that its owners may add them.
     pub(crate) fn check(
         &self,
-        jobs: &JobTable,
+        (jobs, teams): (&JobTable, &Teams),
         specs: &[Spec],
         principal: Option<&str>,
     ) -> Result<(), Refusal> {
@@ -95,15 +97,19 @@ impl Roles {
             if let Some(text) = self.problem(spec) {
                 return Err(invalid(spec, "role", text));
             }
-            let all = all.get_or_insert_with(|| named_roles(jobs));
+            if is_assigned(teams, role) {
+                continue;
+            }
+            let all = all.get_or_insert_with(|| counted_roles(jobs.unfinished(), teams));
             let used = all.len();
-            if !all.insert(role.clone()) {
+            if !all.insert(role.as_str()) {
                 continue;
             }
             let owner = account::owner(spec.team(), principal, &spec.user);
-            let own = by_owner
-                .entry(owner)
-                .or_insert_with_key(|owner| number_of_roles(jobs, owner));
+            let own = by_owner.entry(owner).or_insert_with_key(|owner| {
+                let own = jobs.unfinished().filter(|job| job.owner() == *owner);
+                counted_roles(own, teams).len()
+            });
             let share = Share {
                 own: *own,
                 used,
@@ -165,8 +171,18 @@ fn named_roles(jobs: &JobTable) -> BTreeSet<String> {
     specs.filter_map(|spec| spec.role.clone()).collect()
 }
 
-fn number_of_roles(jobs: &JobTable, owner: &str) -> usize {
-    let own = jobs.unfinished().filter(|job| job.owner() == owner);
-    let specs = own.flat_map(Job::specs);
-    BTreeSet::from_iter(specs.filter_map(|spec| spec.role.as_ref())).len()
+fn is_assigned(teams: &Teams, role: &str) -> bool {
+    let team = teams.get(teams.of_role(role));
+    team.is_some_and(|team| team.roles.iter().any(|it| it == role))
+}
+
+/// Returns the roles of some jobs that count towards the limit.
+fn counted_roles<'a>(jobs: impl Iterator<Item = &'a Job>, teams: &Teams) -> BTreeSet<&'a str> {
+    let mut roles = BTreeSet::new();
+    roles.extend(
+        jobs.flat_map(Job::specs)
+            .filter_map(|it| it.role.as_deref()),
+    );
+    roles.retain(|role| !is_assigned(teams, role));
+    roles
 }

@@ -1,5 +1,6 @@
 //! `GET /secrets`, `PUT /secrets/NAME` and `DELETE /secrets/NAME`. No route returns a value.
 
+mod count;
 pub(crate) mod token_keys;
 
 use std::sync::Arc;
@@ -14,8 +15,7 @@ use caprock_master_keys::secrets::{SecretError, SecretStore, admit_size, cipher,
 use caprock_master_state::audit::{self, Requester};
 use caprock_master_state::machine::Leading;
 use caprock_master_state::secret_names::named;
-use caprock_model::account::{self, Share, Work};
-use caprock_model::team;
+use caprock_model::{account, team};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret, SecretRecord};
@@ -31,8 +31,6 @@ use crate::api::{
 
 /// The maximum size of a value. Every master keeps all secrets in memory.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
-/// The limit that all owners share.
-const SECRETS_MAX: usize = 1_000;
 /// How long a list waits for the job runner. Secrets must be listable without it.
 const RUNNER_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_TLS: &str = "the masters do not run with --tls require, so anybody who can reach them or \
@@ -259,15 +257,7 @@ impl Request {
         let secrets = &*self.secrets;
         let owner = account::of_secret(name, self.caller.principal().unwrap_or_default());
         let owners = named(registry).map(|it| account::of_secret(&it.name, &it.principal));
-        let (used, limit) = (named(registry).count(), SECRETS_MAX);
-        let own = owners.filter(|other| *other == owner).count();
-        if !(Share { own, used, limit }).fits(1, Work::New) {
-            let text = format!(
-                "The owner '{owner}' has {own} of the cluster's {used} secrets, which is its share \
-                 of the limit of {limit}: delete one"
-            );
-            return Err(refuse(StatusCode::CONFLICT, text));
-        }
+        count::admit(&owner, owners).map_err(|it| refuse(StatusCode::CONFLICT, it.0))?;
         admit_size(secrets, registry, &owner, size)
     }
 

@@ -138,7 +138,7 @@ impl Jobs {
     /// Checks a finished job like a new one, and returns the phase in which it continues.
     fn check_reopening(&self, job: &Job) -> Result<Phase, Refusal> {
         self.roles.check(
-            &self.jobs,
+            (&self.jobs, &self.teams),
             std::slice::from_ref(&*job.spec),
             job.principal.as_deref(),
         )?;

@@ -88,7 +88,8 @@ impl Jobs {
             positions.entry(spec.qualified_name()).or_default().push(at);
         }
         let ids = self.assign_ids(&specs, &positions)?;
-        self.roles.check(&self.jobs, &specs, principal.as_deref())?;
+        self.roles
+            .check((&self.jobs, &self.teams), &specs, principal.as_deref())?;
         self.services
             .check_routes(&self.jobs, &self.teams, &specs)?;
         self.schedules.check_zones(&specs)?;

@@ -210,7 +210,7 @@ impl Jobs {
         }
         check_assignments(&spec, &self.teams)?;
         self.roles
-            .check(&self.jobs, std::slice::from_ref(&spec), None)?;
+            .check((&self.jobs, &self.teams), std::slice::from_ref(&spec), None)?;
         self.sizes
             .take_to_change(&self.jobs[&id], &self.live, &spec, Change::NewVersion)?;
         (self.services.volumes).hand_over(job, (&spec, role), &mut self.changed);

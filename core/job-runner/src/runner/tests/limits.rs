@@ -1,10 +1,12 @@
 //! Tests each documented limit at its maximum and one above it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::State;
 use caprock_jobs::{QueueLimits, check};
+use caprock_model::team::{Team, Teams};
 
 use super::service;
 use super::world::{World, spec};
@@ -178,6 +180,36 @@ fn users_of_a_team_have_one_share_of_the_queue() {
     world.submit_all(vec![in_team("shop", "ann"); 6]).unwrap();
     assert!(world.submit_all(vec![in_team("shop", "ben")]).is_err());
     world.submit_all(vec![in_team("blog", "ann")]).unwrap();
+}
+
+#[test]
+fn thousand_teams_have_jobs_in_their_own_roles_and_leave_the_shared_ones_free() {
+    let (mut world, mut teams, mut specs) = (World::new(&[]), Teams::default(), Vec::new());
+    let in_role = |team: &str, role| Spec {
+        role: Some(role),
+        ..in_team(team, "www")
+    };
+    for name in (0..1_000).map(|n| format!("lab{n}")) {
+        specs.push(in_role(&name, name.clone()));
+        let roles = vec![name.clone()];
+        teams.insert(
+            &Team {
+                name,
+                roles,
+                ..Team::default()
+            }
+            .to_record(),
+        );
+    }
+    world.jobs.set_teams(&Arc::new(teams));
+    world.submit_all(specs).unwrap();
+    let subroles = |count| {
+        (0..count)
+            .map(|n| in_role("lab0", format!("lab0/{n}")))
+            .collect()
+    };
+    assert!(world.submit_all(subroles(101)).is_err());
+    world.submit_all(subroles(100)).unwrap();
 }
 
 #[test]
