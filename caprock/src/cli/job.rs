@@ -268,7 +268,7 @@ pub struct UpdateFlags {
     /// New priority; higher values go first
     #[arg(long, allow_negative_numbers = true)]
     pub priority: Option<i32>,
-    /// New time limit of each task; running tasks get a shorter limit, but not a longer one
+    /// New time limit of each task; only an administrator can extend that of running tasks
     #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
     pub time_limit: Option<Span>,
 }

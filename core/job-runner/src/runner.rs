@@ -120,6 +120,7 @@ pub struct Jobs {
     pub(crate) roles: roles::Roles,
     pub(crate) sizes: limits::sizes::Sizes,
     limits: QueueLimits,
+    extensions: limits::extensions::Extensions,
     pub(crate) teams: Arc<Teams>,
     pub(crate) secrets: services::secrets::SecretVersions,
 

@@ -311,6 +311,7 @@ impl Session {
         let (view, registry) = (cluster.view(), cluster.registry());
         self.agents.refresh(&mut self.jobs, (&registry, &view), now);
         self.jobs.follow_quarantine(&registry);
+        self.jobs.repeat_extensions(&view);
         self.pings = self.watch.round(&mut self.jobs, &view, now);
     }
 

@@ -1,7 +1,7 @@
 //! What connected agents send as their HTTP user agent: their Caprock version, whether they limit
 //! the memory of every task, and which parts of the confinement they provide.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use caprock_model::Confinement;
@@ -60,15 +60,26 @@ impl AgentVersions {
     /// Returns whether the agent at an address can rename a volume. Agents up to 0.5.0 would look
     /// for its data under the new name.
     pub fn renames_volumes(&self, address: &str) -> bool {
-        self.at(address).is_some_and(|version| {
-            let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
-            numbers.take(2).ge([0, 6])
-        })
+        self.at(address)
+            .is_some_and(|version| is_at_least(&version, [0, 6]))
+    }
+
+    /// Returns the addresses of the connected agents that cannot extend the time limit of a task.
+    pub fn with_fixed_time_limits(&self) -> BTreeSet<String> {
+        let is_old = |it: &Weak<str>| it.upgrade().is_some_and(|it| !is_at_least(&it, [0, 7]));
+        let versions = self.lock();
+        let old = versions.iter().filter(|(_, version)| is_old(version));
+        old.map(|(address, _)| address.clone()).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Weak<str>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_at_least(version: &str, release: [u32; 2]) -> bool {
+    let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
+    numbers.take(2).ge(release)
 }
 
 fn value_in<'a>(user_agent: &'a str, prefix: &str) -> Option<&'a str> {

@@ -190,7 +190,7 @@ class Jobs(_Blocking):
     ) -> int:
         """Gives a batch job another priority or time limit.
 
-        Running tasks get a shorter limit, but not a longer one; the `notes` of the status say so.
+        Only an administrator can give running tasks more time; the `notes` of the status say so.
         """
         fields = {"priority": priority, "time_limit": time_limit}
         return self._caller.run(self._requests.act(job, "update", fields, if_revision))

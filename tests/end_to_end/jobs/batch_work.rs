@@ -56,6 +56,25 @@ async fn program_is_warned_and_then_saves_its_work_at_the_time_limit() -> Result
 }
 
 #[tokio::test]
+async fn running_task_outlives_the_limit_that_an_update_has_extended() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    job(
+        &cluster,
+        &["submit", "--command=sleep 24", "--time-limit=20s"],
+    );
+    caprock_tests::eventually("a running task", async || {
+        let status = job(&cluster, &["status", "1"]);
+        (status["state"] == "running")
+            .then_some(())
+            .ok_or(status.to_string())
+    })
+    .await;
+    job(&cluster, &["update", "1", "--time-limit=1h"]);
+    job(&cluster, &["wait", "1", "--deadline=90secs"]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn retry_appends_to_the_output_in_the_working_directory() -> Result<()> {
     let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
     let command = "echo out $#; echo err >&2; test -e again || { touch again; exit 1; }";

@@ -2,6 +2,8 @@
 
 use caprock_model::DurationMs;
 use caprock_model::exit::{ExitReport, Intervention};
+use caprock_proto::caprock::session::ExtendTimeLimit;
+use caprock_proto::caprock::session::order::Order;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
@@ -310,6 +312,34 @@ fn task_of_a_job_is_warned_once_and_can_save_its_work_but_still_fails() {
     let seen = statuses(&rig.exited(&container, 0));
     assert_eq!(states(&seen), [TaskState::TaskFailed]);
     assert_eq!(seen[0].reason(), Reason::MaxCompletionTimeReached);
+}
+
+#[test]
+fn extended_task_is_warned_again_and_keeps_its_longest_limit_after_a_restart() {
+    let (mut rig, mut runner) = (AgentRig::attached(), framework());
+    runner.id = Some("caprock-jobs-1".into());
+    (runner.name, runner.principal) = ("jobs".to_owned(), None);
+    let effects = rig.launch_of(runner, with_warning(), true);
+    let container = launches(&effects).remove(0).container;
+    rig.started(&container);
+    let extend = |limit_ms| {
+        Order::ExtendTimeLimit(ExtendTimeLimit {
+            framework_id: "caprock-jobs-1".to_owned(),
+            task_id: "t".to_owned(),
+            limit_ms,
+        })
+    };
+    let warning = [(container.clone(), Signal::Warn)];
+    assert_eq!(signals(&rig.advance(6_000)), warning);
+    rig.order(extend(20_000));
+    assert_eq!(signals(&rig.advance(9_999)), []);
+    assert_eq!(signals(&rig.advance(1)), warning);
+    let mut effects = rig.order(extend(20_000));
+    effects.extend(rig.order(extend(15_000)));
+    effects.extend(rig.restart(alive));
+    effects.extend(rig.advance(3_899));
+    assert_eq!(signals(&effects), []);
+    assert_eq!(signals(&rig.advance(1)), [(container, Signal::Terminate)]);
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //!   edits ──► Request ──► change (definitions before and after) ──► judge ──► Permit ──► Jobs
 //! ```
 
+mod administrators;
 mod change;
 mod drains;
 mod edits;

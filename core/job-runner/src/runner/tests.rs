@@ -2,6 +2,7 @@
 
 mod access;
 mod accounting;
+mod administrators;
 mod arrays;
 mod bookings;
 mod canaries;

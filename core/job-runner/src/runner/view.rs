@@ -203,7 +203,11 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
         return trouble;
     }
     if job.is_on_hold && job.phase != Phase::Cancelling {
-        return format!("on hold until 'caprock job release {}'", job.id);
+        let release = format!("'caprock job release {}'", job.id);
+        return match &job.held_by {
+            Some(name) => format!("on hold until an administrator runs {release}; held by {name}"),
+            None => format!("on hold until {release}"),
+        };
     }
     let blockers = || {
         let describe = |id: &JobId| match job.awaited_readiness(*id) {

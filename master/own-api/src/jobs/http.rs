@@ -184,6 +184,7 @@ impl Request {
             precondition,
             key,
             sender,
+            ..Edit::default()
         })
     }
 

@@ -1,6 +1,8 @@
 //! The requests that change jobs. Each is authorized and carried out in one step of the runner, so
 //! nothing can change in between.
 
+use std::collections::BTreeSet;
+
 use caprock_access::Action as AclAction;
 use caprock_jobs::JobId;
 use caprock_jobs::api::{Affected, Cancelled, Precondition, Submitted};
@@ -25,6 +27,8 @@ pub struct Edit {
     pub key: String,
     /// The job whose token the request has.
     pub sender: Option<JobId>,
+    /// The addresses of the agents whose release cannot extend a time limit.
+    pub old_agents: BTreeSet<String>,
 }
 
 /// Each edit fails with a [`Rejection`], and has then changed nothing.
@@ -130,6 +134,7 @@ impl Guarded<'_> {
         edit: &Edit,
     ) -> Result<Affected, Rejection> {
         let principal = self.judge().rights.principal();
+        let judge = self.judge();
         let mut jobs = self.permit(Request::Act(id, action))?;
         let versions = jobs.jobs.get(&id).map(Job::version_numbers);
         jobs.preconditions()
@@ -156,8 +161,12 @@ impl Guarded<'_> {
                 _ => {}
             }
         }
+        if !is_retry && judge.manages_queue() {
+            let warning = jobs.act_as_administrator(now, (id, action), judge, edit);
+            answer.warning = warning.map(str::to_owned);
+        }
         if matches!(action, Action::Update(it) if it.time_limit.is_some()) {
-            answer.warning = jobs.jobs[&id].note_on_earlier_limits();
+            answer.warning = (answer.warning).or_else(|| jobs.jobs[&id].note_on_earlier_limits());
         }
         if let Action::Rollback(requested) = action
             && let Some((version, original)) = jobs.deployed_version(id)

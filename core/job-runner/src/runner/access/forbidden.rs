@@ -101,6 +101,11 @@ pub enum Forbidden {
          keep the count until the update is complete"
     )]
     GrowthOfPrevious(Box<Forbidden>),
+    #[error(
+        "Not authorized to release the job, because the administrator '{0}' has put it on hold: \
+         ask an administrator to release it"
+    )]
+    Held(String),
     #[error(transparent)]
     Denied(Denial),
 }

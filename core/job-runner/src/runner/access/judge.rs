@@ -54,12 +54,22 @@ impl Judge<'_> {
                 self.check_dependencies(jobs, specs)?;
                 self.check_dns_names(jobs, specs)?;
             }
+            Request::Act(id, crate::runner::Action::Release) if !self.manages_queue() => {
+                if let Some(name) = jobs.jobs.get(&id).and_then(|job| job.held_by.clone()) {
+                    return Err(Forbidden::Held(name).into());
+                }
+            }
             Request::Administer(action) if !self.rights.allows(action, None) => {
                 return Err(Forbidden::Denied(self.rights.denial(action, None)).into());
             }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Returns whether the caller is an administrator of the queue.
+    pub(super) fn manages_queue(&self) -> bool {
+        self.rights.allows(Action::UpdateJobQueue, None)
     }
 
     pub(super) fn sees(&self, spec: &Spec) -> bool {

@@ -86,7 +86,7 @@ impl Jobs {
                 self.review_run(now, id, index);
             }
             self.review_uncounted_failure(now, id);
-            self.enforce_shortened_limit(now, id);
+            self.review_time_limits(now, id);
             self.wake_service(id);
             self.settle(now, id);
         }

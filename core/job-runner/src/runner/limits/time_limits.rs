@@ -1,6 +1,6 @@
 //! The time limits of batch jobs: what their team allows, and limits that change while tasks run.
 //!
-//! An agent enforces the limit with which a task was launched, and cannot be given another. If the
+//! An agent enforces the limit with which a task was launched, or a later extension of it. If the
 //! limit of the job has become shorter, the runner stops the task itself. That follows from the job
 //! and the task alone, so a new leader continues it.
 
@@ -48,7 +48,8 @@ impl Job {
             count => format!("{count} running tasks keep their"),
         };
         Some(format!(
-            "{tasks} time limit of {earlier}; a longer limit applies only to tasks that start later"
+            "{tasks} time limit of {earlier}; a longer limit applies only to tasks that start \
+             later, unless an administrator sets it"
         ))
     }
 
@@ -125,8 +126,14 @@ pub(crate) fn within_team_limits(mut spec: Spec, teams: &Teams) -> Spec {
 }
 
 impl Jobs {
+    /// Applies the limits that have changed since the tasks of a job were launched.
+    pub(crate) fn review_time_limits(&mut self, now: Millis, id: JobId) {
+        self.send_extensions(id);
+        self.enforce_shortened_limit(now, id);
+    }
+
     /// Stops the tasks that have reached a shortened limit, and arranges to be called for the next.
-    pub(crate) fn enforce_shortened_limit(&mut self, now: Millis, id: JobId) {
+    fn enforce_shortened_limit(&mut self, now: Millis, id: JobId) {
         let job = &self.jobs[&id];
         let deadline = |(_, index): &(JobId, Index)| {
             let run = job.runs.get(index.position())?;

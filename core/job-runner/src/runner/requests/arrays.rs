@@ -192,6 +192,7 @@ impl Jobs {
         (job.phase, job.ended_at) = (phase, None);
         job.reason.clear();
         job.timeline.cancelled_by = None;
+        job.is_on_hold = job.held_by.is_some();
         // The deployment that it has waited for may have failed, and been corrected since.
         for dependency in &mut job.after {
             let service = self.jobs.get(&dependency.job);

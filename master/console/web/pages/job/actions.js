@@ -48,7 +48,7 @@ function update(job) {
   const { priority = 0, time_limit } = job.spec;
   confirm({
     title: `Update ${qualified(job)}`,
-    text: "Running tasks get a shorter time limit, but not a longer one.",
+    text: "Only an administrator can give running tasks more time.",
     fields: [
       field(
         "Priority",

@@ -93,9 +93,12 @@ impl Request {
 
     /// Carries out an action. The caller is authorized before an invalid body is reported.
     async fn act(&self, Target { job, precondition }: Target, action: Answer<Action>) -> Acted {
-        let edit = self.edit(precondition)?;
+        let mut edit = self.edit(precondition)?;
         let id = self.job_to_change(job).await?;
         let action = action?;
+        if matches!(action, Action::Update(_)) {
+            edit.old_agents = self.master.agent_versions.with_fixed_time_limits();
+        }
         self.change(move |jobs, now| {
             let answer = jobs.act(now, id, action, &edit)?;
             Ok((vec![Audited::action(action, id)], answer))

@@ -36,7 +36,10 @@ impl Jobs {
             let text = format!("has no tasks left to start: see 'caprock job status {id}'");
             return Err(job.conflict(&text));
         }
-        self.requeue(id, |job| job.is_on_hold = is_on_hold);
+        self.requeue(id, |job| {
+            job.is_on_hold = is_on_hold;
+            job.held_by.take_if(|_| !is_on_hold);
+        });
         Ok(())
     }
 
@@ -62,7 +65,7 @@ impl Jobs {
             }
             check_time_limit(&spec).map_err(|it| invalid(&spec, it.field, it.text))?;
             check_team_maximum(&spec, &self.teams)?;
-            // The next review of the tasks applies a shorter limit to them.
+            // The next review of the tasks applies the limit to them.
             self.hosts.have_changed = true;
         } else if amendment.priority.is_none() {
             let text = "the update names neither it nor 'time_limit': set one of them";
