@@ -66,6 +66,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("job rollback", "to wait if-revision"),
     ("job run", "idempotency-key wait if-revision"),
     ("job scale", "wait if-revision"),
+    ("job status", "all"),
     ("job submit", "dry-run"),
     ("job update", "priority time-limit if-revision"),
     ("job wait", "deadline"),

@@ -2,6 +2,7 @@
 
 mod batch_work;
 mod commands;
+mod large_queues;
 mod scripts;
 
 use std::collections::BTreeMap;

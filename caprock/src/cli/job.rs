@@ -70,6 +70,9 @@ pub enum JobCommand {
         /// Job ID or name
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         job: String,
+        /// List all tasks of a large array; JSON always has all
+        #[arg(long)]
+        all: bool,
         #[command(flatten)]
         query: QueryFlags,
     },

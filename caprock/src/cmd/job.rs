@@ -45,6 +45,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the leader may hold a request. With an election it must fit into the 15 seconds that
 /// the client gives a master to respond.
 const BLOCK_SECONDS: u32 = 9;
+/// A command that waits for an array needs only the first failed task, for its output.
+const AWAITED_RUNS: usize = 1;
 
 pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
     let waits = match &flags.command {
@@ -96,7 +98,7 @@ fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
             query,
             // Variables such as CAPROCK_USER are meant for submissions.
         } => list::run(*all, submitter.as_deref(), &filter.typed, query),
-        JobCommand::Status { job, query } => status::run(job, query),
+        JobCommand::Status { job, all, query } => status::run(job, *all, query),
         JobCommand::Logs(flags) => logs::run(flags),
         JobCommand::Cancel {
             jobs,
@@ -297,20 +299,41 @@ impl Client {
         self.get(&path_of(job)).await
     }
 
+    /// Returns a job with at most this many runs of an array, and its entity tag. With the tag of
+    /// an earlier response, it waits for a change.
+    async fn excerpt(
+        &self,
+        job: &str,
+        runs: usize,
+        tag: Option<HeaderValue>,
+    ) -> anyhow::Result<(Vec<u8>, Option<HeaderValue>)> {
+        let whole = match tag {
+            Some(_) => format!("{}?wait={BLOCK_SECONDS}", path_of(job)),
+            None => self.in_team(&path_of(job)).await?,
+        };
+        let separator = if whole.contains('?') { '&' } else { '?' };
+        let path = format!("{whole}{separator}runs={runs}");
+        let answer = match Box::pin(self.operator.get_tagged(&path, tag.clone())).await {
+            // An older leader does not know the parameter.
+            Err(ClientError::Status { status: 400, .. }) => {
+                Box::pin(self.operator.get_tagged(&whole, tag)).await
+            }
+            other => other,
+        };
+        let (body, tag) = answer.map_err(plain)?;
+        Ok((body.into(), tag))
+    }
+
     /// Returns a job with its entity tag. A leader that sends none cannot wait for a change.
     async fn tagged_detail(&self, job: &str) -> anyhow::Result<(Detail, Option<HeaderValue>)> {
-        let path = self.in_team(&path_of(job)).await?;
-        let (body, tag) = self.operator.get_tagged(&path, None).await.map_err(plain)?;
+        let (body, tag) = self.excerpt(job, AWAITED_RUNS, None).await?;
         Ok((read(&body)?, tag))
     }
 
     /// Waits until a job may no longer have this entity tag.
     async fn changed(&self, job: JobId, tag: HeaderValue) -> anyhow::Result<()> {
-        let path = format!("/jobs/{job}?wait={BLOCK_SECONDS}");
-        self.operator
-            .get_tagged(&path, Some(tag))
-            .await
-            .map_err(plain)?;
+        self.excerpt(&job.to_string(), AWAITED_RUNS, Some(tag))
+            .await?;
         Ok(())
     }
 }

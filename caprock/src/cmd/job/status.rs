@@ -6,10 +6,13 @@ use caprock_jobs::view::{Detail, JobKind, RunState, Summary, Task, VolumeSummary
 use caprock_model::Millis;
 use serde::Serialize;
 
-use super::{Client, last_output, list, name_of, timeline};
+use super::{Client, last_output, list, name_of, read, timeline};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Fact, Format, Row, first_paragraph};
+
+/// The number of tasks of an array that the table has without `--all`.
+const ROWS_MAX: usize = 50;
 
 /// A task, and the host name of its agent.
 #[derive(Serialize)]
@@ -99,9 +102,12 @@ impl Row for VolumeRow {
     }
 }
 
-pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
+pub fn run(job: &str, all: bool, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
-    let detail = block_on(client.detail(job))??;
+    let detail = match all || flags.output == Format::Json {
+        true => block_on(client.detail(job))??,
+        false => read(&block_on(client.excerpt(job, ROWS_MAX, None))??.0)?,
+    };
     if flags.output == Format::Json {
         output::print_one(&detail)?;
         return Ok(ExitCode::SUCCESS);
@@ -116,6 +122,11 @@ pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     if !rows.is_empty() {
         output::write_out(b"\n")?;
         output::print(Format::Table, &rows, "tasks")?;
+        let (shown, count) = (rows.len(), detail.spec.count as usize);
+        if detail.summary.kind == JobKind::Batch && shown < count {
+            let text = format!("{shown} of {count} tasks are shown; --all lists the others\n");
+            output::write_out(text.as_bytes())?;
+        }
     }
     timeline::print(&detail)?;
     let volumes: Vec<VolumeRow> = detail.volumes.iter().cloned().map(VolumeRow).collect();

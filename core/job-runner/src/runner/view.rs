@@ -1,5 +1,6 @@
 //! Builds the responses of `GET /jobs` from the state of the runner, for one reader.
 
+mod excerpt;
 pub(super) mod explain;
 mod filter;
 mod log;
@@ -63,14 +64,27 @@ impl Jobs {
     /// # Errors
     /// There is no such job.
     pub fn detail(&self, text: &str) -> Result<Detail, Refusal> {
-        self.detail_for(Reader::Cluster, text)
+        self.detail_for(Reader::Cluster, text, None)
     }
 
-    pub(crate) fn detail_for(&self, reader: Reader<'_>, text: &str) -> Result<Detail, Refusal> {
+    /// With `runs_max`, a batch job shows no more runs than that, and only their attempts.
+    pub(crate) fn detail_for(
+        &self,
+        reader: Reader<'_>,
+        text: &str,
+        runs_max: Option<usize>,
+    ) -> Result<Detail, Refusal> {
         let id = self.find(text)?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(text.to_owned()))?;
         let explainer = Explainer::new(self).for_reader(reader);
+        let excerpt = runs_max.and_then(|max| excerpt::of(job, max, &explainer));
+        let (runs, timeline) = excerpt.unwrap_or_else(|| {
+            (
+                tasks(job, &explainer),
+                timeline::timeline(job.attempts(), &explainer),
+            )
+        });
         Ok(Detail {
             summary: summary(job, &explainer),
             framework_id: self.framework_id(),
@@ -80,8 +94,8 @@ impl Jobs {
             revision: self.preconditions().revision(id),
             details_expired: job.expired.is_some(),
             spec: (*job.spec).clone(),
-            runs: tasks(job, &explainer),
-            timeline: timeline::timeline(job, &explainer),
+            runs,
+            timeline,
             cancelled_by: job.timeline.cancelled_by.clone(),
             rollout: job.is_service().then(|| rollout(job)),
             history: history(job),

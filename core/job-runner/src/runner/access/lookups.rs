@@ -235,7 +235,15 @@ impl Visible<'_> {
     /// # Errors
     /// The job does not exist.
     pub fn detail(&self) -> Result<Detail, Refusal> {
-        (self.jobs).detail_for(Reader::Caller(self.rights), &self.id.to_string())
+        self.excerpt(None)
+    }
+
+    /// Works like [`Self::detail`], but limits the runs of a batch job.
+    ///
+    /// # Errors
+    /// The job does not exist.
+    pub fn excerpt(&self, runs_max: Option<usize>) -> Result<Detail, Refusal> {
+        (self.jobs).detail_for(Reader::Caller(self.rights), &self.id.to_string(), runs_max)
     }
 
     /// Adds the job's place in the queue to its summary.

@@ -280,3 +280,24 @@ fn older_masters_prevent_changes_of_single_tasks() {
     assert!(cancel(&mut world, id, "1").contains("older release"));
     assert!(retry(&mut world, id, None).contains("older release"));
 }
+
+#[test]
+fn excerpt_prefers_failed_and_running_tasks_and_counts_all() {
+    let mut world = World::new(&[3]);
+    let id = world.submit("sweep", "ok 100", |spec| spec.count = 50);
+    world.run(2);
+    world.finish("sweep.1.0.1");
+    world.crash("sweep.1.2.1");
+    world.run(3);
+    for (max, expected) in [(0, &[][..]), (1, &[2]), (5, &[1, 2, 3, 4, 5])] {
+        let excerpt = super::access::by(&mut world, "ops", |jobs, _| {
+            jobs.find("sweep").unwrap().excerpt(Some(max)).unwrap()
+        });
+        assert_eq!(
+            Vec::from_iter(excerpt.runs.iter().map(|it| it.index.0)),
+            expected
+        );
+        assert_eq!(excerpt.timeline.len(), max.min(1));
+        assert_eq!(excerpt.summary.tasks, world.detail(id).summary.tasks);
+    }
+}

@@ -54,8 +54,11 @@ pub(super) fn visible(cause: &Cause, explainer: &Explainer<'_>) -> Cause {
 
 /// Returns the newest attempts, oldest first. Successes are left out before the others, so that
 /// they do not hide the few failures of a large array.
-pub(super) fn timeline(job: &Job, explainer: &Explainer<'_>) -> Vec<Attempt> {
-    let mut shown: Vec<&Ended> = job.attempts().collect();
+pub(super) fn timeline<'a>(
+    attempts: impl Iterator<Item = &'a Ended>,
+    explainer: &Explainer<'_>,
+) -> Vec<Attempt> {
+    let mut shown: Vec<&Ended> = attempts.collect();
     if shown.len() > SHOWN_MAX {
         let is_success = |it: &Ended| it.cause.reason == EndReason::Completed;
         shown.select_nth_unstable_by_key(SHOWN_MAX, |it| (is_success(it), Reverse(it.ended_at)));

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{JobName, Request};
-use crate::api::{self, Answer, Json, NoQuery, Path, Query, Tagged};
+use crate::api::{self, Answer, Json, Path, Query, Tagged};
 use crate::jobs::limits;
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -33,6 +33,13 @@ pub(crate) struct ListQuery {
     limit: Option<NonZeroUsize>,
     /// The ID of the last job of the previous page.
     after: Option<JobId>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct ShowQuery {
+    /// The maximum number of a batch job's `runs`, of which failed and running ones are preferred.
+    runs: Option<usize>,
 }
 
 impl Request {
@@ -75,7 +82,7 @@ impl Request {
     pub async fn show(
         self,
         Path(JobName { job }): Path<JobName>,
-        _: Query<NoQuery>,
+        Query(ShowQuery { runs }): Query<ShowQuery>,
     ) -> Answer<Tagged<Detail>> {
         let name = self.qualify(job);
         // The outlook changes with other jobs, and is expensive. Without it in the tag, thousands
@@ -83,7 +90,7 @@ impl Request {
         let is_waiting = self.parts.headers.contains_key(IF_NONE_MATCH);
         let read = self.ask(move |jobs, _| {
             let job = jobs.find(&name)?;
-            let detail = job.detail()?;
+            let detail = job.excerpt(runs)?;
             let summary = (!is_waiting).then(|| job.with_outlook(detail.summary.clone()));
             Ok((detail, summary.filter(|it| it.position.is_some())))
         });
