@@ -59,7 +59,7 @@ use crate::faults::{self, Fault};
 use crate::job::{Job, Phase};
 pub use dry_run::drain::{Availability, Displaced, Fate};
 pub use lifecycle::reconcile::KnownTask;
-pub use limits::sizes::{Write, split_write};
+pub use limits::sizes::{SUBMISSION_BYTES_MAX, Write, split_write};
 use outbox::Outbox;
 pub use queue::backfill_memory::Booking;
 pub(crate) use queue::estimates::Learnt;

@@ -5,6 +5,7 @@
 
 mod change;
 mod logs;
+mod oversized;
 mod read;
 mod submit;
 mod tasks;

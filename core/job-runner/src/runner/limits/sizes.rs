@@ -17,7 +17,7 @@ use crate::runner::{JobTable, Jobs, Refusal, runs_of};
 
 /// The maximum size of one submission. It is written as one entry, in which a service takes twice
 /// its size.
-const SUBMISSION_BYTES_MAX: usize = 24 << 20;
+pub const SUBMISSION_BYTES_MAX: usize = 24 << 20;
 /// A step takes no further requests once it has accepted this much.
 const STEP_BYTES: usize = 2 << 20;
 /// A step launches no further tasks once it has launched this much. The others wait for the next

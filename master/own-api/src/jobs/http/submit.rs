@@ -18,7 +18,7 @@ use caprock_model::Protection;
 use caprock_model::team::{self, Teams};
 use caprock_process::json_keys;
 
-use super::{Request, rejected};
+use super::{Request, oversized, rejected};
 use crate::api::{Answer, Body, Condition, Json, MayCreate, NoQuery, Query, State};
 use crate::jobs::actions::Audited;
 use crate::jobs::{limits, networks};
@@ -33,6 +33,7 @@ type Definitions = Body<Either<Spec, Vec<Spec>>>;
 impl Request {
     /// Parses a submission, and makes the checks that do not need the runner's state.
     async fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
+        oversized::check(body, self.master.config.admission.max_queued_jobs)?;
         let mut specs = specs(body)?;
         self.keep_users(&mut specs).await?;
         let judge = Judge {
@@ -172,7 +173,7 @@ fn warning_about_output(teams: &Teams, spec: &Spec) -> Option<String> {
     })
 }
 
-fn invalid(text: impl Into<String>) -> Box<Reply> {
+pub(super) fn invalid(text: impl Into<String>) -> Box<Reply> {
     Box::new(problem::mark(
         ErrorCode::InvalidJob,
         reply::bad_request(text),
