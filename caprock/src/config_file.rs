@@ -127,6 +127,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
             // An inherited key would make every later submission look like a repetition.
             Some("idempotency-key") => argument,
             Some("index") if selects_tasks(&verb) => argument,
+            // A variable that is meant for submissions must not select the jobs to cancel.
+            Some("submitter" | "state" | "user" | "name") if verb == "cancel" => argument,
             // The `explain` verbs that hide this flag also refuse it.
             Some("framework") if argument.is_hide_set() => argument,
             // For `dev`, `--masters` is a count and `--tls` is a switch. Their environment

@@ -16,7 +16,8 @@ a key in the TOML file that `--config` names. A flag overrides the environment, 
 file. An empty value counts as unset. Flags may be spelled as in Mesos (`--work_dir`).
 
 Some flags ignore the environment, because an inherited value would do harm. They include `--port`,
-`--watch`, `--idempotency-key`, `--index` of `job cancel` and `job retry`, `--masters` where it is a
+`--watch`, `--idempotency-key`, `--index` of `job cancel` and `job retry`, the filters of
+`job cancel`, `--masters` where it is a
 count, `--tls` of `dev`, and all flags of `context`.
 ";
 

@@ -79,10 +79,19 @@ pub enum JobCommand {
     /// Print the output of a job's tasks
     Logs(LogsFlags),
     /// Cancel jobs and kill their tasks
+    ///
+    /// With filters instead of IDs or names, it cancels the unfinished jobs that 'caprock job list'
+    /// shows with the same filters, including services and schedules.
     Cancel {
         /// Job IDs or names; ID_INDEX, such as 17_2, is one task of an array
-        #[arg(required = true, value_parser = NonEmptyStringValueParser::new())]
+        #[arg(required_unless_present_any = FILTERS, conflicts_with_all = FILTERS)]
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
         jobs: Vec<String>,
+        /// Select the jobs whose current definition this principal or its jobs have submitted
+        #[arg(long, value_name = "PRINCIPAL", value_parser = NonEmptyStringValueParser::new())]
+        submitter: Option<String>,
+        #[command(flatten)]
+        filter: ListFilter,
         /// Cancel only the tasks with these indexes, such as 2 or 1,3,7-20; the others continue
         #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES")]
         index: Option<IndexSet>,
@@ -219,14 +228,19 @@ pub enum JobCommand {
 
 #[derive(Debug, Default, Args)]
 pub struct ListFilter {
-    /// List only the jobs in these states, including finished ones
+    /// Select the jobs in these states
     #[arg(long = "state", value_delimiter = ',', value_name = "STATE,...")]
     #[arg(value_parser = PossibleValuesParser::new(STATES))]
     pub states: Vec<String>,
-    /// List only the jobs that run as this user; see also --submitter
+    /// Select the jobs that run as this user; see also --submitter
     #[arg(long)]
     pub user: Option<String>,
+    /// Select all jobs with this name in your team, or with NAME@TEAM in another
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    pub name: Option<String>,
 }
+
+const FILTERS: [&str; 4] = ["submitter", "states", "user", "name"];
 
 const STATES: [&str; 8] = [
     "blocked",

@@ -102,10 +102,18 @@ fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         JobCommand::Logs(flags) => logs::run(flags),
         JobCommand::Cancel {
             jobs,
+            submitter,
+            filter,
             index,
             condition,
             query,
-        } => cancel::run(jobs, index.as_ref(), condition, query),
+        } => cancel::run(
+            jobs,
+            (submitter.as_deref(), filter),
+            index.as_ref(),
+            condition,
+            query,
+        ),
         JobCommand::Retry {
             target,
             index,

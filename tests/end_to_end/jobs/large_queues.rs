@@ -1,10 +1,14 @@
 //! The commands for large arrays and for many jobs.
 
+use std::process::Command;
+
 use anyhow::Result;
 use caprock_tests::Cluster;
+use caprock_tests::process::binary;
+use serde_json::json;
 
 use crate::cli::caprock;
-use crate::jobs::job;
+use crate::jobs::{job, try_job};
 
 #[tokio::test]
 async fn only_the_table_of_a_large_array_is_shortened() -> Result<()> {
@@ -19,5 +23,44 @@ async fn only_the_table_of_a_large_array_is_shortened() -> Result<()> {
     assert!(short.contains("50 of 300 tasks are shown"), "{short}");
     assert!(table(&["--all"])?.lines().count() > 300);
     assert_eq!(job(&cluster, &["status", "1"])["runs"][299]["index"], 299);
+    Ok(())
+}
+
+#[tokio::test]
+async fn cancel_takes_the_filters_of_list_but_not_from_the_environment() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    for (name, user) in [
+        ("fit", "ann"),
+        ("fit", "ann"),
+        ("fit", "ben"),
+        ("plot", "ann"),
+    ] {
+        job(
+            &cluster,
+            &["submit", "--command=true", "--name", name, "--user", user],
+        );
+    }
+    let mut bare = Command::new(binary());
+    bare.args(["job", "cancel", "--masters", &cluster.addresses()]);
+    assert_eq!(
+        bare.env("CAPROCK_USER", "ann").output()?.status.code(),
+        Some(2)
+    );
+    assert!(
+        !try_job(&cluster, &["cancel", "1", "--user=ben"])
+            .status
+            .success()
+    );
+    for (filters, cancelled) in [
+        (["--name=fit", "--state=running"], json!([])),
+        (["--name=fit", "--submitter=ann"], json!([])),
+        (["--name=fit", "--user=ann"], json!([2, 1])),
+        (["--state=queued", "--state=cancelled"], json!([4, 3])),
+    ] {
+        assert_eq!(
+            job(&cluster, &["cancel", filters[0], filters[1]]),
+            cancelled
+        );
+    }
     Ok(())
 }

@@ -1,8 +1,10 @@
 //! `caprock job cancel`: cancels each of several jobs, even if another one fails.
 
+use std::cmp::Reverse;
 use std::process::ExitCode;
 
 use anyhow::ensure;
+use caprock_client::ClientError;
 use caprock_jobs::JobId;
 use caprock_jobs::api::{Cancelled, ChangedTasks};
 use caprock_jobs::spec::IndexSet;
@@ -14,7 +16,7 @@ use serde_json::json;
 use super::retry::name_tasks;
 use super::{Client, encoded, list, name_of, path_of};
 use crate::cli::QueryFlags;
-use crate::cli::job::Condition;
+use crate::cli::job::{Condition, ListFilter};
 use crate::output::{self, Format};
 use crate::{block_on, connection};
 
@@ -35,17 +37,31 @@ impl Answer {
 
 pub fn run(
     jobs: &[String],
+    (submitter, filter): (Option<&str>, &ListFilter),
     indexes: Option<&IndexSet>,
     condition: &Condition,
     flags: &QueryFlags,
 ) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
+    let has_filters = jobs.is_empty();
+    let jobs = &match has_filters {
+        true => in_order(block_on(list::select(&client, false, submitter, filter))??),
+        false => jobs.to_vec(),
+    }[..];
+    if jobs.is_empty() {
+        eprintln!("no unfinished job matches");
+    }
     let (mut answers, mut failures) = (Vec::new(), 0);
     block_on(async {
         for job in jobs {
             match cancel(&client, condition, job, indexes).await {
                 Ok(answer) => answers.push(answer),
                 Err(error) if jobs.len() == 1 => return Err(error),
+                // Each of thousands of further requests would wait for its timeout.
+                Err(error) if has_filters && is_outage(&error) => {
+                    let (done, all) = (answers.len(), jobs.len());
+                    return Err(error.context(format!("cancelled only {done} of {all} jobs")));
+                }
                 Err(error) => {
                     failures += 1;
                     let text = format!("cannot cancel '{job}': {:#}", connection::explain(error));
@@ -73,6 +89,19 @@ pub fn run(
         jobs.len()
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the IDs of the unfinished jobs. Waiting and newer ones are first, so that they do not
+/// start in place of those that are cancelled.
+fn in_order(mut jobs: Vec<Summary>) -> Vec<String> {
+    jobs.retain(|job| !job.state.is_finished());
+    jobs.sort_by_key(|job| (!job.is_scheduled(), job.tasks.running > 0, Reverse(job.id)));
+    jobs.iter().map(|job| job.id.to_string()).collect()
+}
+
+fn is_outage(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<ClientError>();
+    error.is_some_and(|it| it.access_problem().is_none())
 }
 
 fn describe(answers: &[Answer]) -> String {
@@ -164,7 +193,7 @@ async fn report_namesakes(client: &Client, jobs: &[String]) -> anyhow::Result<()
         if let Some(other) = others.first() {
             eprintln!(
                 "note: other unfinished jobs named '{}' were not cancelled: {}, such as job {}. \
-                 Cancel them by ID",
+                 Cancel them by ID, or all with --name",
                 output::visible(&name),
                 others.len(),
                 other.id

@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use caprock_jobs::view::{JobKind, State, Summary};
-use caprock_model::Millis;
+use caprock_model::{Millis, team};
 use serde::Serialize;
 
-use super::{Client, encoded};
+use super::{Client, encoded, name_of};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::cli::job::ListFilter;
@@ -76,31 +76,54 @@ pub fn time_until(at: Millis) -> String {
 pub fn run(
     all: bool,
     submitter: Option<&str>,
-    ListFilter { states, user }: &ListFilter,
+    filter: &ListFilter,
     flags: &QueryFlags,
 ) -> anyhow::Result<ExitCode> {
+    let ListFilter { states, user, name } = filter;
     let all = all || !states.is_empty();
-    let conditions = [("submitter", submitter), ("user", user.as_deref())];
-    let conditions = conditions.into_iter();
-    let conditions = conditions.filter_map(|(name, it)| Some(format!("{name}={}", encoded(it?))));
-    let conditions = conditions.chain(states.iter().map(|it| format!("state={it}")));
-    let mut query: Vec<String> = conditions.collect();
-    let what = match (all, query.is_empty()) {
+    let is_whole = states.is_empty() && user.is_none() && name.is_none() && submitter.is_none();
+    let what = match (all, is_whole) {
         (true, true) => "jobs",
         (true, false) => "matching jobs",
         (false, true) => "unfinished jobs; --all also shows finished ones",
         (false, false) => "matching unfinished jobs; --all also shows finished ones",
     };
-    query.extend(all.then(|| "all".to_owned()));
-    let path = format!("/jobs?{}", query.join("&"));
-    let client = Client::new(&flags.target);
-    let mut jobs: Vec<Summary> = block_on(client.get(path.trim_end_matches('?')))??;
-    // Older masters ignore these conditions.
-    jobs.retain(|job| user.as_ref().is_none_or(|user| *user == job.user));
-    jobs.retain(|job| states.is_empty() || states.iter().any(|it| it == word(job.state)));
+    let jobs = block_on(select(&Client::new(&flags.target), all, submitter, filter))??;
     let rows: Vec<JobRow> = jobs.into_iter().map(JobRow).collect();
     output::print(flags.output, &rows, what)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the jobs that meet all conditions.
+pub async fn select(
+    client: &Client,
+    all: bool,
+    submitter: Option<&str>,
+    ListFilter { states, user, name }: &ListFilter,
+) -> anyhow::Result<Vec<Summary>> {
+    let name = match name {
+        Some(name) => Some(team::resolve(name, client.team().await?)),
+        None => None,
+    };
+    let conditions = [
+        ("submitter", submitter),
+        ("user", user.as_deref()),
+        ("name", name.as_deref()),
+    ];
+    let conditions = conditions.into_iter();
+    let conditions = conditions.filter_map(|(name, it)| Some(format!("{name}={}", encoded(it?))));
+    let conditions = conditions.chain(states.iter().map(|it| format!("state={it}")));
+    let query = Vec::from_iter(conditions.chain(all.then(|| "all".to_owned())));
+    let path = format!("/jobs?{}", query.join("&"));
+    let mut jobs: Vec<Summary> = client.get(path.trim_end_matches('?')).await?;
+    // Older masters ignore these conditions.
+    jobs.retain(|job| {
+        user.as_ref().is_none_or(|user| *user == job.user)
+            && name.as_ref().is_none_or(|name| *name == name_of(job))
+            && (submitter.is_none() || job.principal.is_some())
+            && (states.is_empty() || states.iter().any(|it| it == word(job.state)))
+    });
+    Ok(jobs)
 }
 
 /// Returns the state, with the word that `caprock status` and the console have for a service in
