@@ -29,6 +29,8 @@ pub struct Member {
     pub registry: Registry,
     /// The job runner, while this member leads.
     pub runner: Option<Box<Runner>>,
+    /// The states that the standby of its job runner has seen.
+    pub followed: Vec<Registry>,
     /// The length of the applied log.
     pub applied: usize,
     /// The length of the log on disk.
@@ -59,6 +61,7 @@ impl Member {
             leader,
             registry,
             runner: None,
+            followed: Vec::new(),
             applied: 0,
             stored: 0,
             snapshot: None,
@@ -83,6 +86,7 @@ impl Member {
     pub fn forget(&mut self) {
         self.office = None;
         self.runner = None;
+        self.followed.clear();
         self.waiting.clear();
         self.answered_at = 0;
         self.timers.clear();
@@ -131,6 +135,9 @@ impl World {
             if index.is_multiple_of(7) {
                 let state = &mut self.members[member];
                 state.leader.stand_by(&state.registry);
+                if state.runner.is_none() && !self.case.job_requests.is_empty() {
+                    state.followed.push(state.registry.clone());
+                }
             }
             self.runner_sees_entry(member);
             self.snapshot_if_due(member);

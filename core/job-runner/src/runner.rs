@@ -11,7 +11,7 @@
 //! | `history` | which finished jobs keep their details, and the usage totals |
 //! | [`access`], `requests`, `limits` | who may ask for a change, its effect, and how much fits |
 //! | `lifecycle` | status updates, evictions, retries and dependencies |
-//! | `recovery` | loading the records, and the quarantine after a restore |
+//! | `recovery` | loading the records, a follower's standby, and the quarantine after a restore |
 //! | `view`, `dry_run` | what a reader sees, and what a request would do |
 //! | `registry` | reads the leader's tasks, and its contact with agents |
 //! | `table`, `roles`, `clock`, `mode` | the jobs, their roles, the time, the available features |
@@ -66,6 +66,7 @@ pub(crate) use queue::estimates::Learnt;
 pub(crate) use queue::fairness::Average;
 pub use queue::outlook::{Obstacle, Outlook};
 pub use recovery::load::RestoreError;
+pub use recovery::standby::Standby;
 pub use requests::actions::Action;
 pub use requests::submit::{Refusal, Submission};
 pub(crate) use services::{FormerVolumes, VolumeBinding};
@@ -109,6 +110,7 @@ pub struct Jobs {
     fairness: queue::fairness::Fairness,
     ledger: Ledger,
     downtime: recovery::downtime::Downtime,
+    prepared: recovery::prepared_tasks::PreparedTasks,
 
     hosts: Hosts,
     pub(crate) queue: queue::Queue,
@@ -309,7 +311,8 @@ impl Jobs {
         }
     }
 
-    /// Adds a job to `jobs` and to the indexes that do not depend on other jobs.
+    /// Adds a job to `jobs` and to the indexes that do not depend on other jobs. A standby
+    /// reverses this in `unload`.
     fn insert(&mut self, job: Job) {
         self.roles.note(&job);
         if !job.phase.is_finished() {

@@ -157,6 +157,7 @@ impl Session {
         requests: impl IntoIterator<Item = impl FnOnce(&mut Jobs, Millis) -> T>,
         events: impl IntoIterator<Item = Arc<Event>>,
     ) -> Vec<T> {
+        self.jobs.discard_prepared();
         self.jobs.set_teams(cluster.registry().teams());
         (self.jobs.secrets).set(cluster.registry().secrets_by_name());
         self.adopt_after_restore(now, cluster);
@@ -326,7 +327,6 @@ impl Session {
                 .roles
                 .set_subscribed(known.info.roles.iter().cloned());
         }
-        let tasks = registry::tasks_of(&registry, &framework);
-        self.jobs.reconcile(now, tasks);
+        self.jobs.reconcile_with(now, &registry);
     }
 }

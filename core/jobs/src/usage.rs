@@ -155,6 +155,11 @@ impl Ledger {
         self.rows.insert(slot, totals);
     }
 
+    /// Drops a row whose record was deleted.
+    pub fn unload(&mut self, slot: &Slot) {
+        self.rows.remove(slot);
+    }
+
     /// Returns the rows that have to be written or deleted.
     pub fn take_changed(&mut self) -> BTreeSet<Slot> {
         std::mem::take(&mut self.changed)

@@ -45,12 +45,14 @@ impl Registry {
         let old = old.map_or(&[][..], |value| value);
         self.ledger
             .exchange_job_record(&record.key, old, &record.value);
+        let key: Arc<str> = record.key.as_str().into();
+        self.journal.note_job_record(&key);
         match record.value.is_empty() {
             true => self.jobs.remove_mut(record.key.as_str()),
             false => {
                 // Copy the value, because decoded bytes keep the whole entry in memory.
                 let value = Bytes::copy_from_slice(&record.value);
-                self.jobs.insert_mut(record.key.as_str().into(), value);
+                self.jobs.insert_mut(key, value);
                 true
             }
         };

@@ -36,6 +36,7 @@ pub(crate) struct Journal {
     agents: Pages<AgentId>,
     frameworks: Pages<FrameworkId>,
     tasks: Pages<(FrameworkId, TaskId)>,
+    job_records: Pages<Arc<str>>,
     rules: u64,
     /// Identifies the journal across clones. A restored registry gets a new origin, and its
     /// sequence numbers restart.
@@ -48,6 +49,7 @@ impl Journal {
             agents: Pages::new(),
             frameworks: Pages::new(),
             tasks: Pages::new(),
+            job_records: Pages::new(),
             rules: 1,
             origin: Arc::default(),
         }
@@ -63,6 +65,10 @@ impl Journal {
 
     pub fn note_task(&mut self, framework: &FrameworkId, task: &TaskId) {
         self.tasks.push(&(framework.clone(), task.clone()));
+    }
+
+    pub fn note_job_record(&mut self, key: &Arc<str>) {
+        self.job_records.push(key);
     }
 
     pub fn note_rules(&mut self) {
@@ -98,6 +104,28 @@ impl Registry {
             true => now.agents.since(then.agents.next),
             false => None,
         }
+    }
+
+    /// Returns at least the keys of the job records that differ from those of `earlier`. If the
+    /// journal does not reach back to that state, all records are compared.
+    pub fn job_record_changes_since(&self, earlier: &Self) -> BTreeSet<Arc<str>> {
+        let (now, then) = (&self.journal, &earlier.journal);
+        if Arc::ptr_eq(&now.origin, &then.origin)
+            && let Some(keys) = now.job_records.since(then.job_records.next)
+        {
+            return keys;
+        }
+        let (mut keys, mut old) = (BTreeSet::new(), earlier.jobs.iter().peekable());
+        for record in &self.jobs {
+            while let Some((key, _)) = old.next_if(|it| it.0 < record.0) {
+                keys.insert(Arc::clone(key));
+            }
+            if old.next_if_eq(&record).is_none() {
+                keys.insert(Arc::clone(record.0));
+            }
+        }
+        keys.extend(old.map(|(key, _)| Arc::clone(key)));
+        keys
     }
 
     /// Returns the active tasks that were added, changed or removed since `earlier`, or `None` if

@@ -7,6 +7,7 @@ mod gangs;
 mod planning;
 mod receipts;
 mod runner;
+mod standby;
 mod teams;
 mod updates;
 mod user;

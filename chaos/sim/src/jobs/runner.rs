@@ -78,12 +78,12 @@ impl World {
             return;
         }
         let state = &mut self.members[member];
-        let records = state.registry.job_records();
-        let records = records.map(|(key, value)| (key, &value[..]));
         let now = state.process.clock.read(self.now);
-        let mut jobs = match Jobs::restore(now, records) {
+        let followed = std::mem::take(&mut state.followed);
+        let cluster = Cluster(&state.registry, &state.leader);
+        let mut jobs = match super::standby::promote(now, &followed, &cluster) {
             Ok(jobs) => jobs,
-            Err(error) => return self.fail(property::JOBS, error.to_string()),
+            Err(error) => return self.fail(property::JOBS, error),
         };
         jobs.configure("user", None);
         let ticks = |count: i64| DurationMs(count * self.case.pace.tick());

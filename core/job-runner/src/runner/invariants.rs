@@ -32,6 +32,7 @@ impl Jobs {
                 expect(!is_queued || (is_open && !job.phase.is_finished()), &text);
                 let must_wait = is_open && job.phase == Phase::Active && !job.is_service();
                 let must_wait = must_wait && !self.quarantine.blocks(job);
+                let must_wait = must_wait && !self.prepared.has_run(id, index);
                 let text = || format!("run {index} of job {id} is open but not queued");
                 expect(!must_wait || is_queued, &text);
             }

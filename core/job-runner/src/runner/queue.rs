@@ -196,6 +196,17 @@ impl Queue {
         changed.insert(Key::Learnt(name));
     }
 
+    /// Sets or forgets a duration that another master has measured.
+    pub fn set_learnt(&mut self, jobs: &JobTable, name: &str, learnt: Option<estimates::Learnt>) {
+        if self.estimates.get(name).is_some() != learnt.is_some() {
+            self.regroup(jobs, name, learnt.is_some());
+        }
+        match learnt {
+            Some(learnt) => self.estimates.restore(name.to_owned(), learnt),
+            None => self.estimates.forget(name),
+        }
+    }
+
     /// Regroups the ready jobs of a name whose measured duration is new, or was forgotten.
     fn regroup(&mut self, jobs: &JobTable, name: &str, is_measured: bool) {
         for batch in self.batch.values_mut() {

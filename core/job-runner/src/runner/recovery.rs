@@ -3,4 +3,6 @@
 pub(super) mod downtime;
 mod last_known;
 pub(super) mod load;
+pub(super) mod prepared_tasks;
 pub(super) mod quarantine;
+pub(super) mod standby;

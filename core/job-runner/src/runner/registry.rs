@@ -43,62 +43,75 @@ pub(crate) fn framework_info(id: &str, user: &str, roles: Vec<String>) -> Framew
     }
 }
 
-/// Returns all tasks of the framework that the registry remembers. A task whose terminal status has
-/// not been forwarded yet counts as live, because the runner will still receive that status.
-pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> {
+/// Returns the tasks of the framework that the registry remembers, except for some active ones. A
+/// task whose terminal status has not been forwarded yet counts as live, because the runner will
+/// still receive that status.
+pub fn tasks_except(
+    registry: &Registry,
+    framework: &FrameworkId,
+    mut is_skipped: impl FnMut(&Arc<Task>) -> bool,
+) -> Vec<KnownTask> {
     let Some(framework) = registry.framework(framework) else {
         return Vec::new();
     };
-    let known = |task: &Arc<Task>, state: TaskState| {
-        let agent = registry.agent(&task.agent_id);
-        let is = |state| move |status: &&PackedStatus| status.state() == state;
-        let running = task.statuses.iter().find(is(TaskState::TaskRunning));
-        // Health checks overwrite the RUNNING status, so STARTING has the better start time.
-        let starting = task.statuses.iter().find(is(TaskState::TaskStarting));
-        let since = running.and_then(|running| starting.unwrap_or(running).timestamp);
-        let last = task.statuses.last();
-        let terminal = last.filter(|last| is_terminal(last.state()));
-        let terminal = terminal.map(PackedStatus::whole);
-        let terminal = terminal.as_ref();
-        let cause = |status| {
-            operator_kill(framework, task, status).unwrap_or_else(|| Cause::reported(status))
-        };
-        KnownTask {
-            info: Arc::new(task.info.whole()),
-            agent: caprock_jobs::timeline::Agent {
-                id: task.agent_id.to_string(),
-                address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
-            },
-            state,
-            message: match terminal {
-                Some(status) => timeline::describe(status),
-                None => last.map(PackedStatus::message).unwrap_or_default(),
-            },
-            exit: terminal.map(ExitReport::read).unwrap_or_default(),
-            cause: terminal.map(cause).unwrap_or_default(),
-            launched_at: task.launched_at,
-            ended_at: terminal
-                .and_then(|it| it.timestamp)
-                .map(Millis::from_seconds_f64),
-            running_since: since.map(Millis::from_seconds_f64),
-            healthy: last.and_then(|last| last.healthy),
-            has_lost_launch: registry
-                .quarantine()
-                .is_some_and(|it| it.has_lost_launch(task)),
-        }
-    };
-    let live = framework.tasks.values().map(|task| {
-        match task.kill.is_some() && !is_terminal(task.state) {
+    let known = |task: &Arc<Task>, state| known_task(registry, framework, task, state);
+    let live = framework.tasks.values().filter(|task| !is_skipped(task));
+    let live = live.map(
+        |task| match task.kill.is_some() && !is_terminal(task.state) {
             true => known(task, TaskState::TaskKilling),
             false => known(task, task.state),
-        }
-    });
+        },
+    );
     let unreachable = framework.unreachable_tasks.values();
     let unreachable = unreachable.map(|task| known(task, TaskState::TaskUnreachable));
     let completed = framework.completed_tasks.iter();
     let completed = completed.filter(|task| is_terminal(task.state));
     let completed = completed.map(|task| known(task, task.state));
     live.chain(unreachable).chain(completed).collect()
+}
+
+/// Decodes a task, which the runner should take to be in this state.
+pub(crate) fn known_task(
+    registry: &Registry,
+    framework: &Framework,
+    task: &Task,
+    state: TaskState,
+) -> KnownTask {
+    let agent = registry.agent(&task.agent_id);
+    let is = |state| move |status: &&PackedStatus| status.state() == state;
+    let running = task.statuses.iter().find(is(TaskState::TaskRunning));
+    // Health checks overwrite the RUNNING status, so STARTING has the better start time.
+    let starting = task.statuses.iter().find(is(TaskState::TaskStarting));
+    let since = running.and_then(|running| starting.unwrap_or(running).timestamp);
+    let last = task.statuses.last();
+    let terminal = last.filter(|last| is_terminal(last.state()));
+    let terminal = terminal.map(PackedStatus::whole);
+    let terminal = terminal.as_ref();
+    let cause =
+        |status| operator_kill(framework, task, status).unwrap_or_else(|| Cause::reported(status));
+    KnownTask {
+        info: Arc::new(task.info.whole()),
+        agent: caprock_jobs::timeline::Agent {
+            id: task.agent_id.to_string(),
+            address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
+        },
+        state,
+        message: match terminal {
+            Some(status) => timeline::describe(status),
+            None => last.map(PackedStatus::message).unwrap_or_default(),
+        },
+        exit: terminal.map(ExitReport::read).unwrap_or_default(),
+        cause: terminal.map(cause).unwrap_or_default(),
+        launched_at: task.launched_at,
+        ended_at: terminal
+            .and_then(|it| it.timestamp)
+            .map(Millis::from_seconds_f64),
+        running_since: since.map(Millis::from_seconds_f64),
+        healthy: last.and_then(|last| last.healthy),
+        has_lost_launch: registry
+            .quarantine()
+            .is_some_and(|it| it.has_lost_launch(task)),
+    }
 }
 
 /// Returns the cause of a task's end, if an operator has killed it or one of its sidecars.

@@ -133,6 +133,13 @@ impl Schedules {
             .extend(job.started_by.map(|parent| (parent, job.id)));
     }
 
+    /// Reverses [`Self::note_run`].
+    pub fn forget_run(&mut self, job: &Job) {
+        if let Some(parent) = job.started_by {
+            self.runs.remove(&(parent, job.id));
+        }
+    }
+
     /// Records the result of a job in the schedule that has started it, if there is one. There it
     /// outlives the history.
     pub fn note_result(&mut self, id: JobId, jobs: &mut JobTable, changed: &mut Changed) {

@@ -40,6 +40,7 @@ mod secrets;
 mod sequences;
 mod sizes;
 mod stacks;
+mod standby;
 mod teams;
 mod time_zones;
 mod timeline;

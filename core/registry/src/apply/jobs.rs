@@ -41,6 +41,19 @@ mod tests {
     }
 
     #[test]
+    fn changed_records_are_found_with_and_without_the_journal() {
+        let mut cluster = Cluster::new();
+        cluster.done(write(&[("a", "1"), ("c", "1"), ("d", "1"), ("e", "1")]));
+        let before = cluster.registry.clone();
+        cluster.done(write(&[("a", ""), ("b", "1"), ("c", "2"), ("e", "")]));
+        let restored = Registry::restore(cluster.registry.chunks()).unwrap();
+        for registry in [&cluster.registry, &restored] {
+            let keys = Vec::from_iter(registry.job_record_changes_since(&before));
+            assert_eq!(keys.concat(), "abce");
+        }
+    }
+
+    #[test]
     fn job_records_are_written_replaced_and_removed_atomically() {
         let mut cluster = Cluster::new();
         let empty = cluster.registry.digest();

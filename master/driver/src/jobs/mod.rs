@@ -13,6 +13,7 @@
 mod handle;
 mod last_known;
 mod session;
+mod standby;
 mod time_zones;
 mod waiters;
 
@@ -107,6 +108,7 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
     let mut requests = requests.0;
     let mut leadership = master.store.leadership();
     let mut last_failure: Option<Failure> = None;
+    let mut follower = standby::Follower::default();
     loop {
         let now = leadership.borrow_and_update().clone();
         let (term, serial) = match now {
@@ -122,6 +124,9 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
                     biased;
                     changed = leadership.changed() => if changed.is_err() { return },
                     late = requests.recv() => if late.is_none() { return },
+                    () = tokio::time::sleep(standby::INTERVAL), if master.config.job_runner => {
+                        follower.follow(&master.published.registry_to_keep());
+                    }
                 }
                 continue;
             }
@@ -135,8 +140,10 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
         let load = &master.jobs.load;
         let disabled = mode != Mode::Enabled;
         load.disabled.store(disabled, Ordering::Relaxed);
+        let standby = std::mem::take(&mut follower).standby;
         let ended = contain_panics(async {
-            let mut session = Session::new(&master, (term, serial), mode, after.as_ref()).await?;
+            let mut session =
+                Session::new(&master, (term, serial), mode, after.as_ref(), standby).await?;
             session.run(&mut leadership, &mut requests).await
         });
         let ended = Box::pin(ended).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_job_runner::session::{self, Intervals};
-use caprock_job_runner::{Jobs, RestoreError, Write};
+use caprock_job_runner::{Jobs, RestoreError, Standby, Write};
 use caprock_jobs::{QueueLimits, Record};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
 use caprock_master_state::events;
@@ -21,6 +21,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
 
+use super::standby::has_jobs;
 use super::{Answer, RunnerContext, Work, time_zones};
 use crate::{Answer as CallAnswer, EventStream};
 
@@ -108,6 +109,7 @@ impl<'a> Session<'a> {
         (term, serial): (u64, u64),
         mode: Mode,
         after: Option<&Failure>,
+        standby: Box<Standby>,
     ) -> Result<Self, Failure> {
         if matches!(after, Some(Failure::Unknown(_))) {
             // This empty write ensures that any earlier write of this term has been applied or
@@ -117,11 +119,11 @@ impl<'a> Session<'a> {
         let registry = master.published.registry_to_keep();
         let records = registry.job_records();
         let (now, records) = (clock::now(), records.map(|(key, value)| (key, &value[..])));
-        let mut jobs = match mode {
-            Mode::Enabled => Jobs::restore(now, records)?,
-            Mode::Disabled => Jobs::restore_disabled(now, records, DISABLED.to_owned()),
-            Mode::Crashed(_) => Jobs::restore_disabled(now, records, CRASHED.to_owned()),
-        };
+        let mut jobs = threads::compute(has_jobs(&registry), || match mode {
+            Mode::Enabled => standby.promote(now, &registry),
+            Mode::Disabled => Ok(Jobs::restore_disabled(now, records, DISABLED.to_owned())),
+            Mode::Crashed(_) => Ok(Jobs::restore_disabled(now, records, CRASHED.to_owned())),
+        })?;
         jobs.begin_epoch(master.store.epoch());
         let user = match master.config.root_submissions {
             true => "root",

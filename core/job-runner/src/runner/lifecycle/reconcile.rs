@@ -16,6 +16,7 @@ use super::end::End;
 use crate::faults::{self, Fault};
 use crate::job::{Killed, Live, Phase};
 use crate::runner::outbox::Outbox;
+use crate::runner::recovery::prepared_tasks::Prepared;
 use crate::runner::{Changed, JobTable, Jobs};
 use crate::task::{self, Place};
 
@@ -41,7 +42,7 @@ pub struct KnownTask {
 }
 
 impl KnownTask {
-    fn live(&self, place: &Place, sidecars: &Resources, running: Millis) -> Live {
+    pub(crate) fn live(&self, place: &Place, sidecars: &Resources, running: Millis) -> Live {
         Live {
             state: self.state,
             running_since: self.running_since,
@@ -149,6 +150,18 @@ impl JobTable {
 impl Jobs {
     /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
     pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
+        self.discard_prepared();
+        self.reconcile_tasks(now, tasks, Vec::new());
+    }
+
+    pub(crate) fn reconcile_tasks(
+        &mut self,
+        now: Millis,
+        tasks: Vec<KnownTask>,
+        mut prepared: Vec<Prepared>,
+    ) {
+        // Tasks are prepared only for a runner that has none yet, and so cannot miss any.
+        let may_miss = prepared.is_empty();
         // The last demand may not have reached the leader.
         self.queue.open();
         self.hosts.are_known = true;
@@ -166,8 +179,14 @@ impl Jobs {
             .filter_map(|task| Some((self.jobs.place(&task.info.task_id.value)?, task)))
             .collect();
         // The newest task of a run is its live task, until a service has sorted its tasks.
-        placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
+        let rank = |place: &Place| (place.job, place.index, u32::MAX - place.number);
+        placed.sort_by_key(|(place, _)| rank(place));
+        prepared.sort_by_key(|it| rank(&it.place));
+        let mut prepared = prepared.into_iter().peekable();
         for (place, task) in placed {
+            while let Some(next) = prepared.next_if(|it| rank(&it.place) <= rank(&place)) {
+                self.adopt_prepared(next);
+            }
             self.jobs.reserve_number(&place, &mut self.changed);
             if is_terminal(task.state) {
                 let run = (place.job, place.index);
@@ -176,15 +195,19 @@ impl Jobs {
                 seen.insert(task.info.task_id.value.clone());
                 let sidecars = sidecars.get(&task.info.task_id.value).cloned();
                 if !self.keep_as_stray(&place, &task) {
-                    self.adopt(now, &place, &task, &sidecars.unwrap_or_default());
+                    let running = self.clock.running_time(now);
+                    let live = task.live(&place, &sidecars.unwrap_or_default(), running);
+                    self.adopt(&place, live, task.has_lost_launch);
                 }
             }
         }
+        prepared.for_each(|next| self.adopt_prepared(next));
         self.quarantine.record_strays(&self.jobs, &mut self.changed);
         for task in checked {
             self.note_check(&task.info.task_id.value, task.healthy, &task.message);
         }
-        for (id, index, task) in self.jobs.missing(&seen) {
+        let missing = may_miss.then(|| self.jobs.missing(&seen));
+        for (id, index, task) in missing.unwrap_or_default() {
             let end = match terminal.get(&(id, index)) {
                 Some((_, known)) if known.info.task_id.value == task => known.end(),
                 _ => End::unreported(
@@ -212,33 +235,35 @@ impl Jobs {
         self.review_agents(now);
     }
 
-    fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask, sidecars: &Resources) {
+    fn adopt_prepared(&mut self, task: Prepared) {
+        self.jobs.reserve_number(&task.place, &mut self.changed);
+        self.adopt(&task.place, *task.live, false);
+    }
+
+    fn adopt(&mut self, place: &Place, mut live: Live, has_lost_launch: bool) {
         if faults::is(Fault::LaunchAgain) {
             return;
         }
-        let (id, index, task_id) = (place.job, place.index, &task.info.task_id.value);
-        let running = self.clock.running_time(now);
+        let (id, index, task_id) = (place.job, place.index, &live.task);
         self.add_surplus_run(id, index);
-        let mut live = task.live(place, sidecars, running);
-        let is_lost_version =
-            task.has_lost_launch && self.quarantine.is_lost_version(id, live.version);
+        let is_lost_version = has_lost_launch && self.quarantine.is_lost_version(id, live.version);
         let Some(job) = self
             .jobs
             .get_mut(&id)
             .filter(|job| !job.phase.is_finished())
         else {
-            return self.outbox.kill(task_id, &task.agent.id);
+            return self.outbox.kill(task_id, &live.agent.id);
         };
         let (is_service, spec) = (job.is_service(), Arc::clone(&job.spec));
         let pin = job.pins.get(index.position());
-        let is_misplaced = pin.is_some_and(|agent| *agent != task.agent.id);
+        let is_misplaced = pin.is_some_and(|agent| *agent != live.agent.id);
         let Some(run) = job.runs.get_mut(index.position()) else {
-            return self.outbox.kill(task_id, &task.agent.id);
+            return self.outbox.kill(task_id, &live.agent.id);
         };
         if let Some(known) = run.tasks_mut().find(|known| known.task == *task_id) {
             // A task that returns with its agent may send no status update.
-            if known.state == TaskState::TaskUnreachable && task.state != known.state {
-                (known.state, known.unreachable_since) = (task.state, None);
+            if known.state == TaskState::TaskUnreachable && live.state != known.state {
+                (known.state, known.unreachable_since) = (live.state, None);
             }
             return;
         }
@@ -248,7 +273,7 @@ impl Jobs {
         }
         self.evictions.note_task(id, &live);
         let binding = self.services.volumes.get(&spec.qualified_name(), index);
-        let is_detached = live.has_volumes && binding.is_none_or(|it| it.agent != task.agent.id);
+        let is_detached = live.has_volumes && binding.is_none_or(|it| it.agent != live.agent.id);
         // A service may have an old instance that keeps running after newer attempts have ended.
         let is_abandoned =
             place.number <= run.ended && (!is_service || live.unreachable_since.is_some());
@@ -258,7 +283,7 @@ impl Jobs {
             .as_ref()
             .is_none_or(|service| service.stop_first || live.has_volumes);
         if is_abandoned {
-            self.outbox.kill(task_id, &task.agent.id);
+            self.outbox.kill(task_id, &live.agent.id);
         } else if run.outcome.is_some()
             || is_misplaced
             || is_detached
@@ -274,7 +299,7 @@ impl Jobs {
         } else if is_service {
             self.stop(id, index, live);
         } else {
-            self.outbox.kill(task_id, &task.agent.id);
+            self.outbox.kill(task_id, &live.agent.id);
         }
     }
 

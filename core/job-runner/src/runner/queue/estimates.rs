@@ -86,6 +86,10 @@ impl Estimates {
         self.0.insert(name, learnt);
     }
 
+    pub fn forget(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
     /// Adds a measurement. Returns the name that was forgotten to make space for it.
     pub fn learn(&mut self, name: &str, took: DurationMs, now: Millis) -> Option<String> {
         let learnt = self.0.entry(name.to_owned()).or_insert(Learnt {

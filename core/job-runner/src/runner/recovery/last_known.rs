@@ -3,7 +3,6 @@
 use caprock_model::Millis;
 use caprock_registry::Registry;
 
-use crate::runner::registry::tasks_of;
 use crate::runner::{Jobs, RestoreError};
 
 impl Jobs {
@@ -19,7 +18,7 @@ impl Jobs {
         jobs.set_teams(registry.teams());
         jobs.secrets.set(registry.secrets_by_name());
         jobs.follow_quarantine(registry);
-        jobs.reconcile(now, tasks_of(registry, &jobs.framework_id().into()));
+        jobs.reconcile_with(now, registry);
         // No tick evaluates the services, and only the leader knows since when a task is healthy.
         for id in jobs.services.ids().clone() {
             let job = &mut jobs.jobs[&id];

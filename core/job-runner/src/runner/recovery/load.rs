@@ -24,6 +24,13 @@ pub struct RestoreError {
     reason: String,
 }
 
+impl RestoreError {
+    pub(super) fn new(key: &Key, error: &serde_json::Error) -> Self {
+        let (key, reason) = (key.text(), error.to_string());
+        Self { key, reason }
+    }
+}
+
 impl Jobs {
     /// Restores the stored state. [`Jobs::reconcile`] adds the live tasks.
     ///
@@ -34,28 +41,31 @@ impl Jobs {
         records: impl IntoIterator<Item = (&'a str, &'a [u8])>,
     ) -> Result<Self, RestoreError> {
         let mut jobs = Self::default();
-        jobs.clock.tick(now);
         for (key, value) in sorted(records) {
             jobs.load_record(now, &key, value)
-                .map_err(|error| RestoreError {
-                    key: key.text(),
-                    reason: error.to_string(),
-                })?;
+                .map_err(|error| RestoreError::new(&key, &error))?;
         }
-        jobs.downtime = Downtime::between(jobs.common.led_at, now);
         for job in jobs.jobs.values().filter(|job| job.phase.is_finished()) {
             jobs.history.add(now, job);
         }
         let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();
-        for id in ids {
-            jobs.jobs[&id].limit_backoffs(now);
-            jobs.dependents.link(&mut jobs.jobs, id);
-            jobs.enqueue(id);
-            jobs.schedules.update_next_start(&mut jobs.jobs[&id]);
-            jobs.wake_service(id);
-        }
+        jobs.resume(now, ids);
         Ok(jobs)
+    }
+
+    /// Begins a term, and derives the state of these unfinished jobs that depends on the time or on
+    /// other records than their own. A standby omits the jobs that only have to be queued.
+    pub(super) fn resume(&mut self, now: Millis, ids: impl IntoIterator<Item = JobId>) {
+        self.clock.tick(now);
+        self.downtime = Downtime::between(self.common.led_at, now);
+        for id in ids {
+            self.jobs[&id].limit_backoffs(now);
+            self.dependents.link(&mut self.jobs, id);
+            self.enqueue(id);
+            self.schedules.update_next_start(&mut self.jobs[&id]);
+            self.wake_service(id);
+        }
     }
 
     /// Restores the state for a runner that only lists and cancels jobs. It evaluates no
@@ -107,7 +117,12 @@ impl Jobs {
 
     /// Loads a record, or deletes it if it has no job. When a leader of an older release deletes a
     /// job, it leaves behind the kinds of records that it does not know.
-    fn load_record(&mut self, now: Millis, key: &Key, value: &[u8]) -> serde_json::Result<()> {
+    pub(super) fn load_record(
+        &mut self,
+        now: Millis,
+        key: &Key,
+        value: &[u8],
+    ) -> serde_json::Result<()> {
         match key {
             Key::Common => self.common = Common::decode(value)?,
             Key::Job(id) => {
