@@ -72,6 +72,7 @@ pub use requests::submit::{Refusal, Submission};
 pub(crate) use services::{FormerVolumes, VolumeBinding};
 pub(crate) use table::JobTable;
 pub(crate) use view::explain::Explainer;
+pub use view::published::View;
 
 /// The records that have to be written.
 type Changed = BTreeSet<Key>;
@@ -140,6 +141,8 @@ pub struct Jobs {
     outbox: Outbox,
     /// Whether this is a copy in which a `dry_run::Simulation` runs.
     is_dry_run: bool,
+    /// Set only in the [`View`] of a long queue.
+    shared_outlooks: Option<view::published::SharedOutlooks>,
 }
 
 impl Jobs {

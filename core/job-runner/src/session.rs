@@ -219,11 +219,15 @@ impl Session {
     /// Reconciles the jobs with the registry's tasks if that is due, and returns whether it was. No
     /// call may be in flight.
     pub fn reconcile_if_due(&mut self, now: Millis, cluster: &impl Cluster) -> bool {
-        let is_due = self.is_subscribed && now >= self.reconcile_at;
+        let is_due = self.is_reconciliation_due(now);
         if is_due {
             self.reconcile(now, cluster);
         }
         is_due
+    }
+
+    pub fn is_reconciliation_due(&self, now: Millis) -> bool {
+        self.is_subscribed && now >= self.reconcile_at
     }
 
     /// Returns whether the runner has work, or its framework would count as disconnected.

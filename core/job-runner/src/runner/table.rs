@@ -3,9 +3,12 @@
 //! `table[&id]` and `table[(id, index)]` panic if the job or the run is missing. They are for IDs
 //! that the current step has found, and for those in an index of unfinished jobs: only finished
 //! jobs are deleted, and only between steps. An ID from a request, a task or a record needs `get`.
+//!
+//! A clone shares the jobs with the original until they change, which keeps a reader's copy cheap.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{self, Deref};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::ops::{self, Deref, RangeBounds};
+use std::sync::Arc;
 
 use caprock_jobs::{Index, JobId};
 use caprock_model::job_task::JobTaskId;
@@ -13,9 +16,11 @@ use caprock_model::job_task::JobTaskId;
 use crate::job::{Job, Run};
 use crate::task::Place;
 
+type Values<'a> = std::iter::Map<btree_map::Values<'a, JobId, Arc<Job>>, fn(&Arc<Job>) -> &Job>;
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JobTable {
-    all: BTreeMap<JobId, Job>,
+    all: BTreeMap<JobId, Arc<Job>>,
     names: BTreeMap<String, BTreeSet<JobId>>,
     /// Pairs of the idempotency key of a job's last submission and the job.
     keys: BTreeSet<(String, JobId)>,
@@ -31,7 +36,7 @@ impl JobTable {
         if job.is_updatable() {
             self.updatable.insert(name, id);
         }
-        self.all.insert(id, job);
+        self.all.insert(id, Arc::new(job));
     }
 
     /// Removes a job, which must exist.
@@ -51,15 +56,30 @@ impl JobTable {
         {
             self.names.remove(&name);
         }
-        job
+        Arc::unwrap_or_clone(job)
+    }
+
+    pub fn get(&self, id: &JobId) -> Option<&Job> {
+        self.all.get(id).map(Arc::as_ref)
+    }
+
+    pub fn values(&self) -> Values<'_> {
+        self.all.values().map(Arc::as_ref)
+    }
+
+    pub fn range(
+        &self,
+        ids: impl RangeBounds<JobId>,
+    ) -> impl DoubleEndedIterator<Item = (&JobId, &Job)> {
+        self.all.range(ids).map(|(id, job)| (id, &**job))
     }
 
     pub fn get_mut(&mut self, id: &JobId) -> Option<&mut Job> {
-        self.all.get_mut(id)
+        self.all.get_mut(id).map(Arc::make_mut)
     }
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Job> {
-        self.all.values_mut()
+        self.all.values_mut().map(Arc::make_mut)
     }
 
     /// Replaces the idempotency key of a job that is submitted again.
@@ -118,7 +138,7 @@ impl JobTable {
 }
 
 impl Deref for JobTable {
-    type Target = BTreeMap<JobId, Job>;
+    type Target = BTreeMap<JobId, Arc<Job>>;
 
     fn deref(&self) -> &Self::Target {
         &self.all
@@ -140,7 +160,7 @@ impl ops::Index<&JobId> for JobTable {
 impl ops::IndexMut<&JobId> for JobTable {
     #[track_caller]
     fn index_mut(&mut self, id: &JobId) -> &mut Job {
-        let Some(job) = self.all.get_mut(id) else {
+        let Some(job) = self.get_mut(id) else {
             missing_job(*id)
         };
         job

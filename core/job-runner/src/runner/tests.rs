@@ -44,6 +44,7 @@ mod standby;
 mod teams;
 mod time_zones;
 mod timeline;
+mod views;
 mod volumes;
 mod world;
 

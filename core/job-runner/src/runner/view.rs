@@ -5,7 +5,9 @@ pub(super) mod explain;
 mod filter;
 mod log;
 mod obstacle;
+pub(super) mod published;
 pub(super) mod reason;
+pub(super) mod samples;
 mod task;
 mod timeline;
 
@@ -32,20 +34,19 @@ const EXPIRED: &str = "only the outcome is kept, because many jobs have finished
 impl Jobs {
     /// Lists the jobs by ID. If `all` is set, the finished jobs that have details are included.
     pub fn list(&self, all: bool) -> Vec<Summary> {
-        self.list_for(Reader::Cluster, all, |_| true)
+        self.list_for(&Explainer::new(self), all, |_| true)
     }
 
     pub(crate) fn list_for(
         &self,
-        reader: Reader<'_>,
+        explainer: &Explainer<'_>,
         all: bool,
         is_visible: impl Fn(&Spec) -> bool,
     ) -> Vec<Summary> {
         let is_listed = |job: &&Job| !job.phase.is_finished() || (all && job.expired.is_none());
-        let explainer = Explainer::new(self).for_reader(reader);
         let jobs = self.jobs.values().filter(is_listed);
         let jobs = jobs.filter(|job| is_visible(&job.spec));
-        jobs.map(|job| summary(job, &explainer)).collect()
+        jobs.map(|job| summary(job, explainer)).collect()
     }
 
     /// Returns the unfinished services and the failed jobs. Unlike [`Jobs::list`], it does not
@@ -125,11 +126,8 @@ impl Jobs {
     pub(crate) fn add_outlooks(&self, reader: Reader<'_>, summaries: &mut [Summary]) {
         let explainer = Explainer::new(self).for_reader(reader);
         for summary in summaries {
-            let job = self.jobs.get(&summary.id);
-            if let Some(outlook) = job.and_then(|job| explainer.outlook(job)) {
-                summary.position = Some(outlook.position);
-                summary.expected_start = outlook.expected_start;
-                summary.obstacle = outlook.obstacle.map(|it| visible_obstacle(it, &explainer));
+            if let Some(job) = self.jobs.get(&summary.id) {
+                add_outlook(summary, job, &explainer);
             }
         }
     }
@@ -150,6 +148,20 @@ impl Jobs {
             usage: self.usage(),
         }
     }
+}
+
+fn add_outlook(summary: &mut Summary, job: &Job, explainer: &Explainer<'_>) {
+    if let Some(outlook) = explainer.outlook(job) {
+        summary.position = Some(outlook.position);
+        summary.expected_start = outlook.expected_start;
+        summary.obstacle = outlook.obstacle.map(|it| visible_obstacle(it, explainer));
+    }
+}
+
+pub(super) fn summary_with_outlook(job: &Job, explainer: &Explainer<'_>) -> Summary {
+    let mut summary = summary(job, explainer);
+    add_outlook(&mut summary, job, explainer);
+    summary
 }
 
 fn state(job: &Job, tasks: &Counts) -> State {

@@ -4,24 +4,29 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use caprock_job_runner::Jobs;
-use caprock_job_runner::access::{Guarded, Judge};
+use caprock_job_runner::access::{Guarded, Judge, Rejection, Visible};
+use caprock_job_runner::{Jobs, View};
 use caprock_jobs::JobId;
 use caprock_jobs::view::Summary;
 use caprock_master_access::{Approved, Caller, SecretName};
 use caprock_master_state::published::Published;
 use caprock_model::Millis;
 use caprock_model::team::Teams;
+use caprock_process::clock;
 use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::ChangeTeam;
-use tokio::sync::{mpsc, oneshot};
+use futures::future::BoxFuture;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::last_known::{Cache, LastKnown};
+use super::views::{Take, Taken, Views};
 use super::waiters::Waiters;
 use super::{Answer, Load, Requests, Trace, Work};
 
 /// Capacity of the request channel.
 const QUEUE: usize = 256;
+/// The maximum number of threads that read views.
+const READERS: usize = 4;
 
 /// Sends requests from HTTP handlers to the runner.
 #[derive(Clone)]
@@ -30,6 +35,8 @@ pub struct JobsHandle {
     published: Arc<Published>,
     root_submissions: bool,
     last_known: Cache,
+    pub(super) views: Arc<Views>,
+    readers: Arc<Semaphore>,
     pub(super) load: Arc<Load>,
     pub waiters: Arc<Waiters>,
 }
@@ -48,6 +55,8 @@ impl JobsHandle {
         (
             Self {
                 work,
+                views: Views::new(Arc::clone(&published)),
+                readers: Arc::new(Semaphore::new(READERS)),
                 published,
                 root_submissions,
                 last_known: Cache::default(),
@@ -95,23 +104,84 @@ impl JobsHandle {
         self.ask(self.guarded(caller, work), trace).await
     }
 
-    /// Reads the jobs as a caller may see them: from the runner, or from the last known state.
+    /// Looks jobs up as a caller may see them: in the runner, or in the last known state. A read
+    /// that lists or explains jobs belongs in [`Self::view_as`].
     pub async fn read_as<T: Send + 'static>(
         &self,
         caller: &Caller,
         last_known: Option<LastKnown>,
         read: impl FnOnce(&Guarded<'_>, Millis) -> T + Send + 'static,
     ) -> Option<T> {
-        let read = self.guarded(caller, |jobs, now| read(jobs, now));
+        if last_known.is_some() {
+            return self
+                .view_as(caller, last_known, |jobs| read(jobs, clock::now()))
+                .await;
+        }
+        self.ask_as(caller, |jobs, now| read(jobs, now), |_| None)
+            .await
+    }
+
+    /// Reads a copy of the jobs on another thread. The copy has every acknowledged change, unless
+    /// it is the last known state.
+    pub async fn view_as<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        last_known: Option<LastKnown>,
+        read: impl FnOnce(&Guarded<'_>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let view = self.view(last_known).await?;
+        let permit = Arc::clone(&self.readers).acquire_owned().await.ok()?;
+        let (caller, registry) = (caller.current(), self.published.registry_to_keep());
+        let root_submissions = self.root_submissions;
+        let work = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let judge = Judge {
+                rights: &caller,
+                registry: &registry,
+                root_submissions,
+            };
+            view.read(judge, read)
+        });
+        let failed = |error: &_| tracing::error!(%error, "cannot read the jobs");
+        work.await.inspect_err(failed).ok()
+    }
+
+    /// Shows the job with this ID or qualified name. The runner does that itself if it is less work
+    /// than a copy.
+    pub async fn show_as<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        last_known: Option<LastKnown>,
+        name: String,
+        show: impl FnOnce(&Visible<'_>) -> Result<T, Rejection> + Copy + Send + 'static,
+    ) -> Option<Result<T, Rejection>> {
+        let wanted = name.clone();
+        let cheap = self.read_as(caller, last_known, move |jobs, _| {
+            match jobs.find(&wanted) {
+                Ok(job) => job.is_cheap_to_show().then(|| show(&job)),
+                Err(rejection) => Some(Err(rejection)),
+            }
+        });
+        if let Some(shown) = cheap.await? {
+            return Some(shown);
+        }
+        self.view_as(caller, last_known, move |jobs| show(&jobs.find(&name)?))
+            .await
+    }
+
+    async fn view(&self, last_known: Option<LastKnown>) -> Option<Arc<View>> {
         if last_known.is_none() {
-            return self.ask(read, |_| None).await;
+            return self.views.get(|take| self.copy(take)).await;
         }
         let registry = self.published.registry_to_keep();
         // A member that has never had a state must not report that there are no jobs.
         registry.cluster_id()?;
-        let result = self.last_known.read(registry, read).await;
         let failed = |error: &_| tracing::error!(%error, "cannot read the last known jobs");
-        result.inspect_err(failed).ok()
+        self.last_known.get(registry).await.inspect_err(failed).ok()
+    }
+
+    fn copy(&self, take: Take) -> BoxFuture<'_, Option<Taken>> {
+        Box::pin(self.ask(|jobs, now| take(jobs, now), |_| None))
     }
 
     fn guarded<T, W: FnOnce(&mut Guarded<'_>, Millis) -> T>(

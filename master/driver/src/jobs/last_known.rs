@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_job_runner::Jobs;
-use caprock_model::Millis;
+use caprock_job_runner::{Jobs, View};
 use caprock_process::clock;
 use caprock_registry::{LogIndex, Registry};
 use tokio::sync::Mutex;
@@ -20,15 +19,13 @@ pub struct LastKnown {
 
 /// The jobs at one log index. Readers share them, because building them parses every record.
 #[derive(Clone, Default)]
-pub(super) struct Cache(Arc<Mutex<Option<(LogIndex, Jobs)>>>);
+pub(super) struct Cache(Arc<Mutex<Option<Cached>>>);
+
+type Cached = (LogIndex, Arc<View>);
 
 impl Cache {
-    /// Runs `read` on the jobs of this registry or of a later one.
-    pub async fn read<T: Send + 'static>(
-        &self,
-        registry: Arc<Registry>,
-        read: impl FnOnce(&mut Jobs, Millis) -> T + Send + 'static,
-    ) -> anyhow::Result<T> {
+    /// Returns the jobs of this registry or of a later one.
+    pub async fn get(&self, registry: Arc<Registry>) -> anyhow::Result<Arc<View>> {
         let mut cached = Arc::clone(&self.0).lock_owned().await;
         if cached.is_none() {
             let cache = Arc::clone(&self.0);
@@ -41,9 +38,12 @@ impl Cache {
             let (now, applied) = (clock::now(), registry.applied());
             let copy = match cached.take().filter(|(index, _)| *index >= applied) {
                 Some(copy) => copy,
-                None => (applied, Jobs::last_known(now, &registry)?),
+                None => {
+                    let jobs = Jobs::last_known(now, &registry)?;
+                    (applied, Arc::new(View::new(now, jobs, None)))
+                }
             };
-            Ok(read(&mut cached.insert(copy).1, now))
+            Ok(Arc::clone(&cached.insert(copy).1))
         });
         work.await?
     }

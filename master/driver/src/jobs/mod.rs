@@ -15,6 +15,7 @@ mod last_known;
 mod session;
 mod standby;
 mod time_zones;
+mod views;
 mod waiters;
 
 use std::panic::AssertUnwindSafe;
@@ -144,10 +145,13 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
         let ended = contain_panics(async {
             let mut session =
                 Session::new(&master, (term, serial), mode, after.as_ref(), standby).await?;
-            session.run(&mut leadership, &mut requests).await
+            let ended = session.run(&mut leadership, &mut requests).await;
+            session.close();
+            ended
         });
         let ended = Box::pin(ended).await;
         load.set((0, 0));
+        master.jobs.views.outdate();
         master.jobs.waiters.notify();
         load.disabled.store(false, Ordering::Relaxed);
         if let Err(error) = ended {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_job_runner::session::{self, Intervals};
-use caprock_job_runner::{Jobs, RestoreError, Standby, Write};
+use caprock_job_runner::{Effects, Jobs, RestoreError, Standby, Write};
 use caprock_jobs::{QueueLimits, Record};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
 use caprock_master_state::events;
@@ -176,17 +176,36 @@ impl<'a> Session<'a> {
                 self.master.jobs.waiters.notify();
             }
             let more = std::iter::from_fn(|| requests.try_recv().ok()).take(BATCH);
-            let answers = self.step(work.into_iter().chain(more), event);
-            self.apply_effects(answers).await?;
+            // Any step with work to do can take long, and must not hold up this thread's tasks.
+            let has_request = work.is_some();
+            let (answers, effects) =
+                threads::compute(has_request || self.core.is_subscribed(), || {
+                    let answers = self.step(work.into_iter().chain(more), event);
+                    (answers, self.core.take_effects())
+                });
+            if !has_request || effects != Effects::default() {
+                self.master.jobs.views.outdate();
+            }
+            self.apply_effects(effects, answers).await?;
             let now = self.read_clock();
-            if self.core.reconcile_if_due(now, &cluster) {
-                self.apply_effects(Vec::new()).await?;
+            if self.core.is_reconciliation_due(now) {
+                let effects = threads::compute(true, || {
+                    self.core.reconcile_if_due(now, &cluster);
+                    self.core.take_effects()
+                });
+                self.master.jobs.views.outdate();
+                self.apply_effects(effects, Vec::new()).await?;
             }
             if let Some(database) = zones.poll() {
                 self.core.jobs.set_time_zones(database);
             }
         }
         Ok(())
+    }
+
+    /// Frees the jobs without delaying the first steps as a follower.
+    pub fn close(self) {
+        super::views::free(self.core);
     }
 
     /// Reads the steady clock, and reports the pauses that it includes to the runner.
@@ -209,6 +228,7 @@ impl<'a> Session<'a> {
             .into_iter()
             .chain(more.take(session::EVENTS_PER_STEP))
             .inspect(|event| {
+                master.jobs.views.outdate();
                 master.framework_metrics.count_event(&framework, event);
                 if let Some(error) = &event.error {
                     tracing::warn!(error = error.message, "job runner lost its subscription");
@@ -250,9 +270,12 @@ impl<'a> Session<'a> {
     }
 
     /// Writes the changed records, answers the requests, and makes the calls, in this order.
-    async fn apply_effects(&mut self, mut answers: Vec<Answer>) -> Result<(), Failure> {
+    async fn apply_effects(
+        &mut self,
+        effects: Effects,
+        mut answers: Vec<Answer>,
+    ) -> Result<(), Failure> {
         self.master.jobs.load.set(self.core.jobs.load());
-        let effects = self.core.take_effects();
         let (mut audit, mut receipts) = (Vec::new(), Vec::new());
         for trace in answers.iter_mut().filter_map(|answer| answer.trace.take()) {
             audit.extend(trace.audit);

@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 
 use caprock_http::{Reply, reply};
+use caprock_process::threads;
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use schemars::JsonSchema;
@@ -61,7 +62,8 @@ impl<T> Json<T> {
     }
 
     pub(super) fn reply(self, request: &HeaderMap) -> Reply {
-        let mut reply = reply::json(request, None, self.text);
+        let is_large = threads::is_large(self.text.len());
+        let mut reply = threads::compute(is_large, || reply::json(request, None, self.text));
         if let Some(value) = self.cache_control {
             reply.headers_mut().insert(CACHE_CONTROL, value);
         }

@@ -11,6 +11,7 @@ use caprock_http::{Reply, reply};
 use caprock_job_runner::access::Guarded;
 use caprock_jobs::view::{State, Summary, Task};
 use caprock_jobs::{JobId, Spec};
+use caprock_master_access::admission::Kind;
 use caprock_master_access::owners;
 use caprock_model::{AgentId, Millis, team};
 use caprock_process::clock;
@@ -26,6 +27,9 @@ use super::{Built, Parameters, Reader, not_found, tally};
 const TROUBLED_SHOWN: usize = 5;
 /// A job runner that hangs must not delay the other parts of a response for longer than this.
 const JOBS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Adds to a job of a list why it waits, and its place in the queue.
+type Explain<'a> = &'a dyn Fn(&Summary) -> Summary;
 
 /// A page of jobs, or of the tasks of one job.
 #[derive(Serialize)]
@@ -45,10 +49,13 @@ struct ShownJob {
 
 pub(super) async fn show(reader: Reader) -> Built<Shown> {
     let Some(id) = reader.parameter("id").map(str::to_owned) else {
-        let jobs = listed(&reader).await?;
-        let with_runs = reader.flag("runs")?;
-        let page = move |it: &Reader| listing::page(rows(&jobs, it, with_runs), &it.parameters);
-        let page = reader.build(page).await?;
+        let (with_runs, parameters) = (reader.flag("runs")?, reader.parameters.clone());
+        let (admission, principal) = (&reader.console.admission, reader.caller.principal());
+        let _permit = admission.request(Kind::JobRead, principal, 0).await?;
+        let page = list(&reader, move |jobs, explain| {
+            listing::page(rows(&jobs, explain, &parameters, with_runs), &parameters)
+        });
+        let page = page.await??;
         return Ok(Shown { page, job: None });
     };
     let missing = not_found("job", &id);
@@ -56,14 +63,12 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         Ok(_) => id,
         Err(_) => reader.selection.resolve(&id),
     };
-    let detail = ask(&reader, move |jobs, _| {
-        let job = jobs.find(&id).ok()?;
-        let mut detail = job.detail().ok()?;
+    let detail = (reader.console.jobs).show_as(&reader.caller, reader.last_known, id, |job| {
+        let mut detail = job.detail()?;
         detail.summary = job.with_outlook(detail.summary);
-        Some(detail)
-    })
-    .await?;
-    let mut detail = detail.ok_or(missing)?;
+        Ok(detail)
+    });
+    let mut detail = detail.await.ok_or_else(not_ready)?.map_err(|_| missing)?;
     let build = move |reader: &Reader| {
         crate::jobs::limits::annotate(&reader.console.job_context, &mut detail);
         let runs = std::mem::take(&mut detail.runs);
@@ -101,7 +106,8 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
 
 fn rows<'a>(
     jobs: &'a [Summary],
-    reader: &'a Reader,
+    explain: Explain<'a>,
+    parameters: &'a Parameters,
     with_runs: bool,
 ) -> impl Iterator<Item = JobRow<'a>> {
     let schedules = jobs.iter().filter(|job| job.is_scheduled());
@@ -112,41 +118,46 @@ fn rows<'a>(
         }
     }
     jobs.iter().filter_map(move |job| {
-        let is_shown = match (reader.parameter("schedule"), job.started_by) {
-            (Some(wanted), schedule) => schedule.is_some_and(|id| id.to_string() == wanted),
+        let is_shown = match (parameters.get("schedule"), job.started_by) {
+            (Some(wanted), schedule) => schedule.is_some_and(|id| id.to_string() == *wanted),
             (None, Some(id)) => with_runs || !runs.contains_key(&id),
             (None, None) => true,
         };
         let runs = runs.get(&job.id).cloned().unwrap_or_default();
-        is_shown.then_some(JobRow { job, runs })
+        is_shown.then_some(JobRow { job, runs, explain })
     })
 }
 
 /// Returns the jobs' part of the overview, or null if the job runner does not respond.
 pub(super) async fn health(reader: &Reader) -> Value {
-    let Ok(jobs) = listed(reader).await else {
-        return Value::Null;
-    };
-    let now_ms = clock::wall().0;
-    let troubled = jobs.iter().rev().filter(|job| is_troubled(job, now_ms));
-    json!({
-        "states": tally(jobs.iter().map(state)),
-        "troubled_count": troubled.clone().count(),
-        "troubled": troubled.take(TROUBLED_SHOWN).map(summary_json).collect::<Value>(),
-    })
+    let health = list(reader, |jobs, explain| {
+        let now_ms = clock::wall().0;
+        let troubled = jobs.iter().rev().filter(|job| is_troubled(job, now_ms));
+        let shown = troubled.clone().take(TROUBLED_SHOWN);
+        json!({
+            "states": tally(jobs.iter().map(state)),
+            "troubled_count": troubled.count(),
+            "troubled": shown.map(|job| summary_json(&explain(job))).collect::<Value>(),
+        })
+    });
+    health.await.unwrap_or_default()
 }
 
-pub(super) async fn listed(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
+/// Builds a response from the selected jobs. Only the jobs that it shows need to be explained.
+async fn list<T: Send + 'static>(
+    reader: &Reader,
+    build: impl FnOnce(Vec<Summary>, Explain<'_>) -> T + Send + 'static,
+) -> Built<T> {
     let selection = reader.selection.clone();
-    ask(reader, move |jobs, _| {
-        jobs.list(|team| selection.lists(team))
-    })
-    .await
+    let built = (reader.console.jobs).view_as(&reader.caller, reader.last_known, move |jobs| {
+        build(jobs.list(|team| selection.lists(team)), &jobs.explainer())
+    });
+    built.await.ok_or_else(not_ready)
 }
 
 /// Lists the jobs, unless the job runner does not respond.
 pub(super) async fn listed_in_time(reader: &Reader) -> Option<Vec<Summary>> {
-    let jobs = tokio::time::timeout(JOBS_TIMEOUT, listed(reader)).await;
+    let jobs = tokio::time::timeout(JOBS_TIMEOUT, list(reader, |jobs, _| jobs)).await;
     jobs.ok().and_then(Result::ok)
 }
 
@@ -156,10 +167,12 @@ pub(super) async fn ask<T: Send + 'static>(
     read: impl FnOnce(&Guarded<'_>, Millis) -> T + Send + 'static,
 ) -> Result<T, Box<Reply>> {
     let answer = (reader.console.jobs).read_as(&reader.caller, reader.last_known, read);
-    answer.await.ok_or_else(|| {
-        let text = "The job queue is not ready, because the leader has just changed";
-        Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))
-    })
+    answer.await.ok_or_else(not_ready)
+}
+
+fn not_ready() -> Box<Reply> {
+    let text = "The job queue is not ready, because the leader has just changed";
+    Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))
 }
 
 /// Returns the job's state as in the API, except that a service in trouble is degraded.
@@ -187,6 +200,7 @@ struct JobRow<'a> {
     job: &'a Summary,
     /// The runs of a schedule, the oldest first.
     runs: Vec<&'a Summary>,
+    explain: Explain<'a>,
 }
 
 impl Row for JobRow<'_> {
@@ -219,10 +233,10 @@ impl Row for JobRow<'_> {
     }
 
     fn to_json(&self) -> Value {
-        let mut value = summary_json(self.job);
+        let mut value = summary_json(&(self.explain)(self.job));
         if let Some(last) = self.runs.last() {
             value["run_states"] = tally(self.runs.iter().map(|run| state(run)));
-            value["last_run"] = summary_json(last);
+            value["last_run"] = summary_json(&(self.explain)(last));
         }
         value
     }

@@ -36,7 +36,9 @@ pub(super) fn check_views(jobs: &Jobs, accepted: &BTreeMap<JobId, Spec>) -> Resu
     }
     let mut jobs = jobs.clone();
     for ((team, member), (other, _)) in TEAMS.into_iter().zip(TEAMS.into_iter().rev()) {
-        let seen = as_principal(&mut jobs, Some(member), |jobs| jobs.list(|_| true));
+        let seen = as_principal(&mut jobs, Some(member), |jobs| {
+            Vec::from_iter(jobs.list(|_| true).iter().map(jobs.explainer()))
+        });
         let own = accepted
             .iter()
             .filter(|(_, spec)| spec.team() == Some(team));

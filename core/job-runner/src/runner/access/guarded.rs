@@ -11,8 +11,14 @@ use crate::runner::Jobs;
 #[derive(Debug)]
 pub struct Guarded<'a> {
     // This field is private to this file, so that an edit cannot be written without a `Permit`.
-    jobs: &'a mut Jobs,
+    jobs: Borrowed<'a>,
     judge: Judge<'a>,
+}
+
+#[derive(Debug)]
+enum Borrowed<'a> {
+    Runner(&'a mut Jobs),
+    View(&'a Jobs),
 }
 
 /// The right to carry out one request. Only [`Guarded::permit`] creates it.
@@ -20,11 +26,21 @@ pub(super) struct Permit<'a>(&'a mut Jobs);
 
 impl<'a> Guarded<'a> {
     pub fn new(jobs: &'a mut Jobs, judge: Judge<'a>) -> Self {
+        let jobs = Borrowed::Runner(jobs);
         Self { jobs, judge }
     }
 
+    /// Lends the jobs for lookups only.
+    pub(crate) fn read<T>(jobs: &'a Jobs, judge: Judge<'a>, read: impl FnOnce(&Self) -> T) -> T {
+        let jobs = Borrowed::View(jobs);
+        read(&Self { jobs, judge })
+    }
+
     pub(super) fn jobs(&self) -> &Jobs {
-        self.jobs
+        match &self.jobs {
+            Borrowed::Runner(jobs) => jobs,
+            Borrowed::View(jobs) => jobs,
+        }
     }
 
     pub(super) fn judge(&self) -> Judge<'a> {
@@ -32,8 +48,11 @@ impl<'a> Guarded<'a> {
     }
 
     pub(super) fn permit(&mut self, request: Request<'_>) -> Result<Permit<'_>, Rejection> {
-        self.judge.authorize(self.jobs, request)?;
-        Ok(Permit(self.jobs))
+        self.judge.authorize(self.jobs(), request)?;
+        match &mut self.jobs {
+            Borrowed::Runner(jobs) => Ok(Permit(jobs)),
+            Borrowed::View(_) => unreachable!("a view is never lent mutably"),
+        }
     }
 }
 

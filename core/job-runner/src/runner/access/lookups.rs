@@ -21,7 +21,8 @@ use super::{Forbidden, Guarded, Judge, Rejection};
 use crate::runner::dry_run::Simulation;
 use crate::runner::registry::AgentTracker;
 use crate::runner::view::reason::Reader;
-use crate::runner::{Displaced, Jobs, Refusal};
+use crate::runner::view::summary_with_outlook;
+use crate::runner::{Displaced, Explainer, Jobs, Refusal};
 
 impl Guarded<'_> {
     fn reader(&self) -> Reader<'_> {
@@ -140,12 +141,21 @@ impl Guarded<'_> {
         jobs
     }
 
-    /// Returns the jobs that have details, and whose team passes `is_listed`.
+    /// Returns the jobs that have details, and whose team passes `is_listed`. It omits the
+    /// outlooks, and why batch jobs wait for resources.
     pub fn list(&self, is_listed: impl Fn(Option<&str>) -> bool) -> Vec<Summary> {
         let is_shown = |spec: &Spec| is_listed(spec.team()) && self.judge().sees(spec);
-        let mut jobs = self.jobs().list_for(self.reader(), true, is_shown);
-        self.jobs().add_outlooks(self.reader(), &mut jobs);
-        jobs
+        let explainer = Explainer::new(self.jobs()).for_reader(self.reader());
+        self.jobs().list_for(&explainer.brief(), true, is_shown)
+    }
+
+    /// Returns a function that adds what [`Self::list`] omits, for the rows that are shown.
+    pub fn explainer(&self) -> impl Fn(&Summary) -> Summary {
+        let explainer = Explainer::new(self.jobs()).for_reader(self.reader());
+        move |brief| match self.jobs().jobs.get(&brief.id) {
+            Some(job) if self.judge().sees(&job.spec) => summary_with_outlook(job, &explainer),
+            _ => brief.clone(),
+        }
     }
 
     /// Returns the queue with the usage of the caller, and of the users whose jobs the caller sees.
@@ -244,6 +254,12 @@ impl Visible<'_> {
     /// The job does not exist.
     pub fn excerpt(&self, runs_max: Option<usize>) -> Result<Detail, Refusal> {
         (self.jobs).detail_for(Reader::Caller(self.rights), &self.id.to_string(), runs_max)
+    }
+
+    /// Returns whether showing the job examines no agent and only a few tasks.
+    pub fn is_cheap_to_show(&self) -> bool {
+        const RUNS_MAX: usize = 1_000;
+        !self.jobs.queue.has_ready(self.id) && self.jobs.jobs[&self.id].runs.len() <= RUNS_MAX
     }
 
     /// Adds the job's place in the queue to its summary.

@@ -11,6 +11,7 @@ use caprock_leader::AgentState;
 use caprock_model::{Quantities, Ranges, Resources, Role};
 
 use super::reason::{Reader, Reason};
+use super::samples::Samples;
 use crate::cluster::Host;
 use crate::job::Job;
 use crate::runner::queue::need::{Form, Need, used_by_batch};
@@ -18,7 +19,7 @@ use crate::runner::queue::outlook::{Obstacle, Outlook, Outlooks};
 use crate::runner::{Jobs, runs_of};
 
 /// Jobs with equal values here wait for the same reason.
-type Shape = (Quantities, Ranges, Vec<String>, Role, bool);
+type Shape = (Quantities, Ranges, Vec<String>, Role, [bool; 3], usize);
 /// Why no agent suits a run, as an error, or else what the suitable agents lack at present. They
 /// lack nothing if only the backfill plan keeps the run from starting.
 type Finding = Result<Option<String>, String>;
@@ -29,6 +30,9 @@ type Rivals<'a> = BTreeMap<(&'a str, i32), BTreeMap<Cow<'a, str>, f64>>;
 pub(crate) struct Explainer<'a> {
     jobs: &'a Jobs,
     reader: Reader<'a>,
+    /// Whether it omits why batch jobs wait for resources.
+    is_brief: bool,
+    samples: Samples<'a>,
     outlooks: Outlooks<'a>,
     accounts: OnceCell<Accounts>,
     services: OnceCell<BTreeMap<&'a str, Resources>>,
@@ -42,6 +46,8 @@ impl<'a> Explainer<'a> {
         Self {
             jobs,
             reader: Reader::Cluster,
+            is_brief: false,
+            samples: Samples::default(),
             outlooks: Outlooks::new(jobs),
             accounts: OnceCell::new(),
             services: OnceCell::new(),
@@ -56,6 +62,12 @@ impl<'a> Explainer<'a> {
         Self { reader, ..self }
     }
 
+    /// Omits why batch jobs wait for resources, which is most of the cost of a long list.
+    pub fn brief(mut self) -> Self {
+        self.is_brief = true;
+        self
+    }
+
     /// Renders a reason that involves another owner's role or job.
     pub fn say(&self, reason: Reason<'_>) -> String {
         reason.render(self.jobs, self.reader)
@@ -66,7 +78,9 @@ impl<'a> Explainer<'a> {
         if self.jobs.mode.is_copy {
             return None;
         }
-        self.outlooks.of(job.id)
+        let shared = self.jobs.shared_outlooks.as_ref();
+        let shared = shared.and_then(|it| it.of(self.jobs, job.id));
+        shared.or_else(|| self.outlooks.of(job.id))
     }
 
     pub fn may_name_job(&self, id: JobId) -> bool {
@@ -94,7 +108,7 @@ impl<'a> Explainer<'a> {
 
     /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
     pub fn why_waiting(&self, job: &Job) -> Option<String> {
-        if self.jobs.mode.is_copy {
+        if self.jobs.mode.is_copy || (self.is_brief && !job.is_service()) {
             return None;
         }
         let (_, index) = self.jobs.queue.ready.range(runs_of(job.id)).next()?;
@@ -145,7 +159,7 @@ impl<'a> Explainer<'a> {
         if let Some(reason) = self.why_waiting_at_volumes(job, *index, &need) {
             return Some(reason);
         }
-        let is_special = spec.gang || spec.one_per_agent || spec.every_agent;
+        let is_special = (spec.one_per_agent && !spec.gang) || spec.every_agent;
         if is_special || spec.resource_pool.is_some() || !need.without_its_ports.is_empty() {
             return Some(self.describe(job, self.examine(&need)));
         }
@@ -154,7 +168,8 @@ impl<'a> Explainer<'a> {
             need.fixed_ports.clone(),
             spec.constraints.clone(),
             need.role.clone(),
-            spec.preemptible,
+            [spec.preemptible, spec.gang, spec.one_per_agent],
+            need.tasks,
         );
         let mut known = self.known.borrow_mut();
         let reason = known.entry(shape).or_insert_with(|| self.examine(&need));
@@ -280,7 +295,7 @@ impl<'a> Explainer<'a> {
     /// Applies one condition after the other, and names the first that leaves no agent.
     fn suitable_hosts(&self, need: &Need<'_>) -> Result<Vec<Host<'a>>, String> {
         let (spec, demand, role) = (need.spec, &need.demand, &need.role);
-        let mut hosts: Vec<Host<'a>> = self.jobs.hosts.iter().collect();
+        let mut hosts = self.samples.for_run(self.jobs, need);
         let mut leaves_none = |keep: &dyn Fn(Host<'_>) -> bool| {
             hosts.retain(|host| keep(*host));
             hosts.is_empty()

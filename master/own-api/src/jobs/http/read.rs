@@ -9,7 +9,7 @@ use http::header::IF_NONE_MATCH;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{JobName, Request};
+use super::{JobName, Request, not_ready, rejected};
 use crate::api::{self, Answer, Json, Path, Query, Tagged};
 use crate::jobs::limits;
 
@@ -57,10 +57,11 @@ impl Request {
             limit: query.limit,
         };
         let selection = self.selection.clone();
-        let jobs = self.ask(move |jobs, _| Ok(jobs.select(&filter, |team| selection.lists(team))));
-        let jobs = jobs.await?;
+        let jobs = (self.master.jobs).view_as(&self.caller, self.last_known(), move |jobs| {
+            Json::of(&jobs.select(&filter, |team| selection.lists(team)))
+        });
         Ok(Tagged {
-            json: Json::of(&jobs),
+            json: jobs.await.ok_or_else(not_ready)?,
             tagged_part: None,
             revision: None,
         })
@@ -88,13 +89,13 @@ impl Request {
         // The outlook changes with other jobs, and is expensive. Without it in the tag, thousands
         // of clients can wait for their own jobs without waking each other.
         let is_waiting = self.parts.headers.contains_key(IF_NONE_MATCH);
-        let read = self.ask(move |jobs, _| {
-            let job = jobs.find(&name)?;
+        let read = (self.master.jobs).show_as(&self.caller, self.last_known(), name, move |job| {
             let detail = job.excerpt(runs)?;
             let summary = (!is_waiting).then(|| job.with_outlook(detail.summary.clone()));
             Ok((detail, summary.filter(|it| it.position.is_some())))
         });
-        let (mut detail, with_outlook) = read.await?;
+        let read = read.await.ok_or_else(not_ready)?;
+        let (mut detail, with_outlook) = read.map_err(|it| rejected(&it))?;
         limits::annotate(&self.master, &mut detail);
         self.add_hostnames(&mut detail);
         let tagged_part = with_outlook.map(|summary| {

@@ -1,0 +1,91 @@
+//! Tests the copies from which readers list and explain jobs.
+
+use caprock_access::{Common, Rights};
+use caprock_jobs::view::{Filter, State, Summary};
+use caprock_jobs::{Index, JobId};
+use caprock_model::DurationMs;
+use caprock_registry::{Limits, Registry};
+
+use super::world::{World, spec};
+use crate::runner::View;
+use crate::runner::access::{Guarded, Judge};
+use crate::runner::queue::need::Need;
+use crate::runner::view::published::EXACT_JOBS_MAX;
+use crate::runner::view::samples::Samples;
+
+fn read<T>(view: &View, read: impl FnOnce(&Guarded<'_>) -> T) -> T {
+    let file = r#"{"role_bindings": [{"role": "admin", "principals": ["ops"]}]}"#;
+    let file: Common = serde_json::from_str(file).unwrap();
+    let judge = Judge {
+        rights: &Rights::new(file, Some("ops")),
+        registry: &Registry::new(Limits::default()),
+        root_submissions: true,
+    };
+    view.read(judge, read)
+}
+
+fn status(view: &View, id: JobId) -> Summary {
+    read(view, |jobs| {
+        let job = jobs.find(&id.to_string()).unwrap();
+        job.with_outlook(job.detail().unwrap().summary)
+    })
+}
+
+#[test]
+fn list_explains_only_the_jobs_that_are_asked_for() {
+    let mut world = World::new(&[1]);
+    world.submit_all(vec![spec("work", "ok 100"); 2]).unwrap();
+    world.run(2);
+    read(&View::new(world.now, world.jobs.clone(), None), |jobs| {
+        let (brief, whole) = (
+            jobs.list(|_| true),
+            jobs.select(&Filter::default(), |_| true),
+        );
+        assert_eq!((brief[1].reason.as_str(), brief[1].position), ("", None));
+        assert!(whole[1].reason.starts_with("no agent has room"));
+        assert_eq!(Vec::from_iter(brief.iter().map(jobs.explainer())), whole);
+    });
+}
+
+#[test]
+fn only_the_outlooks_of_a_long_queue_lag() {
+    for (length, position) in [(3, 1), (EXACT_JOBS_MAX + 1, 2)] {
+        let mut world = World::new(&[]);
+        let ids = world
+            .submit_all(vec![spec("work", "ok 1"); length])
+            .unwrap();
+        world.run(1);
+        let first = View::new(world.now, world.jobs.clone(), None);
+        assert_eq!(status(&first, ids[1]).position, Some(2));
+        world.jobs.cancel_id(world.now, ids[0], false);
+        let new = world.submit("new", "ok 1", |_| {});
+        assert_eq!(status(&first, ids[0]).state, State::Queued);
+
+        let second = View::new(world.now, world.jobs.clone(), Some(&first));
+        let cancelled = status(&second, ids[0]);
+        assert_eq!(
+            (cancelled.state, cancelled.position),
+            (State::Cancelled, None)
+        );
+        assert_eq!(status(&second, new).position, Some(length));
+        assert_eq!(status(&second, ids[1]).position, Some(position));
+        let later = world.now + DurationMs::from_secs(5);
+        let third = View::new(later, world.jobs.clone(), Some(&second));
+        assert_eq!(status(&third, ids[1]).position, Some(1));
+    }
+}
+
+#[test]
+fn explanation_examines_one_agent_of_each_kind_unless_their_number_matters() {
+    let mut world = World::new(&[2, 2, 2, 4, 4]);
+    let single = world.submit("single", "ok 1", |it| it.cpus = 9.0);
+    let gang = world.submit("gang", "ok 1", |it| {
+        (it.cpus, it.count, it.gang) = (9.0, 2, true)
+    });
+    world.run(1);
+    let examined = [single, gang].map(|id| {
+        let need = Need::new(&world.jobs, &world.jobs.jobs[&id], Index(0));
+        Samples::default().for_run(&world.jobs, &need).len()
+    });
+    assert_eq!(examined, [2, 5]);
+}

@@ -1,0 +1,65 @@
+//! Chooses one agent of each kind, so that a list does not examine every agent for every job.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::{Quantities, Resource};
+
+use crate::cluster::Host;
+use crate::runner::Jobs;
+use crate::runner::queue::need::Need;
+
+#[derive(Default)]
+pub(crate) struct Samples<'a> {
+    /// Each agent with the position of the first one that is like it.
+    kinds: OnceCell<Vec<(Host<'a>, usize)>>,
+    by_constraints: RefCell<BTreeMap<Vec<String>, Vec<Host<'a>>>>,
+}
+
+impl<'a> Samples<'a> {
+    /// Returns agents that lead to the same explanation as all agents.
+    pub fn for_run(&self, jobs: &'a Jobs, need: &Need<'_>) -> Vec<Host<'a>> {
+        let spec = need.spec;
+        let only_amounts_matter = need.only.is_none()
+            && !spec.gang
+            && !need.is_exclusive()
+            && spec.whole_resources().next().is_none()
+            && (need.demand.get("ports").is_zero()
+                || jobs.teams.ports_of_others(spec.team()).is_empty());
+        if !only_amounts_matter {
+            return jobs.hosts.iter().collect();
+        }
+        let mut known = self.by_constraints.borrow_mut();
+        let sample = known.entry(spec.constraints.clone()).or_insert_with(|| {
+            let (all, mut seen) = (self.kinds.get_or_init(|| kinds(jobs)), BTreeSet::new());
+            // An agent that does not match shows that the cluster is not empty.
+            let firsts = all.iter().filter(|(host, kind)| {
+                seen.insert(need.constraints.matches(&host.stock.info).then_some(*kind))
+            });
+            firsts.map(|(host, _)| *host).collect()
+        });
+        sample.clone()
+    }
+}
+
+fn kinds(jobs: &Jobs) -> Vec<(Host<'_>, usize)> {
+    let mut firsts = BTreeMap::new();
+    let hosts = jobs.hosts.iter().enumerate().map(|(at, host)| {
+        (
+            host,
+            amounts(host).map_or(at, |it| *firsts.entry(it).or_insert(at)),
+        )
+    });
+    hosts.collect()
+}
+
+/// Returns the total and the free amounts of an agent, unless more than these can matter.
+fn amounts(host: Host<'_>) -> Option<[Quantities; 2]> {
+    let stock = host.stock;
+    let is_plain = |it: &Resource| it.is_unreserved() && !it.is_indivisible() && !it.is_revocable();
+    let is_ordinary = host.is_usable()
+        && stock.offers.is_empty()
+        && stock.vacancy.lending == Default::default()
+        && stock.total.iter().all(is_plain);
+    is_ordinary.then(|| [stock.total.counts(), stock.vacancy.unused.counts()])
+}
