@@ -28,6 +28,17 @@ pub struct Catalog {
     by_name: Map<(Key, TaskKey), Arc<Entry>>,
     /// The host name of each scheduler that has one.
     schedulers: Map<(Key, FrameworkId), String>,
+    instances: InstancesVersion,
+}
+
+/// Catalogs with equal versions have equal entries for the services of jobs.
+#[derive(Clone, Debug, Default)]
+pub struct InstancesVersion(Arc<()>);
+
+impl PartialEq for InstancesVersion {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
 }
 
 impl Catalog {
@@ -40,6 +51,7 @@ impl Catalog {
             tasks: Map::new_sync(),
             by_name: Map::new_sync(),
             schedulers: Map::new_sync(),
+            instances: InstancesVersion::default(),
         };
         let tasks = catalog.assign_names();
         catalog.refresh_all(tasks);
@@ -49,6 +61,10 @@ impl Catalog {
     /// Returns the registry state that this catalog indexes.
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
+    }
+
+    pub fn instances_version(&self) -> &InstancesVersion {
+        &self.instances
     }
 
     /// Returns the catalog of a later state.
@@ -228,6 +244,7 @@ impl Catalog {
             }
         }
         for (place, entry) in changed {
+            self.instances = InstancesVersion::default();
             self.tasks.insert_mut(place.1.clone(), Arc::clone(&entry));
             self.by_name.insert_mut(place, entry);
         }
@@ -235,7 +252,8 @@ impl Catalog {
 
     /// Makes the entry of one task match the registry.
     fn refresh(&mut self, id: TaskKey) {
-        if let Some(old) = self.tasks.get(&id) {
+        let old = self.tasks.get(&id).cloned();
+        if let Some(old) = &old {
             self.by_name.remove_mut(&(old.key.clone(), id.clone()));
             self.tasks.remove_mut(&id);
         }
@@ -250,6 +268,10 @@ impl Catalog {
                 self.silent.contains(&task.agent_id),
             )
         });
+        let is_of_job = |it: &&Entry| it.framework_user.is_none();
+        if old.as_deref().filter(is_of_job) != entry.as_ref().filter(is_of_job) {
+            self.instances = InstancesVersion::default();
+        }
         if let Some(entry) = entry.map(Arc::new) {
             let key = (entry.key.clone(), id.clone());
             self.by_name.insert_mut(key, Arc::clone(&entry));

@@ -20,7 +20,7 @@ mod name;
 pub mod view;
 mod zone;
 
-pub use catalog::Catalog;
+pub use catalog::{Catalog, InstancesVersion};
 pub use instance::Entry;
 pub use name::{instance_name, label, split_address, team_domain};
 pub use zone::Cluster;

@@ -98,8 +98,13 @@ impl World {
             _ => {}
         }
         let registry = Arc::new(self.registry.clone());
+        let before = self.catalog.clone();
         self.catalog = self.catalog.updated(Arc::clone(&registry));
         if self.is_checked {
+            let [old, new] = [&before, &self.catalog]
+                .map(|it| it.entries().filter(|entry| entry.framework_user.is_none()));
+            let is_same_version = before.instances_version() == self.catalog.instances_version();
+            assert!(!is_same_version || old.eq(new));
             assert!(self.catalog.entries().eq(Catalog::new(registry).entries()));
         }
     }

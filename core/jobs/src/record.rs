@@ -35,7 +35,7 @@ use spec::SpecRecord;
 use timeline::{EndedRecord, TimelineRecord};
 
 pub const SCHEMA: u32 = 2;
-pub(crate) const ROUTES_PREFIX: &str = "routes/";
+pub const ROUTES_PREFIX: &str = "routes/";
 
 /// Identifies a record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

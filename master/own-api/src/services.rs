@@ -6,7 +6,7 @@ use caprock_auth::acl::{Action, Owner};
 use caprock_discovery::view::{Service, Services, Summary, TargetGroup};
 use caprock_discovery::{Catalog, Entry};
 use caprock_http::problem::{self, ErrorCode};
-use caprock_http::{Reply, reply};
+use caprock_http::{Reply, accept, reply};
 use caprock_job_runner::job::services::{last_failure, unfinished};
 use caprock_jobs::Either;
 use caprock_master_access::Caller;
@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::api::{self, Answer, FromRef, Head, Input, LooseQuery, Operation, Output, Path};
+use crate::jobs::routes::ProxyRoutes;
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
 const CUT_OFF: &str = "This master is cut off or behind, so its instances may be outdated: ask \
@@ -105,6 +106,7 @@ pub(super) async fn show(
 /// A caller of the two routes.
 pub(super) struct Reader {
     discovery: Arc<Discovery>,
+    routes: Arc<ProxyRoutes>,
     published: Arc<Published>,
     caller: Caller,
     head: Head,
@@ -113,6 +115,7 @@ pub(super) struct Reader {
 impl<S> Input<S> for Reader
 where
     Arc<Discovery>: FromRef<S>,
+    Arc<ProxyRoutes>: FromRef<S>,
     Arc<Published>: FromRef<S>,
 {
     const HAS_CALLER: bool = true;
@@ -120,6 +123,7 @@ where
     fn extract(state: &S, request: &Arc<api::Request>) -> Answer<Self> {
         Ok(Self {
             discovery: FromRef::from_ref(state),
+            routes: FromRef::from_ref(state),
             published: FromRef::from_ref(state),
             caller: Caller::extract(state, request)?,
             head: Head::extract(state, request)?,
@@ -168,7 +172,7 @@ impl Reader {
             headers: self.head.headers.clone(),
             caller: self.caller.clone(),
         };
-        let built = tokio::task::spawn_blocking(move || request.answer(&catalog));
+        let built = tokio::task::spawn_blocking(move || request.answer(&catalog, &self.routes));
         let mut answer = built.await.map_err(|error| reply::unfinished(&error))?;
         mark_state(&mut answer, applied, age_ms);
         Ok(Shown(answer))
@@ -231,10 +235,10 @@ impl Request {
         self.format.as_deref() == Some("traefik")
     }
 
-    fn answer(&self, catalog: &Catalog) -> Reply {
+    fn answer(&self, catalog: &Catalog, routes: &ProxyRoutes) -> Reply {
         let name = self.target.name.as_str();
         if self.is_for_traefik() {
-            return self.traefik(catalog);
+            return self.traefik(catalog, routes);
         }
         let mut entries: Vec<&Entry> = match name {
             "" => catalog.entries().collect(),
@@ -302,11 +306,12 @@ impl Request {
         services
     }
 
-    fn traefik(&self, catalog: &Catalog) -> Reply {
+    fn traefik(&self, catalog: &Catalog, routes: &ProxyRoutes) -> Reply {
         let is_listed =
             |owner: Owner<'_>| self.target.includes(owner.team) && self.sees_tasks(owner);
-        match crate::jobs::routes::traefik(catalog, &self.target.name, is_listed) {
-            Ok(configuration) => self.json(&configuration),
+        let may_zip = accept::allows_gzip(&self.headers);
+        match routes.traefik(catalog, &self.target.name, may_zip, is_listed) {
+            Ok(configuration) => configuration.reply(accept::JSON),
             // After an error, Traefik keeps the routes that it has.
             Err(error) => reply::text(
                 StatusCode::INTERNAL_SERVER_ERROR,

@@ -205,7 +205,7 @@ pub(super) async fn assemble(
     let own_routes = part! {
         OwnRoutes: admission, console, discovery, driver, job_context, jobs, metrics, migration,
         published, secrets, timeline, team_changes = Arc::default(),
-        open_keys = Tally::default()
+        proxy_routes = Arc::default(), open_keys = Tally::default()
     };
     let server = part! {
         Server: config, member, store, published, gateway, authenticator, acls, requests,

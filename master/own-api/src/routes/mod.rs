@@ -31,6 +31,7 @@ use crate::cluster::migration::Migration;
 use crate::console::Console;
 use crate::events::Timeline;
 use crate::jobs::JobContext;
+use crate::jobs::routes::ProxyRoutes;
 use crate::teams::TeamChanges;
 
 pub use router::{Found, find};
@@ -80,6 +81,7 @@ parts! {
     jobs: JobsHandle,
     metrics: Arc<MetricSources>,
     migration: Arc<Migration>,
+    proxy_routes: Arc<ProxyRoutes>,
     published: Arc<Published>,
     secrets: Arc<SecretStore>,
     team_changes: Arc<TeamChanges>,
