@@ -144,6 +144,27 @@ pub struct ScaleFlags {
     /// Measure jobs instead of frameworks: how soon one starts, and the rate for this many tasks
     #[arg(long, value_name = "TASKS", conflicts_with_all = ["svg", "tasks_per_agent"])]
     pub jobs: Option<usize>,
+    /// Compare an empty cluster with a full one, in which each of these numbers of jobs waits
+    #[arg(long, value_name = "JOBS", value_delimiter = ',', value_parser = positive())]
+    #[arg(conflicts_with_all = ["svg", "json", "tasks_per_agent", "jobs", "baseline"])]
+    pub queued: Vec<usize>,
+    /// Number of teams in the full cluster
+    #[arg(long, default_value_t = 200, value_parser = positive(), requires = "queued")]
+    pub teams: usize,
+    /// Number of services in the full cluster, each with two instances and a route
+    #[arg(long, default_value_t = 1000, requires = "queued")]
+    pub services: usize,
+    /// Number of finished jobs in the full cluster
+    #[arg(
+        long,
+        default_value_t = 20_000,
+        value_name = "JOBS",
+        requires = "queued"
+    )]
+    pub history: usize,
+    /// Number of open consoles in the empty and the full cluster
+    #[arg(long, default_value_t = 10, requires = "queued")]
+    pub consoles: usize,
     /// Another caprock binary, such as an earlier release, whose masters are measured in turn
     #[arg(long, value_name = "FILE")]
     pub baseline: Option<PathBuf>,

@@ -1,5 +1,8 @@
 //! Measures how soon jobs start in a cluster without frameworks: alone, after a leader was killed,
-//! and in large arrays.
+//! and in large arrays. `full` does that beside the `workload` of a busy site.
+
+pub(crate) mod full;
+mod workload;
 
 use std::time::{Duration, Instant};
 

@@ -95,6 +95,14 @@ impl Runner {
     }
 
     fn scale(&self, flags: &ScaleFlags) -> Result<Outcome> {
+        if !flags.queued.is_empty() {
+            let text =
+                self.figures(|it| Box::pin(jobs::full::measure(flags.to_options(it), flags)))?;
+            return Ok(Outcome {
+                text,
+                is_clean: true,
+            });
+        }
         if let Some(tasks) = flags.jobs {
             let mut is_clean = true;
             let text = self.each_size(flags, output::jobs, |options, agents, baseline| {

@@ -104,6 +104,23 @@ fn scale_bench_measures_jobs() -> Result<()> {
 }
 
 #[test]
+fn scale_bench_compares_a_full_cluster_with_an_empty_one() -> Result<()> {
+    let output = Command::new(binary())
+        .args(["bench", "scale", "--agents=12", "--queued=60", "--teams=3"])
+        .args(["--services=4", "--history=20", "--kills=1", "-o=json"])
+        .output()?;
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{progress}");
+    let figures: Vec<Value> = serde_json::from_slice(&output.stdout)?;
+    for stage in ["empty", "60 queued"] {
+        let what = format!("12 agents, {stage}: kill to the first started job");
+        let figure = figures.iter().find(|it| it["what"] == what.as_str());
+        assert!(figure.context(what)?["value"].as_f64() > Some(0.0));
+    }
+    Ok(())
+}
+
+#[test]
 fn throughput_bench_launches_on_real_agents_that_require_tls() -> Result<()> {
     let output = Command::new(binary())
         .args(["bench", "throughput", "--masters=1", "--tls=require"])
