@@ -5,6 +5,7 @@
 //! epochs, so the rule uses another fact: whether a quorum has *kept working*. A quorum that has
 //! had no leader for a while must ask before it serves again, and gives way to a newer epoch. One
 //! that has kept working gives way only to an operator's decision, or if its agents have left it.
+//! A newer epoch that no agent has ever followed may be a test of a backup, so the agents decide.
 
 mod claim;
 #[cfg(test)]
@@ -44,6 +45,13 @@ impl Testimony {
     pub fn has_kept_working(&self, own: Claim) -> bool {
         let peers = self.masters.iter().filter(|it| it.epoch == own.epoch);
         peers.chain([&own]).any(|it| it.activity != Activity::Down)
+    }
+
+    /// Returns whether the agents must be asked first, because [`rule`] would take an empty sample
+    /// for a cluster without agents.
+    pub fn lacks_agents_to_decide(&self, own: Claim) -> bool {
+        let doubtful = self.master(|it| it.epoch > own.epoch && it.has_served && it.is_unfollowed);
+        self.agents.is_empty() && doubtful.is_some() && !self.has_kept_working(own)
     }
 
     /// Returns the newest epoch among the masters with this property.
@@ -113,7 +121,9 @@ fn while_working(own: Claim, heard: &Testimony) -> Ruling {
 
 fn before_serving(own: Claim, heard: &Testimony) -> Ruling {
     let is_newer = |it: &Claim| it.epoch > own.epoch;
-    let successor = heard.master(|it| is_newer(it) && it.has_served);
+    let (left, epoch) = heard.agents(is_newer);
+    let may_be_test = |it: &Claim| it.is_unfollowed && left == 0 && !heard.agents.is_empty();
+    let successor = heard.master(|it| is_newer(it) && it.has_served && !may_be_test(it));
     if let Some(epoch) = successor.or(heard.most_agents(is_newer)) {
         return Ruling::GiveWay(epoch);
     }
@@ -129,8 +139,15 @@ fn before_serving(own: Claim, heard: &Testimony) -> Ruling {
             return Ruling::Wait(epoch);
         }
     }
+    let is_recovering = heard.master(|it| is_newer(it) && !it.has_served).is_some();
+    let is_awaited = heard.most_agents(|it| follows(own, it)).is_some();
+    if let Some(test) = heard
+        .master(is_newer)
+        .filter(|_| is_awaited && !is_recovering)
+    {
+        return Ruling::Conflict(test);
+    }
     // These are signs of a recovery, but too weak to stop a master for ever.
-    let (left, epoch) = heard.agents(is_newer);
     let outnumbered = epoch.filter(|_| left > heard.agents(|it| follows(own, it)).0);
     let led = heard.agents(|it| is_newer(it) && it.activity == Activity::Led);
     let sign = heard.master(is_newer).or(led.1).or(outnumbered);

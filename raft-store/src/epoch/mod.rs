@@ -37,9 +37,9 @@ pub trait Witnesses: std::fmt::Debug + Send + Sync {
 impl Node {
     /// Returns what this member reports about its epoch.
     pub(crate) fn claim(&self) -> Claim {
-        let (is_new, takes_over) = self
+        let (is_new, takes_over, is_unfollowed) = self
             .identity
-            .with_epoch_record(|it| (it.is_new, it.takes_over));
+            .with_epoch_record(|it| (it.is_new, it.takes_over, it.is_unfollowed));
         let activity = match self.standing.has_kept_working() {
             true if self.has_leader() => Activity::Led,
             true => Activity::Electing,
@@ -49,6 +49,7 @@ impl Node {
             epoch: self.identity.epoch(),
             activity,
             has_served: !is_new,
+            is_unfollowed,
             takes_over,
         }
     }
@@ -64,11 +65,11 @@ impl Node {
     }
 }
 
-/// Checks the members that answer at startup. The agents are asked later, so that they cannot delay
-/// the start.
+/// Checks the members that answer at startup. Unless they have to decide, the agents are asked
+/// later, so that they cannot delay the start.
 pub(crate) async fn check_at_start(node: &Node, peers: &Peers) -> Result<(), OpenError> {
     let (heard, _) = ask_masters(node, peers, !node.claim().has_served).await;
-    judge(node, &heard).await.map(drop)
+    judge(node, heard).await.map(drop)
 }
 
 /// Judges the answers of a periodic round.
@@ -80,10 +81,13 @@ pub(crate) async fn review(node: &Node, peers: &Peers) -> Result<(), OpenError> 
     let (mut heard, silent) = ask_masters(node, peers, leads || !node.claim().has_served).await;
     let works = heard.has_kept_working(node.claim());
     let is_deserted = (node.options.witnesses.as_ref()).is_some_and(|it| !it.is_followed());
+    if leads && !is_deserted && node.claim().is_unfollowed {
+        store(node, |record| record.is_unfollowed = false).await?;
+    }
     if (!works || (leads && is_deserted)) && node.standing.witnesses_are_due() {
         ask_witnesses(node, silent, &mut heard).await;
     }
-    judge(node, &heard).await?;
+    judge(node, heard).await?;
     // Only a leader may find that a quorum works again. The others take its word.
     if works && node.has_leader() && !node.standing.has_kept_working() {
         confirm(node).await?;
@@ -102,7 +106,7 @@ pub(crate) async fn admit_leader(node: &Node, is_forming: bool) -> bool {
             ask_witnesses(node, silent, &mut heard).await;
         }
     }
-    let admitted = match judge(node, &heard).await {
+    let admitted = match judge(node, heard).await {
         Ok(Ruling::Wait(_)) => {
             tokio::time::sleep(WAIT).await;
             return false;
@@ -140,12 +144,15 @@ async fn store(
 
 /// Applies the rule. If this member must give way, it stores that, because its witnesses may be
 /// unreachable at its next start.
-async fn judge(node: &Node, heard: &Testimony) -> Result<Ruling, OpenError> {
+async fn judge(node: &Node, mut heard: Testimony) -> Result<Ruling, OpenError> {
     let own = node.claim();
     if own.epoch == 0 {
         return Ok(Ruling::Continue);
     }
-    let ruling = rule(own, heard);
+    if heard.lacks_agents_to_decide(own) {
+        ask_witnesses(node, Vec::new(), &mut heard).await;
+    }
+    let ruling = rule(own, &heard);
     node.standing.note_ruling(own.epoch, ruling);
     let Ruling::GiveWay(other) = ruling else {
         return Ok(ruling);

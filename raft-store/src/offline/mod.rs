@@ -59,6 +59,7 @@ impl NewEpoch {
             epoch: self.number,
             began_ms: self.began_ms,
             is_new: true,
+            is_unfollowed: true,
             takes_over: self.takes_over,
             previous_members: previous.map(|(id, at, _)| (*id, at.clone())).collect(),
             gave_way_to: 0,

@@ -126,6 +126,9 @@ impl Script<'_, '_> {
             self.cut_off(self.new, true);
             self.pass(2_000, 9_000)?;
             self.cut_off(self.new, false);
+            if self.new == SPARE && self.site.accepted_since(EPOCH, 0) {
+                self.restart_beside_forgotten_member()?;
+            }
         }
         self.pass(SETTLE_MS, SETTLE_MS)?;
         let stopped = self.old.iter().find(|it| self.site.has_stopped(**it));
@@ -135,6 +138,22 @@ impl Script<'_, '_> {
         ensure!(self.site.all_follow(1), "{WORKING}: it has lost an agent");
         let has_stopped = self.site.has_stopped(self.new);
         ensure!(has_stopped, "{WORKING}: the recovered member keeps running");
+        Ok(())
+    }
+
+    /// The recovered member reaches the members but no agent, and all of those members restart.
+    fn restart_beside_forgotten_member(&mut self) -> Result<()> {
+        self.site.set_reaches_agents(self.new, false);
+        let members = 1..=self.world.plan().members;
+        members
+            .clone()
+            .try_for_each(|machine| self.crash(machine))?;
+        for machine in members {
+            self.start(machine);
+            self.pass(0, 4_000)?;
+        }
+        self.pass(SETTLE_MS, SETTLE_MS)?;
+        self.site.set_reaches_agents(self.new, true);
         Ok(())
     }
 

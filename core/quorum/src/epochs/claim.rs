@@ -24,6 +24,8 @@ pub struct Claim {
     /// Whether a leader of this epoch has ever served. It is false between a recovery and its
     /// first start.
     pub has_served: bool,
+    /// Whether this master was recovered or restored, and has never had an agent since.
+    pub is_unfollowed: bool,
     /// Whether an operator has decided that this epoch replaces older ones even if they work.
     pub takes_over: bool,
 }
@@ -40,6 +42,7 @@ impl Claim {
                 Activity::Down
             },
             has_served: true,
+            is_unfollowed: false,
             takes_over: false,
         }
     }
@@ -67,6 +70,7 @@ impl fmt::Display for Claim {
             (self.activity == Activity::Electing, "electing"),
             (!self.has_served, "new"),
             (self.takes_over, "takes-over"),
+            (self.is_unfollowed, "unfollowed"),
         ];
         let mut present = words.iter().filter(|(is_present, _)| *is_present);
         present.try_for_each(|(_, word)| write!(f, " {word}"))
@@ -92,6 +96,7 @@ impl FromStr for Claim {
                 "electing" => claim.activity = Activity::Electing,
                 "new" => claim.has_served = false,
                 "takes-over" => claim.takes_over = true,
+                "unfollowed" => claim.is_unfollowed = true,
                 _ => {}
             }
         }

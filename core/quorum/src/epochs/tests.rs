@@ -16,11 +16,12 @@ fn ruling(own: &str, masters: &[&str], agents: &[&str]) -> Ruling {
 fn all_claims(epoch: u64) -> impl Iterator<Item = Claim> + Clone {
     let activities = [Activity::Led, Activity::Electing, Activity::Down];
     let kinds = activities.into_iter().flat_map(move |activity| {
-        (0..4).map(move |bits| Claim {
+        (0..8).map(move |bits| Claim {
             epoch,
             activity,
             has_served: bits & 1 != 0,
             takes_over: bits & 2 != 0,
+            is_unfollowed: bits & 4 != 0,
         })
     });
     kinds.filter(|it| it.has_served || it.activity == Activity::Down)
@@ -77,6 +78,23 @@ fn old_masters_that_return_accept_nothing() {
 #[test]
 fn agent_from_a_test_does_not_keep_a_cluster_from_starting() {
     assert_eq!(ruling("1", &["1"], &["7", "1"]), Continue);
+}
+
+#[test]
+fn master_that_no_agent_has_followed_stops_no_cluster_that_has_agents() {
+    let beside_test = |agents| ruling("1", &["1", "7 led unfollowed"], agents);
+    assert_eq!(beside_test(&["1", "1", "-"]), Conflict(7));
+    // After a power cut, the masters may start before the agents.
+    assert_eq!(beside_test(&["1", "-", "-"]), Wait(7));
+    assert_eq!(beside_test(&["-"]), Wait(7));
+    assert_eq!(beside_test(&["1", "1", "7"]), GiveWay(7));
+    assert_eq!(beside_test(&[]), GiveWay(7));
+    assert_eq!(ruling("1", &["7 led"], &["1"]), GiveWay(7));
+    assert_eq!(
+        ruling("1", &["7 takes-over unfollowed"], &["1"]),
+        GiveWay(7)
+    );
+    assert_eq!(ruling("1", &["7 unfollowed", "8 new"], &["1"]), Wait(8));
 }
 
 #[test]
