@@ -103,6 +103,7 @@ spec:
           args:
             - master
             - --data-dir=/var/lib/caprock/master
+            - --snapshot-dir=/var/lib/caprock/snapshots
             - --tls=require
             - --join-token-file=/etc/caprock/token
             - --credentials=/etc/caprock/credentials

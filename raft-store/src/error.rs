@@ -33,7 +33,8 @@ pub enum OpenError {
     NoStore { path: PathBuf },
     /// The directory must be empty but is not.
     #[error(
-        "the directory {} is not empty; choose an empty one, or one that does not exist yet",
+        "the directory {} is not empty; choose another one, or move its contents aside. Scheduled \
+         backups can stay in it",
         path.display()
     )]
     NotEmpty { path: PathBuf },

@@ -87,6 +87,8 @@ impl Site {
                       ! caprock agents --identity none && caprock exec web.1.0 id -un";
         let output = self.run("laptop", script).await?;
         ensure!(output.ends_with("shop\n"), "{output}");
+        let rehearse = "sudo caprock snapshot rehearse /var/lib/caprock/snapshots/*.snapshot";
+        self.run("m1", rehearse).await?;
         Ok(())
     }
 }

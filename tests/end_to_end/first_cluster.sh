@@ -40,9 +40,9 @@ EOF
 stand_in systemctl <<EOF
 [ "\$1 \$2 \$3" = 'enable --quiet --now' ]
 setting() { sed -n "s/^\$1=//p" $packaging/systemd/\$2.service; }
-user=\$(setting User "\$4") state=/var/lib/\$(setting StateDirectory "\$4")
+user=\$(setting User "\$4") state=\$(setting StateDirectory "\$4")
 user=\${user:-root} mode=\$(setting StateDirectoryMode "\$4")
-install -d -o "\$user" -m "\${mode:-755}" "\$state"
+for name in \$state; do install -d -o "\$user" -m "\${mode:-755}" "/var/lib/\$name"; done
 cd /
 export CAPROCK_ISOLATION=posix/cpu,posix/mem
 setsid setpriv --reuid "\$user" --regid "\$user" --init-groups \\

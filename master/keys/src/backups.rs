@@ -197,7 +197,17 @@ pub(crate) async fn run(task: Arc<BackupTask>) {
         return;
     };
     let interval = Duration::from_millis(flags.snapshot_interval_ms);
+    let mut key_deadline = None;
     loop {
+        // A new master gets the CA's key a moment after the CA. If it does not, a snapshot without
+        // the key is better than none.
+        if lacks_ca_key(&task) {
+            let now = tokio::time::Instant::now();
+            if now < *key_deadline.get_or_insert(now + interval.min(CHECK_INTERVAL)) {
+                tokio::time::sleep(READY_POLL).await;
+                continue;
+            }
+        }
         let pause = match save_if_due(&task, dir, interval).await {
             Ok(pause) => pause,
             Err(error) => {
@@ -208,6 +218,12 @@ pub(crate) async fn run(task: Arc<BackupTask>) {
         };
         tokio::time::sleep(pause.min(CHECK_INTERVAL)).await;
     }
+}
+
+fn lacks_ca_key(task: &BackupTask) -> bool {
+    let registry = task.published.registry_to_keep();
+    let ca = registry.pki().authorities().last();
+    ca.is_some_and(|ca| task.pki.keystore.key_for_backup(&ca.sealed_key).is_err())
 }
 
 /// Returns how long to wait before the next call.

@@ -1,6 +1,7 @@
 //! Creates the data directory of a new cluster from a snapshot file.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -128,15 +129,30 @@ fn begin(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Fails if the directory has contents. A new file system has only `lost+found`.
+/// Returns whether a path is a scheduled snapshot, its key file, or a directory of them.
+fn is_backup(path: &Path) -> bool {
+    let is_snapshot = |path: &Path| {
+        let name = path.to_string_lossy();
+        name.ends_with(".snapshot") || name.ends_with(".snapshot.key")
+    };
+    // A directory that cannot be read counts as other contents, and the restore is refused.
+    let mut entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    is_snapshot(path) || entries.any(|entry| is_snapshot(&entry.path()))
+}
+
+/// Fails if the directory has contents other than backups. A new file system has `lost+found`.
 fn check_empty(dir: &Path) -> Result<(), OpenError> {
     let names = std::fs::read_dir(dir).and_then(|entries| {
         let names = entries.map(|entry| Ok(entry?.file_name()));
         names.collect::<io::Result<Vec<_>>>()
     });
     let path = dir.to_owned();
+    let may_stay = |name: &OsString| {
+        let entry = dir.join(name);
+        name == "lost+found" || (entry != db::path_in(dir) && is_backup(&entry))
+    };
     match names {
-        Ok(names) if names.iter().all(|name| name == "lost+found") => Ok(()),
+        Ok(names) if names.iter().all(may_stay) => Ok(()),
         Ok(_) => Err(OpenError::NotEmpty { path }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(OpenError::Unreadable {

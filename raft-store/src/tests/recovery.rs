@@ -207,6 +207,9 @@ async fn a_snapshot_file_becomes_a_new_cluster() {
     let mut cluster = Cluster::new(3).await;
     let members = cluster.addresses.clone();
     std::fs::create_dir(cluster.dirs[&1].path().join("lost+found")).unwrap();
+    let backup = cluster.dirs[&2].path().join("backups/hourly.snapshot");
+    std::fs::create_dir(backup.parent().unwrap()).unwrap();
+    std::fs::copy(&path, &backup).unwrap();
     for id in 1..=3 {
         let target = RestoreTarget {
             data_dir: cluster.dirs[&id].path().to_owned(),
@@ -223,6 +226,7 @@ async fn a_snapshot_file_becomes_a_new_cluster() {
         offline::restore(&file, &target, &|| Ok(())).unwrap();
         let again = offline::restore(&file, &target, &|| Ok(())).unwrap_err();
         assert!(matches!(again, OpenError::NotEmpty { .. }), "{again}");
+        assert!(backup.exists());
         cluster.start(id).await;
     }
     cluster.all_have(&lines).await;
