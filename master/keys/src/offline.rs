@@ -138,10 +138,27 @@ fn rebuild(file: &SnapshotFile) -> anyhow::Result<Arc<Published>> {
 /// Fails if the snapshot or its key is unusable, or the directory is not empty. Both are checked
 /// before anything is written.
 pub fn restore(
+    file: SnapshotFile,
+    target: &RestoreTarget,
+    keys: &Keys,
+    restart: Restart,
+) -> anyhow::Result<(LogIndex, Ca, Vec<Item>)> {
+    create_directory(file, target, keys, restart, KeyUse::Store)
+}
+
+/// What becomes of the keys of a snapshot once they have been checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum KeyUse {
+    Store,
+    Discard,
+}
+
+pub(crate) fn create_directory(
     mut file: SnapshotFile,
     target: &RestoreTarget,
     keys: &Keys,
     restart: Restart,
+    key_use: KeyUse,
 ) -> anyhow::Result<(LogIndex, Ca, Vec<Item>)> {
     let published = rebuild(&file)?;
     let mut registry = Registry::clone(&published.registry());
@@ -155,6 +172,9 @@ pub fn restore(
         Ok(())
     })?;
     let index = caprock_raft_store::offline::restore(&file, target, &|| {
+        if key_use == KeyUse::Discard {
+            return Ok(());
+        }
         prepared.write(&target.data_dir)?;
         Ok(secrets::restore::write(&secret_keys, &target.data_dir)?)
     })?;

@@ -2,7 +2,8 @@
 //! master on it, and reports what that cluster contains.
 //!
 //! The master has only its log. It opens no port, knows no other master and asks no agent, so it
-//! cannot reach the cluster from which the snapshot was taken.
+//! cannot reach the cluster from which the snapshot was taken. No key is written to disk, so even a
+//! rehearsal that is killed leaves none behind.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +18,7 @@ use caprock_raft_store::{Options, Store};
 use caprock_registry::Registry;
 use serde::Serialize;
 
-use crate::offline::{self, NewEpoch, RestoreTarget, SnapshotFile};
+use crate::offline::{self, KeyUse, NewEpoch, RestoreTarget, SnapshotFile};
 use crate::pki::restore::{Ca, Keys};
 use crate::secrets;
 
@@ -62,7 +63,8 @@ pub async fn rehearse(
         members: BTreeMap::from([(1, ADDRESS.to_owned())]),
         epoch: NewEpoch::numbered(file.info.epoch + 1),
     };
-    let (_, ca, _) = offline::restore(file, &target, keys, Restart::Restore)?;
+    let (_, ca, _) =
+        offline::create_directory(file, &target, keys, Restart::Restore, KeyUse::Discard)?;
     let registry = Box::pin(start(target)).await?;
     let mut items = describe(&registry, saved_at)?;
     let mut unreadable_secrets = 0;
@@ -133,4 +135,31 @@ fn describe(registry: &Registry, now: Millis) -> anyhow::Result<Vec<Item>> {
         items.push(item("job", name, format!("{}, ID {}", job.kind, job.id)));
     }
     Ok(items)
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_pki::UnlockKey;
+
+    use super::*;
+    use crate::pki::restore::key_file_of;
+
+    #[tokio::test]
+    async fn keys_are_checked_but_not_written() {
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures");
+        let path = fixtures.join("b59d11f/secure.snapshot");
+        let keys = Keys {
+            saved: UnlockKey::load(&key_file_of(&path)).unwrap(),
+            ..Keys::default()
+        };
+        let (file, dir) = (
+            SnapshotFile::read(&path).unwrap(),
+            tempfile::tempdir().unwrap(),
+        );
+        let report = Box::pin(rehearse(file, &keys, dir.path())).await.unwrap();
+        assert_eq!((report.ca, report.unreadable_secrets), (Ca::Restored, 0));
+        for name in ["secrets.key", "tls"] {
+            assert!(!dir.path().join(name).exists(), "{name}");
+        }
+    }
 }

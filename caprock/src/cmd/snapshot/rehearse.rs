@@ -1,13 +1,19 @@
 //! `caprock snapshot rehearse`: tries a restore on a throwaway master, and reports its contents.
 
-use anyhow::Context;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
 use caprock_master::offline::SnapshotFile;
-use caprock_master::rehearsal::{self, Item};
+use caprock_master::pki::restore::Keys;
+use caprock_master::rehearsal::{self, Item, Report};
 
 use super::restore::{describe_ca, keys};
 use crate::block_on;
 use crate::cli::RehearseFlags;
 use crate::output::{self, Format, Row};
+use crate::stop::{hangup_signal, stop_signal};
 
 impl Row for Item {
     const TITLES: &'static [&'static str] = &["KIND", "NAME", "DETAIL"];
@@ -17,19 +23,41 @@ impl Row for Item {
     }
 }
 
+/// Rehearses in a private directory, and deletes it even if a signal arrives.
+async fn rehearse_and_clean_up(
+    file: SnapshotFile,
+    keys: &Keys,
+    path: &Path,
+) -> anyhow::Result<Report> {
+    let (stop, hangup) = (stop_signal()?, hangup_signal()?);
+    let scratch = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    let scratch = scratch.context("cannot create a temporary directory; set TMPDIR")?;
+    // The master must have closed its files before they are deleted, so a signal waits for it.
+    let report = Box::pin(rehearsal::rehearse(file, keys, scratch.path())).await;
+    scratch
+        .close()
+        .context("cannot delete the temporary directory, which holds the cluster's state")?;
+    tokio::select! {
+        biased;
+        () = stop => {}
+        () = hangup => {}
+        () = std::future::ready(()) => {
+            return report.with_context(|| format!("a restore of {} would fail", path.display()));
+        }
+    }
+    Err(anyhow!("the rehearsal was interrupted"))
+}
+
 pub fn run(flags: &RehearseFlags) -> anyhow::Result<()> {
-    let (file, name) = (SnapshotFile::read(&flags.file)?, flags.file.display());
+    let file = SnapshotFile::read(&flags.file)?;
     let keys = keys(&flags.file, &flags.keys)?;
     let (cluster_id, saved_at) = (
         file.info.cluster_id.clone(),
         output::utc(file.info.saved_at_ms),
     );
-    let scratch = tempfile::tempdir().context("cannot create a temporary directory; set TMPDIR")?;
-    let report = block_on(Box::pin(rehearsal::rehearse(file, &keys, scratch.path())))?;
-    let report = report.with_context(|| format!("a restore of {name} would fail"))?;
-    scratch
-        .close()
-        .context("cannot delete the temporary directory, which holds the cluster's keys")?;
+    let report = block_on(Box::pin(rehearse_and_clean_up(file, &keys, &flags.file)))??;
     let (ca, _) = describe_ca(report.ca);
     if flags.output == Format::Json {
         return output::print_one(&serde_json::json!({
