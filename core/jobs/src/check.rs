@@ -1,6 +1,7 @@
 //! Validation of job specifications. Each problem names its field, so that tools can show the line.
 
 mod container;
+mod deadlines;
 mod dns_names;
 mod effects;
 mod fetch;
@@ -105,7 +106,13 @@ pub fn warnings(spec: &Spec) -> Vec<Problem> {
         .and_then(crate::spec::cron::step_warning);
     let field = "schedule";
     let step = Vec::from_iter(step.map(|text| Problem { field, text }));
-    [effects::warnings(spec), placeholders::warnings(spec), step].concat()
+    [
+        effects::warnings(spec),
+        deadlines::warnings(spec),
+        placeholders::warnings(spec),
+        step,
+    ]
+    .concat()
 }
 
 /// Checks the time limit and its warning. The limit may still be missing, because it can come from
