@@ -69,7 +69,7 @@ pub struct Dependency {
 pub enum Readiness {
     /// When its deployment with this number is.
     Deployment(u32),
-    /// When it has instances and all are ready. No deployment was open at the submission.
+    /// When its current version serves. No deployment was open at the submission.
     Instances,
     /// It has been ready. Nothing that happens to it later matters.
     Reached,
@@ -80,6 +80,7 @@ pub enum Readiness {
 pub struct Version {
     pub spec: Arc<Spec>,
     pub created_at: Millis,
+    pub author: Option<String>,
     /// Whether all instances were healthy on this version at some point.
     pub deployed: bool,
     /// Why it was rolled back automatically; empty otherwise.

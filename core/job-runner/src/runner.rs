@@ -286,7 +286,7 @@ impl Jobs {
             }
             Key::Version(id, number) => {
                 let version = self.jobs.get(id).and_then(|job| job.history.get(number));
-                version.map(Stored::encode)
+                version.map(|it| it.encode_for(revision))
             }
             Key::Routes(id) => self.services.routes_of(*id).map(Stored::encode),
             Key::Silent(agent) => self

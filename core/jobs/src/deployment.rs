@@ -38,9 +38,26 @@ pub struct Deployment {
     /// The version of a service that it deploys. It is absent until the deployment starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
-    /// Why it has failed, or was replaced.
+    /// Why it has failed or was replaced, or which instances it has not waited for.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// Who has made the request. It is absent without authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
+    /// What an existing service ran before. It is absent until the deployment starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Predecessor>,
+}
+
+/// What a service ran when a deployment started. An update that had not completed does not count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Predecessor {
+    pub version: u32,
+    /// The number of instances.
+    pub count: u32,
+    /// Whether the deployment changes the routes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub had_other_routes: bool,
 }
 
 /// The kind of request that has begun a deployment.
@@ -64,7 +81,7 @@ pub enum DeploymentState {
     Progressing,
     /// The canaries are ready, and the update waits for promotion.
     Canary,
-    /// All instances were ready with its definition, or the schedule has got it.
+    /// The instances that it has changed were ready, or the schedule has got it.
     Ready,
     /// Its instances did not become ready, or a job in `after` has failed.
     Failed,
@@ -96,6 +113,17 @@ impl Deployment {
     pub fn survives(&self, own: &Spec, new: &Spec) -> bool {
         let is_about_count = self.request == DeploymentRequest::Scale || new.count == 0;
         own.with_count(new.count) == *new && (own.count == new.count || !is_about_count)
+    }
+
+    /// Returns the predecessor, if this deployment has found `version` running and has kept it.
+    pub fn keeping(&self, version: u32) -> Option<Predecessor> {
+        self.previous
+            .filter(|it| it.version == version && self.version == Some(version))
+    }
+
+    /// Returns whether it has failed while it waited for other jobs.
+    pub fn was_dropped(&self) -> bool {
+        self.state == DeploymentState::Failed && self.version.is_none()
     }
 
     pub fn start(&mut self, version: Option<u32>) {

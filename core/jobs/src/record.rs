@@ -314,6 +314,9 @@ pub struct VersionRecord {
     pub spec: SpecRecord,
     pub created_at: i64,
     pub deployed: bool,
+    /// Added in log revision 9.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub author: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub failure: String,
 }

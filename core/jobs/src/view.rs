@@ -231,6 +231,9 @@ pub enum RolloutState {
 pub struct VersionSummary {
     pub version: u32,
     pub created_at: Millis,
+    /// Who has asked for it. It is absent without authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
     /// One of `current`, `deployed`, `rolled back` and `superseded`. The last means that another
     /// version replaced this one before its rollout was complete.
     pub state: VersionState,

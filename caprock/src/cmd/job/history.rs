@@ -15,7 +15,8 @@ use crate::output::{self, Row, first_paragraph};
 struct VersionRow(VersionSummary);
 
 impl Row for VersionRow {
-    const TITLES: &'static [&'static str] = &["VERSION", "CREATED", "STATE", "CHANGES", "REASON"];
+    const TITLES: &'static [&'static str] =
+        &["VERSION", "CREATED", "STATE", "CHANGES", "AUTHOR", "REASON"];
 
     fn cells(&self) -> Vec<String> {
         let Self(version) = self;
@@ -24,6 +25,7 @@ impl Row for VersionRow {
             output::utc(version.created_at.0),
             version.state.to_string(),
             version.changes.join(", "),
+            version.author.clone().unwrap_or_default(),
             first_paragraph(&version.failure).to_owned(),
         ]
     }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use caprock_jobs::deployment::Deployments;
+use caprock_jobs::deployment::{Deployments, Entry};
 use caprock_jobs::record::{
     DependencyRecord, EvictionRecord, ExpiredRecord, FallbackRecord, JobRecord, OutcomeRecord,
     PhaseRecord, ReadinessRecord, RunRecord, SCHEMA, ScheduleRecord, Stored, VersionRecord,
 };
 use caprock_jobs::timeline::{Ended, Timeline};
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::Feature;
 
 use super::{
     Counted, Dependency, Eviction, Fallback, Job, Outcome, Phase, Readiness, Run, ScheduleLog,
@@ -83,6 +84,9 @@ impl Stored for Job {
     }
 
     fn withhold(record: &mut JobRecord, revision: u32) {
+        for deployment in &mut record.deployments {
+            Entry::withhold(deployment, revision);
+        }
         Timeline::withhold(&mut record.timeline, revision);
     }
 
@@ -167,6 +171,7 @@ fn migrate_history(job: &mut Job) {
         let version = Version {
             spec: Arc::clone(spec),
             created_at: job.submitted_at,
+            author: None,
             deployed,
             failure: String::new(),
         };
@@ -181,8 +186,15 @@ impl Stored for Version {
         VersionRecord {
             spec: self.spec.to_record(),
             created_at: self.created_at.0,
+            author: self.author.clone(),
             deployed: self.deployed,
             failure: self.failure.clone(),
+        }
+    }
+
+    fn withhold(record: &mut VersionRecord, revision: u32) {
+        if !Feature::DeploymentLineage.is_in(revision) {
+            record.author = None;
         }
     }
 
@@ -190,6 +202,7 @@ impl Stored for Version {
         Self {
             spec: Arc::from_record(record.spec),
             created_at: Millis(record.created_at),
+            author: record.author,
             deployed: record.deployed,
             failure: record.failure,
         }

@@ -400,6 +400,7 @@ fn history(job: &Job) -> Vec<VersionSummary> {
         VersionSummary {
             version: *number,
             created_at: version.created_at,
+            author: version.author.clone(),
             state,
             changes: changes.unwrap_or_default(),
             failure: version.failure.clone(),

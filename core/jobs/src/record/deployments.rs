@@ -1,10 +1,11 @@
 //! The stored form of a job's deployments. They were added in log revision 8.
 
+use caprock_registry::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
 use crate::deployment::{
-    Deployment, DeploymentId, DeploymentRequest, DeploymentState, Entry, Membership,
+    Deployment, DeploymentId, DeploymentRequest, DeploymentState, Entry, Membership, Predecessor,
 };
 use crate::ids::JobId;
 
@@ -22,6 +23,12 @@ pub struct DeploymentRecord {
     /// The job and the deployment of the submission's first service, and the position of this one.
     #[serde(default, skip_serializing_if = "is_default")]
     member: Option<(JobId, u32, usize)>,
+    /// Added in log revision 9.
+    #[serde(default, skip_serializing_if = "is_default")]
+    author: Option<String>,
+    /// Added in log revision 9: the fields of a [`Predecessor`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    previous: Option<(u32, u32, bool)>,
 }
 
 impl Stored for Entry {
@@ -35,8 +42,16 @@ impl Stored for Entry {
             state: deployment.state,
             version: deployment.version,
             reason: deployment.reason,
+            author: deployment.author,
+            previous: (deployment.previous).map(|it| (it.version, it.count, it.had_other_routes)),
             key: self.key.clone(),
             member: (self.membership).map(|it| (it.first.job, it.first.number, it.position)),
+        }
+    }
+
+    fn withhold(record: &mut DeploymentRecord, revision: u32) {
+        if !Feature::DeploymentLineage.is_in(revision) {
+            (record.author, record.previous) = (None, None);
         }
     }
 
@@ -48,6 +63,14 @@ impl Stored for Entry {
                 state: record.state,
                 version: record.version,
                 reason: record.reason,
+                author: record.author,
+                previous: record
+                    .previous
+                    .map(|(version, count, had_other_routes)| Predecessor {
+                        version,
+                        count,
+                        had_other_routes,
+                    }),
             },
             key: record.key,
             membership: record.member.map(|(job, number, position)| Membership {

@@ -47,7 +47,7 @@ fn of_deployment(detail: &Detail, number: u32) -> Option<Verdict<'_>> {
     Some(Verdict {
         has_succeeded,
         words,
-        reason: match has_succeeded && is_newest {
+        reason: match has_succeeded && is_newest && deployment.reason.is_empty() {
             true => &detail.summary.reason,
             false => &deployment.reason,
         },

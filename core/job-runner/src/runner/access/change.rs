@@ -98,7 +98,7 @@ impl JobTable {
                 Phase::Succeeded => vec![Change::stops(&job.spec)],
                 _ => vec![Change::stops(&job.spec), Change::new_job(&job.spec)],
             }),
-            Request::Act(id, action) => of_job(id, &|job| changes_of_action(job, action)),
+            Request::Act(id, action) => of_job(id, &|job| changes_of_action(self, job, action)),
             Request::Move(id, moved) => of_job(id, &|job| {
                 vec![Change::stops(&job.spec), Change::new_job(moved)]
             }),
@@ -138,7 +138,7 @@ impl JobTable {
 }
 
 /// The match has no `_`, so that a new action forces a decision about its rights.
-fn changes_of_action(job: &Job, action: Action) -> Vec<Change<'_>> {
+fn changes_of_action<'a>(jobs: &JobTable, job: &'a Job, action: Action) -> Vec<Change<'a>> {
     let spec = &*job.spec;
     match action {
         Action::Update(amendment) => vec![Change::replaces(spec, amendment.apply(spec))],
@@ -155,12 +155,10 @@ fn changes_of_action(job: &Job, action: Action) -> Vec<Change<'_>> {
             let current = current.map(|it| Change::resizes(it, count));
             current.chain(previous).collect()
         }
-        Action::Rollback(version) => match job.rollback_target(version) {
-            Some(target) => {
-                let count = job.count_after_rollback(version);
-                vec![Change::replaces(spec, target.with_count(count))]
-            }
-            None => vec![Change::stops(spec)],
+        Action::Rollback(version) => match jobs.plan_rollback(job, version) {
+            Ok(rollback) => vec![Change::replaces(spec, rollback.spec)],
+            // The refusal is reported once the caller is known to have rights to the job.
+            Err(_) => vec![Change::stops(spec)],
         },
     }
 }

@@ -141,6 +141,7 @@ impl Guarded<'_> {
             .check_change(id, &edit.precondition, &edit.key)?;
         let is_retry = jobs.preconditions().has_acted(&edit.key);
         let had_pending = jobs.jobs.get(&id).is_some_and(|job| job.pending.is_some());
+        let next = jobs.jobs.next_deployment(id);
         let mut answer = Affected {
             id: jobs.act(now, id, action, &edit.key)?,
             version: None,
@@ -153,6 +154,7 @@ impl Guarded<'_> {
             answer.deployment = jobs.jobs[&id].deployment_of(&edit.key).map(|it| it.number);
         }
         if let Some((job, before)) = jobs.jobs.get_mut(&id).zip(versions).filter(|_| !is_retry) {
+            job.note_author(next, before.1, principal);
             let cause = |reason| Cause::requested(reason, principal);
             match action {
                 Action::Scale(_) => job.timeline.scaled_by = principal.map(str::to_owned),
@@ -168,17 +170,21 @@ impl Guarded<'_> {
         if matches!(action, Action::Update(it) if it.time_limit.is_some()) {
             answer.warning = (answer.warning).or_else(|| jobs.jobs[&id].note_on_earlier_limits());
         }
+        if action == Action::Restart {
+            answer.warning = jobs.jobs[&id].note_on_dropped_update();
+        }
         if let Action::Rollback(requested) = action
             && let Some((version, original)) = jobs.deployed_version(id)
         {
             answer.version = Some(version);
             answer.restores = requested.or(original).or(Some(version));
-            answer.warning = (had_pending && !is_retry).then(|| {
+            let discarded = (had_pending && !is_retry).then(|| {
                 format!(
                     "the update that was waiting for other jobs is discarded, and the service runs \
                      version {version}; those jobs keep running"
                 )
             });
+            answer.warning = discarded.or_else(|| jobs.jobs[&id].note_on_restored_count());
         }
         Ok(answer)
     }
@@ -226,7 +232,8 @@ impl Guarded<'_> {
         precondition: &Precondition,
         renames_volumes: &dyn Fn(&str) -> bool,
     ) -> Result<Affected, Rejection> {
-        let cause = Cause::requested(EndReason::Update, self.judge().rights.principal());
+        let principal = self.judge().rights.principal();
+        let cause = Cause::requested(EndReason::Update, principal);
         let jobs = self.permit(Request::Administer(AclAction::ManageTeams))?;
         let moved = jobs.moved_spec(id, team)?;
         let mut jobs = self.permit(Request::Move(id, &moved))?;
@@ -235,6 +242,7 @@ impl Guarded<'_> {
         let versions = jobs.jobs[&id].version_numbers();
         jobs.move_job(now, id, moved, renames_volumes)?;
         jobs.jobs[&id].note_redeployment(versions, cause);
+        jobs.jobs[&id].note_author(next, versions.1, principal);
         Ok(Affected {
             id,
             version: None,

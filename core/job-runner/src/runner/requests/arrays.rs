@@ -109,6 +109,15 @@ impl Jobs {
         self.mode
             .require(Feature::SingleTasks, "running tasks again")?;
         self.mode.require_enabled()?;
+        if let Some(job) = self
+            .jobs
+            .get(&id)
+            .filter(|it| it.failed_submission().is_some())
+        {
+            return Err(
+                job.conflict("is not a batch job: to retry its deployment, submit it again")
+            );
+        }
         let job = self.jobs.batch_job(id)?;
         if job.repeats_action(key) {
             return Ok(None);

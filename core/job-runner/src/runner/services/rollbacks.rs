@@ -1,17 +1,28 @@
 //! Rollbacks on request: what they undo, and why they are refused.
+//!
+//! Pipelines run `submit --wait || rollback`. So a rollback undoes only what the last request has
+//! changed, which may be nothing.
 
 use std::sync::Arc;
 
 use caprock_jobs::JobId;
+use caprock_jobs::deployment::{Deployment, DeploymentRequest, DeploymentState, Predecessor};
 use caprock_jobs::spec::{Route, Spec};
 use caprock_model::{Millis, team};
 
-use crate::job::{Fallback, Job};
+use crate::job::{Fallback, Job, Phase};
 use crate::runner::limits::sizes::Change;
-use crate::runner::{Jobs, Refusal};
+use crate::runner::{JobTable, Jobs, Refusal};
+
+/// What a rollback does.
+pub(crate) struct Rollback {
+    /// The definition that the service gets, with its count.
+    pub spec: Spec,
+    undoes_routes: bool,
+}
 
 impl Jobs {
-    /// Returns to an earlier version and keeps the current number of instances.
+    /// Returns to the version with this number, or else undoes the last change.
     pub(crate) fn roll_back_to(
         &mut self,
         now: Millis,
@@ -19,21 +30,12 @@ impl Jobs {
         number: Option<u32>,
     ) -> Result<(), Refusal> {
         let job = &self.jobs[&id];
-        let name = &job.spec.name;
-        if number.is_none() && job.is_rolled_back() {
-            return Err(Refusal::Conflict(format!(
-                "the last update of '{name}' has failed, and the service is already back on \
-                 version {}: to deploy an older version, choose one from 'caprock job history \
-                 {name}' with --to",
-                job.version
-            )));
-        }
-        let Some(target) = job.rollback_target(number) else {
-            return Err(Refusal::Conflict(job.why_no_rollback(number)));
-        };
-        let undoes_routes = number.is_none() && job.routes_to_restore().is_some();
+        let Rollback {
+            spec,
+            undoes_routes,
+        } = self.jobs.plan_rollback(job, number)?;
         let ends_update = job.update_ended_by_rollback(number).is_some();
-        let spec = Arc::new(target.with_count(job.count_after_rollback(number)));
+        let spec = Arc::new(spec);
         (self.services.volumes).check(&self.hosts, &spec, self.roles.role_of(&spec))?;
         self.services
             .check_routes(&self.jobs, &self.teams, std::slice::from_ref(&spec))?;
@@ -46,6 +48,10 @@ impl Jobs {
                 &spec,
                 Change::EarlierVersion,
             )?;
+        } else if !ends_update && spec.count > job.spec.count {
+            self.check_limits(&job.owner(), 0, (spec.count - job.spec.count) as usize)?;
+            self.sizes
+                .take_to_change(job, &self.live, &spec, Change::InPlace)?;
         }
         self.dependents.unlink(&mut self.jobs, id);
         let job = &mut self.jobs[&id];
@@ -76,10 +82,121 @@ impl Jobs {
     }
 }
 
+impl JobTable {
+    /// Decides what a rollback does, for its authorization and for its execution.
+    pub(crate) fn plan_rollback(
+        &self,
+        job: &Job,
+        number: Option<u32>,
+    ) -> Result<Rollback, Refusal> {
+        let name = &job.spec.name;
+        if number.is_none()
+            && let Some(last) = job.last_change()
+            && let Some(previous) = last.keeping(job.version)
+        {
+            if let Some(rollback) = job.undo_in_place(last, previous) {
+                return Ok(rollback);
+            }
+            if last.request == DeploymentRequest::Submit
+                && !self.has_submission_succeeded(job, last)
+            {
+                return Err(Refusal::Conflict(format!(
+                    "the last submission has left '{name}' on version {}, so there is nothing to \
+                     undo: to deploy an older version, choose one from 'caprock job history \
+                     {name}' with --to",
+                    job.version
+                )));
+            }
+        }
+        if number.is_none() && job.is_rolled_back() {
+            return Err(Refusal::Conflict(format!(
+                "the last update of '{name}' has failed, and the service is already back on \
+                 version {}: to deploy an older version, choose one from 'caprock job history \
+                 {name}' with --to",
+                job.version
+            )));
+        }
+        let Some(target) = job.rollback_target(number) else {
+            return Err(Refusal::Conflict(job.why_no_rollback(number)));
+        };
+        Ok(Rollback {
+            spec: target.with_count(job.count_after_rollback(number)),
+            undoes_routes: number.is_none() && job.routes_to_restore().is_some(),
+        })
+    }
+
+    /// Returns whether all jobs of a service's last submission have succeeded.
+    fn has_submission_succeeded(&self, job: &Job, own: &Deployment) -> bool {
+        let has_succeeded = |other: &Job| match other.deployments.with_key(&job.key) {
+            Some(deployment) => deployment.state == DeploymentState::Ready,
+            None => other.phase == Phase::Succeeded,
+        };
+        own.state == DeploymentState::Ready
+            && (job.key.is_empty() || self.with_key(&job.key).all(has_succeeded))
+    }
+}
+
 impl Job {
+    /// Returns the request that a rollback undoes, unless an update is in progress. Scaling counts
+    /// only while it has not succeeded in adding instances, so that an autoscaler hides no release.
+    fn last_change(&self) -> Option<&Deployment> {
+        if self.pending.is_some() || self.fallback.is_some() {
+            return None;
+        }
+        let is_stuck = |it: &&Deployment| {
+            let grows = |previous: Predecessor| (1..self.spec.count).contains(&previous.count);
+            it.state != DeploymentState::Ready
+                && it.previous.is_some_and(grows)
+                && !self.is_rolled_back()
+        };
+        self.deployments
+            .newest()
+            .filter(is_stuck)
+            .or(self.last_update())
+    }
+
+    fn last_update(&self) -> Option<&Deployment> {
+        self.deployments
+            .iter()
+            .rfind(|it| it.request != DeploymentRequest::Scale)
+    }
+
+    /// Undoes a request that has kept the version, if it has changed the count or the routes.
+    fn undo_in_place(&self, last: &Deployment, previous: Predecessor) -> Option<Rollback> {
+        // A rollback neither stops a service nor undoes later scaling.
+        let count = match self.deployments.newest() == Some(last) && previous.count > 0 {
+            true => previous.count,
+            false => self.spec.count,
+        };
+        let mut spec = self.spec.with_count(count);
+        let routes = self
+            .routes_to_restore()
+            .filter(|_| previous.had_other_routes);
+        if let Some(routes) = routes {
+            routes.clone_into(&mut spec.service.as_mut()?.routes);
+        }
+        let undoes_routes = routes.is_some();
+        (spec != *self.spec).then_some(Rollback {
+            spec,
+            undoes_routes,
+        })
+    }
+
+    /// Explains a rollback that has just changed the count, but not the version.
+    pub(crate) fn note_on_restored_count(&self) -> Option<String> {
+        let before = self.deployments.newest()?.keeping(self.version)?.count;
+        (before != self.spec.count).then(|| {
+            format!(
+                "the last change has kept version {}, so the count returns from {before} to {}; to \
+                 deploy an older version, choose it with --to",
+                self.version, self.spec.count
+            )
+        })
+    }
+
     /// Returns the given version. The default is the one before an unfinished update, the current
     /// one with its previous routes, or else the one that was deployed before.
-    pub(crate) fn rollback_target(&self, number: Option<u32>) -> Option<Arc<Spec>> {
+    fn rollback_target(&self, number: Option<u32>) -> Option<Arc<Spec>> {
         if let Some(routes) = self.routes_to_restore().filter(|_| number.is_none()) {
             let mut spec = Spec::clone(&self.spec);
             routes.clone_into(&mut spec.service.as_mut()?.routes);
@@ -138,7 +255,7 @@ impl Job {
     }
 
     /// Returns the count after a rollback. The count of an update is undone with it.
-    pub(crate) fn count_after_rollback(&self, number: Option<u32>) -> u32 {
+    fn count_after_rollback(&self, number: Option<u32>) -> u32 {
         let old = self.update_ended_by_rollback(number);
         old.map_or(self.spec.count, |old| old.spec.count)
     }
@@ -156,7 +273,10 @@ impl Job {
         let has_failed = newest.is_some_and(|(n, it)| *n != self.version && !it.failure.is_empty());
         let has_failed = has_failed && self.before_routes.is_none();
         // An update whose dependency has failed never became a version.
-        let never_started = !self.update_failed.is_empty() && !self.after.is_empty();
+        let never_started = match self.last_update() {
+            Some(last) => last.was_dropped(),
+            None => !self.update_failed.is_empty() && !self.after.is_empty(),
+        };
         (has_failed || never_started) && self.fallback.is_none() && self.pending.is_none()
     }
 }

@@ -89,6 +89,7 @@ impl<'a> Versions<'a> {
         let version = Version {
             spec: Arc::clone(&job.spec),
             created_at: now,
+            author: job.principal.clone(),
             deployed: false,
             failure: String::new(),
         };
@@ -169,7 +170,7 @@ impl Jobs {
         job.follow_goals(before, origin.request);
         // An older leader would drop the deployments, and their numbers would be used again.
         if self.mode.supports(Feature::Deployments) {
-            job.add_deployment(origin);
+            job.add_deployment(before, origin);
         }
         self.changed.insert(Key::Job(id));
         self.services.wake(job);
