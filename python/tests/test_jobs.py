@@ -162,6 +162,27 @@ def test_wait_reports_on_the_version_that_was_submitted(cluster: Cluster) -> Non
         jobs.cancel("nightly")
 
 
+def test_deploy_waits_neither_for_a_promotion_nor_for_a_failure(cluster: Cluster) -> None:
+    def stack(seconds: int) -> list[Job]:
+        return [
+            {"name": "smoke", "command": "true", "after": ["staged"]},
+            {"name": "page", "command": "true", "after": ["smoke:failed"]},
+            {
+                "name": "staged",
+                "command": f"exec sleep {seconds}",
+                "service": {"canaries": 1, "min_healthy_time": "0s"},
+            },
+        ]
+
+    with Jobs(cluster.masters) as jobs:
+        first = jobs.deploy(*stack(900), timeout_seconds=60)
+        assert [each["state"] for each in first] == ["succeeded", "cancelled", "running"]
+        second = jobs.deploy(*stack(901), timeout_seconds=60)
+        assert [each["state"] for each in second] == ["blocked", "blocked", "running"]
+        for name in ("page", "smoke", "staged"):
+            jobs.cancel(name)
+
+
 def test_update_keeps_the_user_of_a_schedule(cluster: Cluster) -> None:
     with Jobs(cluster.masters) as jobs:
         schedule: Job = {"name": "theirs", "command": "true", "schedule": "@yearly"}

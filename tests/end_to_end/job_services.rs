@@ -119,6 +119,30 @@ async fn instance_on_a_dead_agent_is_replaced_after_lost_after() -> Result<()> {
 }
 
 #[tokio::test]
+async fn submission_waits_neither_for_a_promotion_nor_for_a_failure() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    for (command, states) in [
+        ("exec sleep 900", ["succeeded", "cancelled"]),
+        ("exec sleep 901", ["blocked", "blocked"]),
+    ] {
+        let mut service = web(command);
+        service["service"]["canaries"] = json!(1);
+        let stack = json!([
+            {"name": "alert", "command": "true", "after": "smoke:failed"},
+            {"name": "smoke", "command": "true", "after": "web"},
+            {"name": "nightly", "command": "true", "schedule": "@yearly", "after": "web"},
+            service,
+        ]);
+        submit(&cluster, &stack)?;
+        let state = |name| job(&cluster, &["status", name])["state"].clone();
+        assert_eq!(["smoke", "alert"].map(state), states);
+    }
+    job(&cluster, &["promote", "web", "--wait"]);
+    job(&cluster, &["wait", "smoke", "alert"]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn services_can_be_updated_rolled_back_and_scaled() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let first = "test -d \"$HOME\" && test -n \"$LOGNAME\" && exec sleep 900";

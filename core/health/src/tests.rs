@@ -100,6 +100,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
         priority: 0,
         submitted_at: Millis(0),
         ended_at: Some(Millis(NOW_MS - age_ms)),
+        unneeded: false,
         tasks: Counts {
             waiting,
             ..Counts::default()

@@ -180,6 +180,8 @@ pub struct Job {
     pub ended_at: Option<Millis>,
     /// Why the job failed.
     pub reason: String,
+    /// Whether it was cancelled because the failure that it has waited for did not happen.
+    pub is_unneeded: bool,
     /// Set when the job has left the history and was reduced to its outcome.
     pub expired: Option<Totals>,
     /// The runs, ordered by index. A schedule has no runs of its own. The runs of a service beyond
@@ -227,6 +229,7 @@ impl Job {
             pins: Vec::new(),
             ended_at: None,
             reason: String::new(),
+            is_unneeded: false,
             expired: None,
             runs: Vec::new(),
             history: BTreeMap::new(),

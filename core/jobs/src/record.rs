@@ -252,6 +252,9 @@ pub struct JobRecord {
     /// Added in log revision 8.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deployments: Vec<DeploymentRecord>,
+    /// Added in log revision 9.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unneeded: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

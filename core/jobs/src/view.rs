@@ -73,6 +73,9 @@ pub struct Summary {
     pub submitted_at: Millis,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Millis>,
+    /// Whether it was cancelled because the failure that it has waited for did not happen.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unneeded: bool,
     /// The number of its tasks in each state.
     pub tasks: Counts,
     /// The number of a service's instances that run but fail a health check, if there are any.

@@ -9,6 +9,7 @@ import math
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
+from graphlib import TopologicalSorter
 from typing import Any, Literal, TypedDict, Union
 from urllib.parse import quote, urlencode
 
@@ -16,7 +17,7 @@ from .delivery import PROBLEM, Call, Clock, authorization, deliver, new_key
 from .errors import BadAnswer, CaprockError, JobFailed, Refused, Unreachable, WaitTimeout
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Masters
-from .results import has_succeeded, open_deployment, standing
+from .results import awaits_promotion, has_succeeded, is_waiting, open_deployment, standing
 from .routing import AnyMaster
 from .steps import Answer, Lane, Message, Pause, Steps, Turn
 from .waiting import Waits
@@ -95,23 +96,44 @@ class JobRequests:
     ) -> Steps[list[JobStatus]]:
         begun = self._clock()
         ids, deployments = yield from self._submit(list(jobs), if_revision, key)
-        statuses, failures = [], []
-        for job, definition in zip(ids, jobs):
-            if definition.get("schedule") and job not in deployments:
+        definitions = dict(zip(ids, jobs))
+        after = yield from self._dependencies_behind_canaries(definitions)
+        statuses, failures = {}, []
+        # These jobs continue only after a promotion, which is up to the caller.
+        paused: set[int] = set()
+        for job in TopologicalSorter(after).static_order():
+            number = deployments.get(job)
+            if definitions[job].get("schedule") and number is None:
                 # Without deployments, a schedule has its definition as soon as that is accepted.
-                statuses.append((yield from self.status(job)))
+                statuses[job] = yield from self.status(job)
                 continue
+            if after[job] & paused:
+                statuses[job] = yield from self.status(job)
+                if is_waiting(statuses[job], number):
+                    paused.add(job)
+                    continue
             try:
-                wait = self._wait(job, begun, timeout_seconds, deployments.get(job))
-                statuses.append((yield from wait))
+                statuses[job] = yield from self._wait(job, begun, timeout_seconds, number)
+                if awaits_promotion(statuses[job], number):
+                    paused.add(job)
             except JobFailed as failure:
                 failures.append(failure)
         if not failures:
-            return statuses
+            return [statuses[job] for job in definitions]
         lines = [str(failure) for failure in failures]
         for job, number in deployments.items():
             lines.append(f"now: {standing((yield from self.status(job)), number)}")
         raise JobFailed(failures[0].status, "\n".join(lines))
+
+    def _dependencies_behind_canaries(self, jobs: dict[int, Job]) -> Steps[dict[int, set[int]]]:
+        """Returns which of these jobs each one waits for. Without canaries, it reads none."""
+        after: dict[int, set[int]] = {job: set() for job in jobs}
+        services = [each.get("service") for each in jobs.values()]
+        if any(isinstance(each, dict) and each.get("canaries") for each in services):
+            for job in jobs:
+                status = yield from self.status(job)
+                after[job] = jobs.keys() & status.get("after", [])
+        return after
 
     def _submit(
         self, jobs: list[Job], if_revision: Revision, key: str | None

@@ -14,8 +14,21 @@ def open_deployment(status: JobStatus) -> int | None:
     return next((each["number"] for each in newest if each["state"] in OPEN), None)
 
 
+def awaits_promotion(status: JobStatus, deployment: int | None) -> bool:
+    own = [each for each in status.get("deployments", []) if each["number"] == deployment]
+    return any(each["state"] == "canary" for each in own)
+
+
+def is_waiting(status: JobStatus, deployment: int | None) -> bool:
+    """Returns whether the job or its deployment waits for other jobs."""
+    own = [each for each in status.get("deployments", []) if each["number"] == deployment]
+    return status["state"] == "blocked" or any(each["state"] == "waiting" for each in own)
+
+
 def has_succeeded(status: JobStatus, deployment: int | None) -> bool:
     """Raises an error if the deployment, or without one the job, can no longer succeed."""
+    if status.get("unneeded"):
+        return True
     # A finished job loses its deployments with its other details.
     if deployment is None or status.get("details_expired"):
         return _job_has_succeeded(status)

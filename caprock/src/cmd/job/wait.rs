@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use caprock_jobs::JobId;
+use caprock_jobs::deployment::DeploymentState;
 use caprock_jobs::view::Summary;
 
 use super::{Client, WAIT_TIMEOUT, last_output, name_of};
@@ -42,6 +43,10 @@ pub struct Awaited {
     /// The job as last seen.
     summary: Option<Summary>,
     has_succeeded: Option<bool>,
+    /// Whether this command has changed the job, so that its caller has to promote any canaries.
+    is_own: bool,
+    /// Whether it continues only after such a promotion.
+    needs_promotion: bool,
     reported_reason: String,
 }
 
@@ -50,6 +55,7 @@ impl Awaited {
     pub fn change(id: JobId, deployment: Option<u32>) -> Self {
         Self {
             deployment,
+            is_own: true,
             ..Self::named(id.to_string())
         }
     }
@@ -60,6 +66,8 @@ impl Awaited {
             deployment: None,
             summary: None,
             has_succeeded: None,
+            is_own: false,
+            needs_promotion: false,
             reported_reason: String::new(),
         }
     }
@@ -168,11 +176,14 @@ async fn report_versions(client: &Client, jobs: &[Awaited]) -> anyhow::Result<()
 }
 
 async fn follow(client: &Client, jobs: &mut [Awaited], outage: &mut Outage) -> anyhow::Result<()> {
+    let paused = jobs.iter().filter(|it| it.needs_promotion);
+    let mut paused = Vec::from_iter(paused.filter_map(|it| Some(it.summary.as_ref()?.id)));
     let open = jobs.iter_mut().filter(|it| it.has_succeeded.is_none());
     let mut open: BTreeMap<usize, &mut Awaited> = open.enumerate().collect();
     let started = Instant::now();
     while !open.is_empty() {
         let mut changes = Vec::new();
+        let paused_before = paused.len();
         for awaited in open.values_mut() {
             // The ID is used once it is known, because a newer job may take the name.
             let known = awaited.summary.as_ref().map(|it| it.id.to_string());
@@ -191,9 +202,18 @@ async fn follow(client: &Client, jobs: &mut [Awaited], outage: &mut Outage) -> a
                 let separator = if reason.is_empty() { "" } else { ": " };
                 eprintln!("job {id} ({name}) {}{separator}{reason}", verdict.words);
                 awaited.has_succeeded = Some(verdict.has_succeeded);
+                let state = verdict::state(&detail, awaited.deployment);
+                awaited.needs_promotion = awaited.is_own && state == Some(DeploymentState::Canary);
+                paused.extend(awaited.needs_promotion.then_some(id));
                 if verdict.blames_tasks {
                     last_output::report(client, &detail).await;
                 }
+                continue;
+            }
+            if verdict::waits_for(&detail, awaited.deployment, &paused) {
+                eprintln!("job {id} ({name}) continues after the promotion");
+                (awaited.has_succeeded, awaited.needs_promotion) = (Some(true), true);
+                paused.push(id);
                 continue;
             }
             changes.extend(tag.map(|tag| Box::pin(client.changed(id, tag))));
@@ -204,7 +224,8 @@ async fn follow(client: &Client, jobs: &mut [Awaited], outage: &mut Outage) -> a
             }
         }
         open.retain(|_, awaited| awaited.has_succeeded.is_none());
-        if !open.is_empty() {
+        // A job that was read earlier may wait for one that has just paused, and will not change.
+        if !open.is_empty() && paused.len() == paused_before {
             let interval = started.elapsed() / POLL_DIVISOR;
             let pause = tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX));
             if changes.len() == open.len() && open.len() <= BLOCKING_MAX {

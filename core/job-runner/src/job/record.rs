@@ -58,6 +58,7 @@ impl Stored for Job {
             update_failed: self.update_failed.clone(),
             ended_at: self.ended_at.map(|at| at.0),
             reason: self.reason.clone(),
+            unneeded: self.is_unneeded,
             action_key: self.action_key.clone(),
             schedule: ScheduleRecord {
                 paused: self.schedule.paused,
@@ -84,6 +85,9 @@ impl Stored for Job {
     }
 
     fn withhold(record: &mut JobRecord, revision: u32) {
+        if !Feature::DeploymentLineage.is_in(revision) {
+            record.unneeded = false;
+        }
         for deployment in &mut record.deployments {
             Entry::withhold(deployment, revision);
         }
@@ -127,6 +131,7 @@ impl Stored for Job {
             update_failed: record.update_failed,
             ended_at: record.ended_at.map(Millis),
             reason: record.reason,
+            is_unneeded: record.unneeded,
             action_key: record.action_key,
             schedule: ScheduleLog {
                 paused: record.schedule.paused,

@@ -200,6 +200,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         priority: job.spec.priority,
         submitted_at: job.submitted_at,
         ended_at: job.ended_at,
+        unneeded: job.is_unneeded,
         reason: match &crashes {
             Some(crashes) => timeline::describe_crashes(crashes, &reason),
             None => reason,

@@ -1,5 +1,6 @@
 //! Puts the results that the leader reports into words.
 
+use caprock_jobs::JobId;
 use caprock_jobs::deployment::DeploymentState;
 use caprock_jobs::view::{Detail, JobKind, RolloutState, State};
 
@@ -19,10 +20,32 @@ pub struct Verdict<'a> {
 /// Returns the result of a deployment, or else that of the job. It is `None` while there is none.
 pub fn of(detail: &Detail, deployment: Option<u32>) -> anyhow::Result<Option<Verdict<'_>>> {
     match deployment {
+        _ if detail.summary.unneeded => Ok(Some(Verdict {
+            has_succeeded: true,
+            words: "was not needed",
+            reason: &detail.summary.reason,
+            blames_tasks: false,
+        })),
         // A finished job loses its deployments with its other details.
         Some(number) if !detail.details_expired => Ok(of_deployment(detail, number)),
         _ => of_job(detail),
     }
+}
+
+/// Returns the state of one of the job's deployments.
+pub fn state(detail: &Detail, number: Option<u32>) -> Option<DeploymentState> {
+    let own = detail
+        .deployments
+        .iter()
+        .find(|it| Some(it.number) == number);
+    own.map(|it| it.state)
+}
+
+/// Returns whether a job or its deployment waits for one of the `others`.
+pub fn waits_for(detail: &Detail, deployment: Option<u32>, others: &[JobId]) -> bool {
+    let waits = detail.summary.state == State::Blocked
+        || state(detail, deployment) == Some(DeploymentState::Waiting);
+    waits && detail.after.iter().any(|id| others.contains(id))
 }
 
 fn of_deployment(detail: &Detail, number: u32) -> Option<Verdict<'_>> {

@@ -32,6 +32,7 @@ impl Job {
             version: self.version,
             versions: self.versions,
             ended_at: self.ended_at,
+            is_unneeded: self.is_unneeded,
             reason: shortened(&self.reason),
             expired: Some(Totals {
                 succeeded: count(Outcome::Succeeded),

@@ -132,12 +132,13 @@ impl Jobs {
         (self.schedules).note_result(id, &mut self.jobs, &mut self.changed);
     }
 
-    /// Tells a job that one of its dependencies has finished. Returns whether the job failed.
+    /// Tells a job that one of its dependencies has finished. Returns whether the job has too.
     fn dependency_finished(&mut self, now: Millis, id: JobId, done: JobId) -> bool {
         let (mut awaited, other) = (self.jobs[&id].after.iter(), &self.jobs[&done]);
-        let is_needless = other.phase == Phase::Succeeded
-            && awaited.any(|it| it.job == done && it.unless_succeeded);
+        let is_spared = other.phase == Phase::Succeeded || other.is_unneeded;
+        let is_needless = is_spared && awaited.any(|it| it.job == done && it.unless_succeeded);
         let how = match other.phase {
+            _ if other.is_unneeded => Some("was not needed"),
             _ if is_needless => Some("succeeded, and had to fail"),
             Phase::Failed => Some("failed"),
             Phase::Cancelled => Some("was cancelled"),
@@ -147,7 +148,11 @@ impl Jobs {
             return false;
         };
         match how.filter(|_| !any || is_needless) {
-            Some(how) => self.give_up_waiting(now, id, done, how),
+            Some(how) => {
+                let job = &mut self.jobs[&id];
+                job.is_unneeded = is_spared && job.phase == Phase::Blocked;
+                self.give_up_waiting(now, id, done, how)
+            }
             None => {
                 self.await_remaining_predecessors(id);
                 self.start_if_unblocked(now, id);
@@ -186,7 +191,7 @@ impl Jobs {
         }
     }
 
-    /// Fails a blocked job, or drops a pending update. Returns whether the job has finished.
+    /// Ends a blocked job, or drops a pending update. Returns whether the job has finished.
     fn give_up_waiting(&mut self, now: Millis, id: JobId, other: JobId, how: &str) -> bool {
         let name = &self.jobs[&other].spec.name;
         let reason = format!("its dependency, job {other} ({name}), {how}");
@@ -198,7 +203,11 @@ impl Jobs {
                     run.outcome = Some(Outcome::Cancelled);
                     self.changed.insert(Key::Run(id, index));
                 }
-                self.mark_finished(now, id, Phase::Failed);
+                let phase = match job.is_unneeded {
+                    true => Phase::Cancelled,
+                    false => Phase::Failed,
+                };
+                self.mark_finished(now, id, phase);
                 return true;
             }
             Phase::Active => {

@@ -200,6 +200,7 @@ impl Jobs {
         self.history.remove(&job);
         (job.phase, job.ended_at) = (phase, None);
         job.reason.clear();
+        job.is_unneeded = false;
         job.timeline.cancelled_by = None;
         job.is_on_hold = job.held_by.is_some();
         // The deployment that it has waited for may have failed, and been corrected since.
@@ -290,7 +291,8 @@ impl Job {
     /// Returns the runs that have failed, or that never started because a dependency did.
     fn failed_runs(&self) -> Vec<Index> {
         let has_failed = |run: &Run| run.outcome == Some(Outcome::Failed);
-        let by_dependency = self.phase == Phase::Failed && !self.runs.iter().any(has_failed);
+        let by_dependency =
+            self.is_unneeded || (self.phase == Phase::Failed && !self.runs.iter().any(has_failed));
         let runs = Index::all().zip(&self.runs);
         let runs = runs.filter(|(_, run)| has_failed(run) || (by_dependency && !run.is_cancelled));
         runs.map(|(index, _)| index).collect()

@@ -129,7 +129,7 @@ impl JobTable {
     fn has_submission_succeeded(&self, job: &Job, own: &Deployment) -> bool {
         let has_succeeded = |other: &Job| match other.deployments.with_key(&job.key) {
             Some(deployment) => deployment.state == DeploymentState::Ready,
-            None => other.phase == Phase::Succeeded,
+            None => other.phase == Phase::Succeeded || other.is_unneeded,
         };
         own.state == DeploymentState::Ready
             && (job.key.is_empty() || self.with_key(&job.key).all(has_succeeded))

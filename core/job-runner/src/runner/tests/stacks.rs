@@ -204,6 +204,26 @@ fn batch_job_without_overlap_waits_for_the_earlier_ones_of_its_owner() {
 }
 
 #[test]
+fn jobs_for_a_failure_that_does_not_happen_are_unneeded_and_do_not_fail() {
+    let mut world = World::new(&[8]);
+    let job = |name, after: &[&str]| named(name, after, spec("", "ok 1"));
+    let specs = vec![
+        job("migrate", &[]),
+        job("cleanup", &["alert:any"]),
+        job("alert", &["migrate:failed"]),
+        job("report", &["alert"]),
+        job("escalate", &["alert:failed"]),
+    ];
+    let ids = world.submit_all(specs).unwrap();
+    world.run(10);
+    world.elect();
+    let summaries = ids.iter().map(|id| world.detail(*id).summary);
+    let results = Vec::from_iter(summaries.map(|it| (it.state, it.unneeded)));
+    assert_eq!(results[..2], [(State::Succeeded, false); 2]);
+    assert_eq!(results[2..], [(State::Cancelled, true); 3]);
+}
+
+#[test]
 fn surprising_submissions_cause_warnings() {
     let mut world = World::new(&[8]);
     deploy(&mut world, stateful("ok 90000", 1));
