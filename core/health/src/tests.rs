@@ -114,6 +114,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
         expected_start: None,
         obstacle: None,
         next_start: None,
+        skipped_runs: None,
         started_by: None,
         labels: [].into(),
     }
@@ -267,6 +268,14 @@ fn service_that_keeps_crashing_is_degraded_between_its_crashes() {
         message: String::new(),
     });
     expect(Warning, "service_degraded", with_jobs(vec![web], false));
+}
+
+#[test]
+fn schedule_that_skips_its_runs_is_a_warning() {
+    let mut dump = job("scheduled", State::Scheduled, 0, 0);
+    expect(Ok, "", with_jobs(vec![dump.clone()], false));
+    dump.skipped_runs = Some(3);
+    expect(Warning, "schedule_stalled", with_jobs(vec![dump], false));
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
 
 /// Returns whether a job makes the verdict a warning.
 pub fn is_troubled(job: &Summary, now_ms: i64) -> bool {
-    is_degraded(job) || has_just_failed(job, now_ms)
+    is_degraded(job) || has_just_failed(job, now_ms) || job.skipped_runs.is_some()
 }
 
 fn name_of(job: &Summary) -> String {
@@ -102,12 +102,23 @@ impl Work {
                 check.mention(&format!("{title}: {names}"));
             }
         }
+        let stalled = Vec::from_iter(newest().filter(|job| job.skipped_runs.is_some()));
+        if !stalled.is_empty() {
+            let names = Vec::from_iter(stalled.iter().rev().map(|job| name_of(job))).join(", ");
+            check.mention(&format!("schedules that skip their runs: {names}"));
+        }
         for (kind, jobs, noun, [one, several]) in [
             (
                 "service_degraded",
                 degraded,
                 "service",
                 ["is degraded", "are degraded"],
+            ),
+            (
+                "schedule_stalled",
+                stalled,
+                "schedule",
+                ["is stalled", "are stalled"],
             ),
             ("job_failed", failed, "job", ["has failed", "have failed"]),
         ] {

@@ -102,6 +102,8 @@ pub struct ScheduleLog {
     pub skipped: u64,
     /// Why the most recent run was skipped; empty if it started.
     pub skip_reason: String,
+    /// Number of runs that were skipped since one has started or finished.
+    pub skipped_in_a_row: u64,
     /// Number of consecutive failed runs.
     pub failed: u64,
     /// The ID and the reason of the last failed run.

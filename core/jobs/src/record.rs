@@ -308,6 +308,9 @@ pub struct ScheduleRecord {
     pub paused: bool,
     pub skipped: u64,
     pub skip_reason: String,
+    /// Added in log revision 9.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skipped_in_a_row: u64,
     pub failed: u64,
     pub failure: String,
 }

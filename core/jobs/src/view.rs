@@ -107,6 +107,9 @@ pub struct Summary {
     /// When a scheduled job starts next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_start: Option<Millis>,
+    /// How many runs in a row a schedule has skipped. It is present once that needs attention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_runs: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_by: Option<JobId>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

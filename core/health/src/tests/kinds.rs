@@ -225,6 +225,11 @@ pub const WARNINGS: &[Kind] = &[
         "`caprock job status NAME` [gives the reason](../guides/troubleshooting.md).",
     ),
     kind(
+        "schedule_stalled",
+        "A schedule has skipped three runs in a row, or one if it runs at most hourly.",
+        "Cancel the run that hangs, and give the job a `time_limit`.",
+    ),
+    kind(
         "job_failed",
         "A job has failed within the last hour.",
         "Read `caprock job status NAME` and `caprock job logs NAME`.",

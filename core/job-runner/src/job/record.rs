@@ -63,6 +63,7 @@ impl Stored for Job {
             schedule: ScheduleRecord {
                 paused: self.schedule.paused,
                 skipped: self.schedule.skipped,
+                skipped_in_a_row: self.schedule.skipped_in_a_row,
                 skip_reason: self.schedule.skip_reason.clone(),
                 failed: self.schedule.failed,
                 failure: self.schedule.failure.clone(),
@@ -87,6 +88,7 @@ impl Stored for Job {
     fn withhold(record: &mut JobRecord, revision: u32) {
         if !Feature::DeploymentLineage.is_in(revision) {
             record.unneeded = false;
+            record.schedule.skipped_in_a_row = 0;
         }
         for deployment in &mut record.deployments {
             Entry::withhold(deployment, revision);
@@ -136,6 +138,7 @@ impl Stored for Job {
             schedule: ScheduleLog {
                 paused: record.schedule.paused,
                 skipped: record.schedule.skipped,
+                skipped_in_a_row: record.schedule.skipped_in_a_row,
                 skip_reason: record.schedule.skip_reason,
                 failed: record.schedule.failed,
                 failure: record.schedule.failure,

@@ -15,6 +15,11 @@ use super::{Changed, JobTable, Jobs, Refusal, linked};
 use crate::job::{Job, Outcome, Phase};
 use crate::runner::limits::time_limits::within_team_limits;
 
+/// A schedule is stalled once it has skipped this many runs in a row, or one if its runs are at
+/// least [`LONG_INTERVAL`] apart. It is normal for a frequent run to overlap the next start.
+const SKIPS_MAX: u64 = 3;
+const LONG_INTERVAL: DurationMs = DurationMs::from_secs(60 * 60);
+
 /// The reason why a run of a schedule cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotStarted {
@@ -143,11 +148,16 @@ impl Schedules {
     /// Records the result of a job in the schedule that has started it, if there is one. There it
     /// outlives the history.
     pub fn note_result(&mut self, id: JobId, jobs: &mut JobTable, changed: &mut Changed) {
-        let run = &jobs[&id];
-        let Some(parent) = run.started_by else {
+        let Some(parent) = jobs[&id].started_by else {
             return;
         };
         self.runs.remove(&(parent, id));
+        if let Some(job) = jobs.get_mut(&parent)
+            && std::mem::take(&mut job.schedule.skipped_in_a_row) > 0
+        {
+            changed.insert(Key::Job(parent));
+        }
+        let run = &jobs[&id];
         let failure = match run.phase {
             Phase::Failed => Some(format!("job {id}: {}", run.reason)),
             Phase::Succeeded => None,
@@ -268,7 +278,18 @@ impl Job {
     fn note_start(&mut self, started: &Result<JobId, NotStarted>) {
         let reason = started.as_ref().err().map(ToString::to_string);
         self.schedule.skipped += u64::from(reason.is_some());
+        self.schedule.skipped_in_a_row = match started {
+            Ok(_) => 0,
+            Err(_) => self.schedule.skipped_in_a_row + 1,
+        };
         self.schedule.skip_reason = reason.unwrap_or_default();
+    }
+
+    /// Returns how many runs in a row a schedule has skipped, if it is stalled.
+    pub(crate) fn skipped_runs(&self) -> Option<u64> {
+        let is_rare = self.next_start?.since(self.scheduled_to?) >= LONG_INTERVAL;
+        let skipped = self.schedule.skipped_in_a_row;
+        (skipped >= SKIPS_MAX || (skipped > 0 && is_rare)).then_some(skipped)
     }
 
     /// Returns the next start times of a schedule.

@@ -49,12 +49,13 @@ impl Jobs {
         jobs.map(|job| summary(job, explainer)).collect()
     }
 
-    /// Returns the unfinished services and the failed jobs. Unlike [`Jobs::list`], it does not
-    /// explain a long queue.
+    /// Returns the unfinished services, the stalled schedules and the failed jobs. Unlike
+    /// [`Jobs::list`], it does not explain a long queue.
     pub fn services_and_failures(&self) -> Vec<Summary> {
         let jobs = self.jobs.values().filter(|job| {
             (job.phase == Phase::Failed && job.expired.is_none())
                 || (job.is_service() && !job.phase.is_finished())
+                || job.skipped_runs().is_some()
         });
         let explainer = Explainer::new(self);
         jobs.map(|job| summary(job, &explainer)).collect()
@@ -214,6 +215,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         expected_start: None,
         obstacle: None,
         next_start: job.next_start,
+        skipped_runs: job.skipped_runs(),
         started_by: job.started_by,
         labels: job.spec.labels.clone(),
     }

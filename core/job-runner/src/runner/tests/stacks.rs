@@ -172,6 +172,26 @@ fn services_that_all_crash_do_not_excuse_each_other() {
 }
 
 #[test]
+fn schedule_is_stalled_while_a_hung_run_makes_it_skip_others() {
+    for (times, interval, skips) in [("* * * * *", 60, 3), ("@hourly", 3600, 1)] {
+        let mut world = World::new(&[8]);
+        let id = world.submit("dump", "ok 90000", |it| it.schedule = Some(times.into()));
+        let run = world.act(id, Action::Run).unwrap();
+        let stalled = |world: &World| world.jobs.services_and_failures().pop()?.skipped_runs;
+        world.run(1);
+        for _ in 0..skips {
+            assert_eq!(stalled(&world), None);
+            world.run(interval);
+        }
+        world.elect();
+        assert_eq!(stalled(&world), Some(skips));
+        world.jobs.cancel_id(world.now, run, false);
+        world.run_until_over(run);
+        assert_eq!(stalled(&world), None);
+    }
+}
+
+#[test]
 fn batch_job_without_overlap_waits_for_the_earlier_ones_of_its_owner() {
     let mut world = World::new(&[8]);
     let mut submit = |user: &str, principal: &str, command: &str| {
