@@ -10,7 +10,7 @@ pub mod mounted;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use caprock_agent_core::{Volume, VolumeDisk, VolumeMount};
@@ -217,6 +217,30 @@ pub fn close<'m>(
     Ok(())
 }
 
+/// Gives the files in the volumes of a service to its user, if that has changed. The owner of a
+/// volume's directory tells whose files it has. Root can use them as they are.
+pub fn hand_over<'m>(
+    work_dir: &Path,
+    mounts: impl Iterator<Item = &'m VolumeMount>,
+    account: Option<&Account>,
+) -> Result<(), MountError> {
+    let Some(account) = account.filter(|it| it.uid != 0) else {
+        return Ok(());
+    };
+    for mount in mounts.filter(|it| !it.shared && JobVolumeId::parse(&it.volume.id).is_some()) {
+        let failed = |error| MountError::persistent(mount, error);
+        let path = path_of(work_dir, &mount.volume).map_err(failed)?;
+        // A missing volume is reported when it is mounted.
+        if fs::metadata(&path).is_ok_and(|found| found.uid() != account.uid) {
+            // If the change is interrupted, the next task repeats it, even after a rollback.
+            chown(&path, Some(0), None).map_err(failed)?;
+            caprock_process::tree::change_owner(&path, account.uid, account.gid)
+                .map_err(|incomplete| failed(incomplete.into()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Gives the directory of a volume to the task's user, unless tasks share it. The volume of a
 /// service is closed to other users, like its sandbox. That of root stays open, because its
 /// processes may change to another user.
@@ -272,6 +296,28 @@ mod tests {
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
             give_to_task(&path, &mount(id, "data"), Some(&account)).unwrap();
             assert_eq!(path.metadata().unwrap().mode() & 0o777, expected, "{id}");
+        }
+    }
+
+    #[test]
+    fn files_of_a_service_follow_its_user() {
+        if caprock_process::prerequisites::skip_without_root() {
+            return;
+        }
+        let work = tempfile::tempdir().unwrap();
+        let mounts = ["jobs.db.0.data", "of-a-framework"].map(|id| mount(id, "data"));
+        let files = mounts.each_ref().map(|mount| {
+            let base = path_of(work.path(), &mount.volume).unwrap().join("base");
+            fs::create_dir_all(&base).unwrap();
+            fs::write(base.join("table"), "row").unwrap();
+            base.join("table")
+        });
+        for (uid, expected) in [(5, 5), (0, 5), (1, 1), (5, 5)] {
+            let (gid, groups) = (uid, Vec::new());
+            let account = Account { uid, gid, groups };
+            hand_over(work.path(), mounts.iter(), Some(&account)).unwrap();
+            let owners = files.each_ref().map(|it| it.metadata().unwrap().uid());
+            assert_eq!(owners, [expected, 0], "{uid}");
         }
     }
 

@@ -96,6 +96,11 @@ impl Containerizer {
         if provided.has(Protection::Files) {
             sandbox.make_private();
         }
+        // A Docker container runs as its image's user, who has to keep the files.
+        if spec.container_info.iter().all(|it| it.docker.is_none()) {
+            let mounts = spec.pod_volumes.iter().chain(&spec.volumes);
+            volumes::hand_over(work_dir, mounts, account.as_ref())?;
+        }
         let mut parent = None;
         if let Some(pod) = &spec.parent {
             let pod = self.make_pod(pod, &spec, &sandbox, account.as_ref())?;

@@ -7,7 +7,7 @@
 mod node;
 mod walk;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
@@ -119,18 +119,31 @@ fn unlink(parent: &Node, name: &std::ffi::OsStr, is_dir: bool) -> io::Result<()>
     }
 }
 
-/// Changes the owner of a directory and its contents. A file with several hard links keeps its
-/// owner, because it may also have a name outside the tree.
+/// Changes the owner of a directory and its contents. A file keeps its owner if it also has a hard
+/// link outside the tree. The directory itself changes last, and only if all else has succeeded.
 pub fn change_owner(dir: &Path, uid: u32, gid: u32) -> Result<(), Incomplete> {
     let root = Node::open(dir).map_err(|error| Incomplete::at(dir, error))?;
     let (uid, gid) = (Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)));
+    let change =
+        |node: &Node| -> io::Result<()> { Ok(chownat(node, "", uid, gid, AtFlags::EMPTY_PATH)?) };
+    // Renaming a link during the walk sets the file's change time, and renaming its directory
+    // leaves the entry the same, so no link counts twice.
+    let mut links = BTreeMap::<_, BTreeSet<_>>::new();
     without_mounts(walk(dir, &root, |step| match step {
-        Step::File { node, .. } if node.has_other_names() => Ok(()),
-        Step::Enter(node) | Step::File { node, .. } => {
-            Ok(chownat(node, "", uid, gid, AtFlags::EMPTY_PATH)?)
+        Step::File { parent, name, node } if node.has_other_names() => {
+            let file = (node.file_id(), node.changed_at());
+            let found = links.entry(file).or_default();
+            found.insert((parent.file_id(), name.to_owned()));
+            match found.len() as u64 == node.links() {
+                true => change(node),
+                false => Ok(()),
+            }
         }
+        Step::Enter(node) if node.file_id() == root.file_id() => Ok(()),
+        Step::Enter(node) | Step::File { node, .. } => change(node),
         Step::Leave { .. } => Ok(()),
-    }))
+    }))?;
+    change(&root).map_err(|error| Incomplete::at(dir, error))
 }
 
 /// The disk space that several trees use together.

@@ -77,7 +77,16 @@ impl Node {
     }
 
     pub fn has_other_names(&self) -> bool {
-        self.metadata.nlink() > 1
+        self.links() > 1
+    }
+
+    pub fn links(&self) -> u64 {
+        self.metadata.nlink()
+    }
+
+    /// Returns the change time of the inode, in seconds and nanoseconds.
+    pub fn changed_at(&self) -> (i64, i64) {
+        (self.metadata.ctime(), self.metadata.ctime_nsec())
     }
 
     pub fn allocated_bytes(&self) -> u64 {

@@ -68,6 +68,21 @@ fn links_are_not_followed() {
 }
 
 #[test]
+fn file_changes_its_owner_only_if_all_its_links_are_in_the_tree() {
+    if crate::prerequisites::skip_without_root() {
+        return;
+    }
+    let place = Place::new();
+    fs::hard_link(place.path("tree/a/b/file"), place.path("tree/own")).unwrap();
+    for name in ["tree/foreign", "tree/a/foreign"] {
+        fs::hard_link(place.path("outside/data"), place.path(name)).unwrap();
+    }
+    change_owner(&place.path("tree"), 7, 7).unwrap();
+    let names = ["tree", "tree/own", "outside/data"];
+    assert_eq!(names.map(|name| place.owner(name)), [7, 7, 0]);
+}
+
+#[test]
 fn mounts_are_not_entered() {
     if crate::prerequisites::skip_without_root() {
         return;
