@@ -55,7 +55,7 @@ impl<'a> Host<'a> {
     }
 
     pub fn is_draining(self) -> bool {
-        self.stock.state == AgentState::Draining
+        matches!(self.stock.state, AgentState::Draining | AgentState::Down)
     }
 
     /// Returns whether the agent is in service. It may still wait for its turn to attach.

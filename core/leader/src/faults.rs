@@ -39,6 +39,8 @@ caprock_model::declare_faults! {
     SkipCatchUp,
     /// An agent is offered although it has reported a condition.
     OfferUnhealthy,
+    /// Maintenance removes an agent while it still runs tasks of jobs.
+    ShutDownAtOnce,
 
     // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 

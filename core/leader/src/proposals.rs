@@ -415,6 +415,7 @@ impl LeaderState {
         let verdict = self.verdict_of(cx, proposal, result);
         self.run_continuation(cx, proposal, pending, verdict);
         self.advance_drains(cx);
+        self.advance_vacating(cx);
     }
 
     fn run_continuation(

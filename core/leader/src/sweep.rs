@@ -23,6 +23,7 @@ impl LeaderState {
         self.sweep_unresolved(cx);
         self.check_maintenance_schedule(cx);
         self.advance_drains(cx);
+        self.advance_vacating(cx);
         self.offer_handler().make_inverse_offers(cx);
     }
 

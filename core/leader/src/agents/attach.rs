@@ -72,7 +72,9 @@ impl LeaderState {
             return self.refuse_agent(cx, session, "AgentInfo is missing".to_owned(), false);
         }
         let hostname = attach.info.as_ref().map_or("", |info| &info.hostname);
-        if cx.registry.maintenance().forbids(hostname, &attach.address) {
+        if cx.registry.maintenance().forbids(hostname, &attach.address)
+            && !self.has_jobs_to_stop(cx.registry, &attach.agent_id.as_str().into())
+        {
             let text = "Machine is `DOWN`".to_owned();
             return self.refuse_agent(cx, session, text, true);
         }

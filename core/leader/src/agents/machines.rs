@@ -1,5 +1,5 @@
 //! Machine maintenance. Offers from machines with scheduled maintenance include the unavailability
-//! window, and agents on machines that are down are removed.
+//! window, and agents on machines that are down are removed (`vacating`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use caprock_proto::mesos::v1::Unavailability;
 use caprock_proto::mesos::v1::maintenance::Schedule;
 use caprock_registry::{Agent, Registry};
 
-use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
 use crate::state::LeaderState;
 
@@ -73,8 +72,9 @@ impl Windows {
 impl LeaderState {
     /// Removes the agents on machines that are down, if the previous leader did not finish that.
     pub(crate) fn resume_maintenance(&mut self, cx: &mut StepContext<'_>) {
-        for agent in std::mem::take(&mut self.windows.left_over) {
-            self.remove_agent(cx, &agent, RemovalReason::MachineDown);
+        let (registry, left_over) = (cx.registry, std::mem::take(&mut self.windows.left_over));
+        for agent in left_over.iter().filter_map(|id| registry.agent(id)) {
+            self.clear_machine(cx, agent);
         }
     }
 
@@ -96,8 +96,10 @@ impl LeaderState {
             }
         }
         if std::mem::take(&mut self.windows.to_clear) && !registry.maintenance().down.is_empty() {
-            for agent in registry.agents().filter(|agent| agent.is_reachable()) {
-                self.clear_machine(cx, agent);
+            for agent in registry.agents() {
+                if !self.agents.vacating.contains_key(&agent.id) {
+                    self.clear_machine(cx, agent);
+                }
             }
         }
     }
@@ -120,13 +122,5 @@ impl LeaderState {
             None => self.windows.forget(id),
         }
         self.allocation.mark_dirty(cx, id);
-    }
-
-    /// Removes the agent if its machine is down (Mesos: Master::Http::_startMaintenance).
-    pub(crate) fn clear_machine(&mut self, cx: &mut StepContext<'_>, agent: &Agent) {
-        let maintenance = cx.registry.maintenance();
-        if maintenance.forbids(&agent.info.hostname, &agent.address) {
-            self.remove_agent(cx, &agent.id, RemovalReason::MachineDown);
-        }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod removal_limit;
 pub(crate) mod removal_reason;
 mod reservations;
 pub(crate) mod resync;
+mod vacating;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -147,6 +148,8 @@ pub(crate) struct Agents {
     /// `swept`.
     doubtful: BTreeSet<AgentId>,
     swept: JournalMark,
+    /// The agents on machines that are down, each with the time by which its jobs have to stop.
+    pub vacating: BTreeMap<AgentId, Millis>,
 }
 
 impl Agents {

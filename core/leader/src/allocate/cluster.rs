@@ -65,6 +65,7 @@ impl<'a> Cluster<'a> {
     /// Returns the agent's condition for the given attachment state.
     pub fn condition_if(&self, agent: &Agent, attached: bool) -> AgentCondition {
         let maintenance = self.registry.maintenance();
+        let attached = attached && !self.agents.vacating.contains_key(&agent.id);
         AgentCondition::from(AgentFacts {
             reachable: agent.is_reachable(),
             deactivated: agent.deactivated,
@@ -152,6 +153,7 @@ impl<'a> Cluster<'a> {
             address: Arc::clone(&agent.address),
             total: agent.total.clone(),
             state: match (agent.drain.is_some(), agent.may_be_offered()) {
+                _ if self.agents.vacating.contains_key(&agent.id) => AgentState::Down,
                 (true, _) => AgentState::Draining,
                 (_, false) => AgentState::Inactive,
                 (_, true) => AgentState::Active,

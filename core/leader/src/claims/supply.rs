@@ -40,6 +40,8 @@ pub enum AgentState {
     Inactive,
     /// The agent's tasks have to move to other agents.
     Draining,
+    /// The agent's machine is down for maintenance, so its tasks have to stop now.
+    Down,
 }
 
 /// One agent of the supply.

@@ -1,4 +1,4 @@
-//! Drains of an agent whose service never leaves, because no job runner acts.
+//! Drains and maintenance of an agent whose service never leaves, because no job runner acts.
 
 use caprock_leader::{AgentSessionId, Reply};
 use caprock_proto::MesosMessage;
@@ -100,4 +100,39 @@ fn second_drain_without_a_grace_period_is_forced_but_a_retry_is_not() {
     assert!(!is_ordered(&harness, agent));
     drain(&mut harness, Some("second"), no_grace);
     assert!(is_ordered(&harness, agent));
+}
+
+fn start_maintenance(harness: &mut Harness) {
+    let agent = harness.registry.agent(&harness.only_agent()).unwrap();
+    let machines = format!(r#"[{{"hostname": "{}"}}]"#, agent.info.hostname);
+    let schedule = format!(
+        r#"{{"type": "UPDATE_MAINTENANCE_SCHEDULE", "update_maintenance_schedule": {{"schedule":
+            {{"windows": [{{"machine_ids": {machines},
+                "unavailability": {{"start": {{"nanoseconds": 0}}}}}}]}}}}}}"#
+    );
+    let start = format!(
+        r#"{{"type": "START_MAINTENANCE", "start_maintenance": {{"machines": {machines}}}}}"#
+    );
+    for call in [schedule, start] {
+        let call = Call::from_json(call.as_bytes()).unwrap();
+        assert_eq!(harness.operate(None, call), Reply::Ok);
+    }
+}
+
+#[test]
+fn maintenance_waits_for_the_tasks_of_jobs_through_a_failover_but_not_forever() {
+    let is_refused = |harness: &Harness, agent| {
+        let messages = harness.messages(agent);
+        messages.iter().any(|it| matches!(it, Message::Refused(_)))
+    };
+    let (mut harness, agent) = with_service();
+    start_maintenance(&mut harness);
+    harness.pass(30_000);
+    assert!(!is_refused(&harness, agent));
+    let agent = fail_over(&mut harness);
+    harness.pass(50_000);
+    assert!(!is_refused(&harness, agent));
+    harness.pass(15_000);
+    assert!(is_refused(&harness, agent));
+    assert_eq!(harness.registry.agents().count(), 0);
 }

@@ -455,6 +455,10 @@ fn why_unavailable(host: Host<'_>) -> String {
              agent status {hostname}')",
             host.stock.conditions.join(" and ")
         ),
+        AgentState::Down => format!(
+            "that machine is down for maintenance; the instance starts again with its data when \
+             the agent returns after 'caprock maintenance finish {hostname}'"
+        ),
         AgentState::Inactive | AgentState::Draining => format!(
             "that agent is drained or deactivated; 'caprock agent reactivate {hostname}' starts \
              the instance again with its data"
