@@ -27,7 +27,7 @@ pub struct Booked {
 impl Booked {
     /// Returns the part of an agent's free resources that the job needs. A job uses the
     /// reservations of its role first.
-    pub(crate) fn needed_from(&self, free: &Resources) -> Resources {
+    pub fn needed_from(&self, free: &Resources) -> Resources {
         let is_usable = |entry: &&Resource| {
             entry.is_available_to(&self.role)
                 && !entry.is_indivisible()

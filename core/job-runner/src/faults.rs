@@ -31,6 +31,8 @@ caprock_model::declare_faults! {
     SkipCanaries,
     /// An update is rolled back as soon as it has to wait for an instance.
     RollBackEarly,
+    /// The resources of an instance are free for others as soon as its task has ended.
+    ForgetPlaces,
     /// The surplus instances of a service keep running.
     KeepSurplus,
     /// The job runner does not tell the leader that it no longer needs what it has booked.

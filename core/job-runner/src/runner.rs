@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `queue` | the runs that wait, their order, and the rounds that place them |
 //! | `services` | rolling updates, and the volumes and routes of instances |
+//! | `places` | the resources that an instance keeps between its tasks |
 //! | `schedules` | the next starts, and the unfinished runs of each schedule |
 //! | `history` | which finished jobs keep their details, and the usage totals |
 //! | [`access`], `requests`, `limits` | who may ask for a change, its effect, and how much fits |
@@ -27,6 +28,7 @@ mod lifecycle;
 mod limits;
 mod mode;
 mod outbox;
+mod places;
 mod queue;
 mod record;
 mod recovery;
@@ -116,6 +118,7 @@ pub struct Jobs {
     hosts: Hosts,
     pub(crate) queue: queue::Queue,
     services: services::Services,
+    places: places::Places,
     schedules: schedules::Schedules,
     history: history::History,
     evictions: lifecycle::eviction::Evictions,
@@ -256,6 +259,7 @@ impl Jobs {
 
     /// Returns the pending effects. The state assumes that the caller applies them in order.
     pub fn take_effects(&mut self) -> Effects {
+        self.announce_places();
         self.services.publish_routes(&self.jobs, &mut self.changed);
         self.sizes.end_step();
         let changes = self.changes.take(&self.jobs, &self.changed, &self.mode);
@@ -305,6 +309,7 @@ impl Jobs {
                 .records
                 .get(&(*subject, *id))
                 .map(Stored::encode),
+            Key::Place(agent, id, index) => self.places.record(agent, (*id, *index)),
             Key::Zone(name) => self.schedules.zones.get(name).map(ZoneRules::encode),
             Key::BoundVolumes => Some(self.quarantine.bound_volumes.to_string().into_bytes()),
         };

@@ -53,6 +53,8 @@ pub enum Key {
     Quarantined(Subject, JobId),
     BoundVolumes,
     Zone(String),
+    /// The resources that an instance keeps on an agent. Added in log revision 9.
+    Place(String, JobId, Index),
 }
 
 impl Key {
@@ -69,6 +71,7 @@ impl Key {
             Self::Totals((day, Payer { team, user })) => format!("totals/{day}/{team}/{user}"),
             Self::VolumeBinding(name, index) => format!("claim/{name}/{index}"),
             Self::Quarantined(subject, id) => format!("{QUARANTINE_PREFIX}{}/{id}", subject.name()),
+            Self::Place(agent, id, index) => format!("place/{agent}/{id}/{index}"),
             Self::Zone(name) => format!("zone/{name}"),
             Self::BoundVolumes => "claimed-volumes".to_owned(),
         }
@@ -92,6 +95,9 @@ impl Key {
             }
             ["claim", name, index] => Self::VolumeBinding(name.to_owned(), index.parse().ok()?),
             ["held", subject, id] => Self::Quarantined(Subject::parse(subject)?, id.parse().ok()?),
+            ["place", agent, id, index] => {
+                Self::Place(agent.to_owned(), id.parse().ok()?, index.parse().ok()?)
+            }
             ["zone", _, ..] => Self::Zone(text.split_once('/')?.1.to_owned()),
             ["claimed-volumes"] => Self::BoundVolumes,
             _ => return None,

@@ -581,6 +581,12 @@ impl Spec {
         self.service.is_none() && self.schedule.is_none()
     }
 
+    /// Returns whether this only describes running tasks, whose definition a restore has lost. It
+    /// has nothing to run, so no user can submit it, and no task starts from it.
+    pub fn is_stand_in(&self) -> bool {
+        self.command.is_empty() && self.image.is_none()
+    }
+
     /// Returns whether the job's tasks are told apart by their indexes, unlike the ranks of a gang.
     pub fn is_array(&self) -> bool {
         self.array.is_some() || (self.count > 1 && !self.gang)

@@ -74,8 +74,8 @@ pub use allocate::explain::{cluster_view_of, task_facts};
 pub use caprock_model::log_line::{LogLevel, LogLine};
 pub use caprock_model::scheduler_view::MOVED;
 pub use claims::{
-    AgentState, ClaimRefusal, Demand, JobCall, Offered, Reach, ResourceClaim, Share, Stock, Supply,
-    VolumeMove, Window,
+    AgentState, ClaimRefusal, Demand, InstancePlace, InstancePlaces, JobCall, Kept, Offered, Reach,
+    ResourceClaim, Share, Stock, Supply, VolumeMove, Window, quota_allows,
 };
 pub use config::Config;
 pub use effect::{Effect, Effects, Reply, SubscribeError};

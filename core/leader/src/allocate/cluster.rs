@@ -16,7 +16,7 @@ use caprock_registry::{Agent, Framework, Quota, Registry};
 
 use super::Policy;
 use crate::agents::{Agents, Peer};
-use crate::claims::{AgentState, Offered, Stock, Window};
+use crate::claims::{AgentState, Kept, Offered, Stock, Window};
 use crate::faults::{self, Fault};
 use crate::frameworks::event_streams::Sessions;
 use crate::offers::{Offers, for_frameworks, free_on};
@@ -98,9 +98,18 @@ impl<'a> Cluster<'a> {
         }
     }
 
+    /// Returns what is kept on an agent for the instances of services.
+    pub fn kept(&self, agent: &Agent) -> Vec<Kept> {
+        let free = || free_on(self.agents, self.offers, agent);
+        (self.policy.keeping).on((self.registry, self.agents), agent, free)
+    }
+
     /// Returns an agent's offerable resources, ignoring its condition.
     pub fn supply_of(&self, agent: &Agent) -> AgentSupply {
-        let available = for_frameworks(free_on(self.agents, self.offers, agent));
+        let mut available = for_frameworks(free_on(self.agents, self.offers, agent));
+        for kept in self.kept(agent) {
+            available -= kept.taken;
+        }
         AgentSupply {
             id: agent.id.clone(),
             lends_idle: (self.agents.lending(&agent.id)).is_some_and(|it| it.lends_idle),
@@ -270,6 +279,10 @@ impl<'a> Cluster<'a> {
             for (role, held) in held_by(peer) {
                 add(&role, &held);
             }
+        }
+        let kept = self.registry.agents().flat_map(|agent| self.kept(agent));
+        for (role, amounts) in kept.flat_map(|it| it.charged) {
+            add(&role, &amounts);
         }
         charged
     }

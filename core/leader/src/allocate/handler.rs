@@ -12,7 +12,8 @@ use super::pace::Work;
 use super::restrictions::Known;
 use super::{Allocation, Cluster};
 use crate::agents::Agents;
-use crate::claims::Demand;
+use crate::claims::keeping::precaution;
+use crate::claims::{Demand, InstancePlaces};
 use crate::context::StepContext;
 use crate::frameworks::event_streams::Sessions;
 use crate::input::TimerKey;
@@ -53,6 +54,7 @@ impl AllocationHandler<'_> {
     /// Runs the periodic allocation, which lifts crash loop throttling and visits every agent on
     /// which something might be granted.
     pub fn run_at_interval(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
+        self.release_abandoned_places(cx);
         self.refresh(cx.registry, Some(cx.now));
         let allocation = &mut *self.allocation;
         allocation.wake_at = None;
@@ -68,6 +70,34 @@ impl AllocationHandler<'_> {
         let at = cx.now + cx.config.allocation_interval;
         cx.wake(at, TimerKey::AllocateAll);
         grants
+    }
+
+    /// Gives up the places of instances if no job runner looks after them.
+    fn release_abandoned_places(&mut self, cx: &mut StepContext<'_>) {
+        let allocation = &mut *self.allocation;
+        let is_subscribed = allocation.jobs.stream.is_some();
+        if allocation
+            .policy
+            .keeping
+            .is_abandoned(cx.now, is_subscribed)
+        {
+            allocation.set_places(cx, self.agents, InstancePlaces::default());
+            allocation.set_job_demand(cx, None, Demand::default());
+        }
+    }
+
+    /// Books those of these agents, or of all, on which this leader may not know a place yet. The
+    /// runner's first demand replaces the bookings.
+    fn book_unknown_places(&mut self, registry: &Registry, agents: Option<&BTreeSet<AgentId>>) {
+        if self.allocation.policy.keeping.awaits_runner(registry) {
+            let named = agents
+                .into_iter()
+                .flatten()
+                .filter_map(|id| registry.agent(id));
+            let agents = named.chain(registry.agents().take_while(|_| agents.is_none()));
+            let booked = agents.filter_map(|it| Some((it.id.clone(), precaution(registry, it)?)));
+            self.allocation.jobs.demand.booked.extend(booked);
+        }
     }
 
     fn run(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
@@ -140,6 +170,7 @@ impl AllocationHandler<'_> {
         cx: &StepContext<'_>,
         agents: Option<&BTreeSet<AgentId>>,
     ) -> (Vec<Grant>, Work) {
+        self.book_unknown_places(cx.registry, agents);
         let allocation = &mut *self.allocation;
         allocation.seed = allocation.seed.wrapping_add(1);
         let seed = allocation.seed;

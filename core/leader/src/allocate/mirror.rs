@@ -206,6 +206,12 @@ impl Mirror {
         if old != stock.as_ref() {
             Arc::make_mut(&mut self.supply).set_stock(id, stock);
         }
+        let kept = agent.map(|it| cluster.kept(it)).unwrap_or_default();
+        if self.supply.kept_on(id) != kept {
+            let supply = Arc::make_mut(&mut self.supply);
+            supply.serial += 1;
+            supply.set_kept(id, kept);
+        }
         match offerable {
             Some((supply, capacity)) => self.allocator.set_agent(supply, capacity),
             None => self.allocator.remove_agent(id),
@@ -219,7 +225,13 @@ impl Mirror {
             .agent(id)
             .filter(|agent| agent.is_reachable());
         let total = known.map(|agent| agent.total.clone()).unwrap_or_default();
-        let held = cluster.agents.peer(id).map(held_by).unwrap_or_default();
+        let mut held = cluster.agents.peer(id).map(held_by).unwrap_or_default();
+        held.extend(
+            self.supply
+                .kept_on(id)
+                .iter()
+                .flat_map(|it| it.charged.clone()),
+        );
         let part = self.agents.entry(id.clone()).or_default();
         if part.total != total {
             self.total -= &part.amounts;

@@ -27,8 +27,10 @@ use caprock_model::role::is_within;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Quantities, Role};
 use caprock_registry::Registry;
 
+use crate::agents::Agents;
+use crate::claims::keeping::Keeping;
 use crate::claims::waiting::WaitingJobs;
-use crate::claims::{Demand, Supply};
+use crate::claims::{Demand, InstancePlaces, Supply};
 use crate::config::Config;
 use crate::context::StepContext;
 use crate::input::{SessionId, TimerKey};
@@ -70,6 +72,7 @@ pub(crate) struct Allocation {
 pub(crate) struct Policy {
     options: Options,
     grants: GrantCounts,
+    keeping: Keeping,
 }
 
 impl Allocation {
@@ -96,6 +99,7 @@ impl Allocation {
             policy: Policy {
                 options,
                 grants: GrantCounts::default(),
+                keeping: Keeping::default(),
             },
             failures: Failures::default(),
             jobs: WaitingJobs::default(),
@@ -126,6 +130,29 @@ impl Allocation {
         for agent in self.jobs.replace(stream, demand) {
             self.filter_expired(cx, &agent);
         }
+    }
+
+    pub fn keeping(&self) -> &Keeping {
+        &self.policy.keeping
+    }
+
+    pub fn keeping_mut(&mut self) -> &mut Keeping {
+        &mut self.policy.keeping
+    }
+
+    /// Replaces the places of instances, and returns the agents on which they have changed.
+    pub fn set_places(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        agents: &mut Agents,
+        places: InstancePlaces,
+    ) -> Vec<AgentId> {
+        let changed = self.policy.keeping.replace(places);
+        for agent in &changed {
+            agents.touch(agent);
+            self.mark_dirty(cx, agent);
+        }
+        changed
     }
 
     /// Forgets a framework that was removed.

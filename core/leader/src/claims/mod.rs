@@ -9,7 +9,10 @@
 //!
 //! The runner decides on a copy that may be out of date, so the leader judges each claim again,
 //! with the same code. `supply` has that code, and `waiting` keeps the runner's demand.
+//! `places` and `keeping` set aside the resources of instances that are between two tasks.
 
+pub(crate) mod keeping;
+mod places;
 mod reach;
 mod supply;
 pub(crate) mod waiting;
@@ -21,6 +24,7 @@ use caprock_model::{AgentId, DurationMs, FrameworkId, Resource, Resources, Role,
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::Operation;
 
+pub use places::{InstancePlace, InstancePlaces, Kept, quota_allows};
 pub use reach::Reach;
 pub use supply::{AgentState, ClaimRefusal, Offered, Stock, Supply, Window};
 
@@ -36,6 +40,8 @@ use crate::state::LeaderState;
 pub enum JobCall {
     Claim(ResourceClaim),
     Demand(Demand),
+    /// Replaces the places of all instances of services.
+    Keep(InstancePlaces),
     /// Pings these agents. The view shows which of them have not answered.
     Ping(Vec<AgentId>),
     MoveVolume(VolumeMove),
@@ -87,7 +93,11 @@ impl JobCall {
     pub fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
         let shares = match self {
             Self::Claim(claim) => Some(claim.shares.values()),
-            Self::Demand(_) | Self::Ping(_) | Self::MoveVolume(_) | Self::Extend(_) => None,
+            Self::Demand(_)
+            | Self::Keep(_)
+            | Self::Ping(_)
+            | Self::MoveVolume(_)
+            | Self::Extend(_) => None,
         };
         let operations = shares.into_iter().flatten().flat_map(|it| &it.operations);
         operations.flat_map(crate::offers::accept::tasks_of)
@@ -116,6 +126,11 @@ impl LeaderState {
             JobCall::Demand(demand) => {
                 let stream = self.sessions.of(&framework.id).map(|session| session.id);
                 self.allocation.set_job_demand(cx, stream, demand);
+                self.allocation.keeping_mut().is_informed = true;
+                cx.accepted(request);
+            }
+            JobCall::Keep(places) => {
+                self.keep_places(cx, places);
                 cx.accepted(request);
             }
             JobCall::MoveVolume(moved) => self.move_volume(cx, request, &moved),
@@ -160,11 +175,22 @@ impl LeaderState {
                 return cx.reply(admitted.request, Reply::Conflict(refusal.to_string()));
             }
         };
+        let returning = self
+            .allocation
+            .supply()
+            .kept_for(&claim)
+            .map(|(agent, kept)| {
+                let resources = claim.shares[agent].resources.allocated_to(&claim.role);
+                (agent.clone(), kept.instance, resources)
+            });
         let mut offers = self.offer_handler();
         for (_, offer) in &rescinded {
             offers.rescind_with_grace(cx, &offer.id);
         }
         offers.launch_claim(cx, admitted, claim);
+        if let Some(launch) = returning {
+            (self.allocation.keeping_mut()).note_launch(&self.agents, launch);
+        }
         if !rescinded.is_empty() {
             // The rest is offered again at once, so that the next claim sees the same shares.
             let agents = rescinded.iter().map(|(agent, _)| agent);

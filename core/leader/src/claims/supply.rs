@@ -10,7 +10,7 @@ use caprock_model::{
 use caprock_proto::mesos::v1::{AgentInfo, Unavailability};
 use caprock_registry::{FreedPorts, Map};
 
-use super::{Reach, ResourceClaim};
+use super::{Kept, Reach, ResourceClaim, quota_allows};
 
 /// All agents and roles. Versions share their unchanged parts, so a copy costs little.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +21,8 @@ pub struct Supply {
     pub revision: u64,
     pub agents: Map<AgentId, Stock>,
     pub roles: Map<Role, RoleUsage>,
+    /// What is kept for instances of services. It is not vacant, and is charged to their roles.
+    pub kept: Map<AgentId, Vec<Kept>>,
     /// The frameworks that want offers.
     pub frameworks: Map<FrameworkId, Reach>,
     /// The scalar resources of all reachable agents.
@@ -175,13 +177,17 @@ impl Supply {
         };
         let yields = |offer: &&Offered| yielding.contains(&offer.role);
         let mut rescinded: Vec<(AgentId, Offered)> = Vec::new();
+        let kept = self.kept_for(claim).map(|(_, kept)| kept);
         for (id, share) in &claim.shares {
             let stock = self.agents.get(id).filter(|stock| stock.is_offerable);
             let stock = stock.ok_or_else(|| ClaimRefusal::Unavailable(id.clone()))?;
-            if stock.is_withheld_from(role) {
+            if stock.is_withheld_from(role) && kept.is_none() {
                 return Err(ClaimRefusal::Outranked(id.clone()));
             }
             let mut vacancy = stock.vacancy.clone();
+            if let Some(kept) = kept {
+                vacancy.unused += &kept.taken;
+            }
             let mut lacking = vacancy.lacks(role, &share.resources);
             for offer in stock.offers.iter().filter(yields) {
                 let mut larger = vacancy.clone();
@@ -196,6 +202,9 @@ impl Supply {
             if !lacking.is_empty() {
                 return Err(ClaimRefusal::Taken(id.clone(), lacking));
             }
+        }
+        if kept.is_some_and(|it| quota_allows(&accounts, (role, &claimed.charged()), &it.charged)) {
+            return Ok(rescinded);
         }
         // Offers count against quota, so those of other agents may have to go too.
         let (charged, none) = (claimed.charged(), BTreeSet::new());
@@ -229,6 +238,9 @@ impl Supply {
             if let Some(stock) = self.agents.get_mut(&agent) {
                 stock.offers.retain(|other| other.id != offer.id);
             }
+        }
+        if let Some((agent, &Kept { instance, .. })) = self.kept_for(claim) {
+            self.release(agent, |it| it == instance);
         }
         for (agent, share) in &claim.shares {
             let resources = share.resources.allocated_to(&claim.role);

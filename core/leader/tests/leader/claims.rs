@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use caprock_allocator::Booked;
 use caprock_core_testing::leader::caller;
 use caprock_leader::{
-    AgentSessionId, Caller, Demand, Input, JobCall, Reply, RequestId, ResourceClaim, Share,
-    SubscribeError,
+    AgentSessionId, Caller, Demand, Input, InstancePlace, InstancePlaces, JobCall, Reply,
+    RequestId, ResourceClaim, Share, SubscribeError,
 };
 use caprock_model::{AgentId, Quantities, Resources};
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
 use caprock_proto::mesos::v1::framework_info::capability::Type;
 use caprock_proto::mesos::v1::scheduler::{call, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Label, Offer, TaskState};
@@ -268,5 +270,107 @@ fn booked_amounts_are_not_offered_until_the_demand_changes_or_its_stream_ends() 
             cluster.harness.pass(2);
         }
         assert_eq!(cpus_offered(&cluster, &framework), 4.0);
+    }
+}
+
+impl Cluster {
+    /// Claims three CPUs of the first agent for a task with this ID.
+    fn claim_instance(&mut self, id: &str) -> Reply {
+        let offer = Offer {
+            agent_id: self.agents[0].to_proto(),
+            ..Offer::default()
+        };
+        let share = Share {
+            resources: Resources::parse("cpus:3", "*").unwrap(),
+            operations: vec![launch(vec![task(id, &offer, "cpus:3")])],
+        };
+        let claim = ResourceClaim {
+            role: "jobs".into(),
+            shares: [(self.agents[0].clone(), share)].into(),
+            takes_any_offer: false,
+        };
+        self.send(JobCall::Claim(claim), true)
+    }
+
+    /// States that those CPUs belong to instance 0 of job 1.
+    fn keep(&mut self) {
+        let place = InstancePlace {
+            held: Resources::parse("cpus:3", "*")
+                .unwrap()
+                .allocated_to("jobs"),
+            ..InstancePlace::default()
+        };
+        let places = BTreeMap::from([((1, 0), place)]).into();
+        let places = InstancePlaces::default().insert(self.agents[0].clone(), places);
+        for call in [JobCall::Keep(places), JobCall::Demand(Demand::default())] {
+            assert_eq!(self.send(call, true), Reply::Accepted);
+        }
+    }
+
+    fn crash(&mut self, id: &str) {
+        let task = ("caprock-jobs-1", id);
+        (self.harness).update(self.sessions[0], task, TaskState::TaskFailed, "u");
+    }
+
+    /// Returns the CPUs that are in offers after this many milliseconds.
+    fn offered_after(&mut self, ms: i64) -> f64 {
+        self.harness.answers_pings = true;
+        self.harness.pass(ms);
+        let supply = self.harness.leader.view().supply;
+        let offers = supply.agents.values().flat_map(|it| &it.offers);
+        offers.map(|it| it.resources.cpus().to_f64()).sum()
+    }
+}
+
+#[test]
+fn resources_of_a_crashed_instance_go_only_to_its_successor() {
+    let mut cluster = Cluster::new(1);
+    assert_eq!(cluster.claim_instance("web.1.0.1"), Reply::Accepted);
+    cluster.keep();
+    cluster.framework();
+    cluster.crash("web.1.0.1");
+    assert_eq!(cluster.offered_after(3_000), 1.0);
+    assert!(is_refused(
+        &cluster.claim_instance("web.1.1.1"),
+        "lacks cpus"
+    ));
+    assert_eq!(cluster.claim_instance("web.1.0.2"), Reply::Accepted);
+}
+
+#[test]
+fn place_is_taken_from_offers_and_returns_to_them_without_a_runner() {
+    let mut cluster = Cluster::new(1);
+    cluster.framework();
+    cluster.keep();
+    assert_eq!(cluster.offered_after(3_000), 1.0);
+    (cluster.harness).step(Input::SessionClosed(cluster.runner.session));
+    assert_eq!(cluster.offered_after(30_000), 1.0);
+    assert_eq!(cluster.offered_after(40_000), 4.0);
+}
+
+#[test]
+fn leader_that_knows_no_places_yet_withholds_the_agent_of_an_instance_that_is_down() {
+    for is_stored in [false, true] {
+        let mut cluster = Cluster::new(2);
+        let mut keys = vec!["version/1/1".to_owned()];
+        if is_stored {
+            keys.push(format!("place/{}/1/0", cluster.agents[0]));
+        } else {
+            assert_eq!(cluster.claim_instance("web.1.0.1"), Reply::Accepted);
+            cluster.crash("web.1.0.1");
+        }
+        let record = |key| JobRecord {
+            key,
+            value: "{}".into(),
+        };
+        let records = keys.into_iter().map(record).collect();
+        let command = Command::WriteJobs(WriteJobs { records });
+        let entry = caprock_registry::entry(cluster.harness.now, command);
+        let registry = &mut cluster.harness.registry;
+        registry.apply(registry.applied(), &entry).unwrap();
+        cluster.framework();
+        assert_eq!(cluster.offered_after(3_000), 4.0);
+        cluster.keep();
+        assert_eq!(cluster.offered_after(3_000), 5.0);
     }
 }

@@ -233,6 +233,7 @@ impl Jobs {
         let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
         self.queue.wake_if(has_changed);
         self.review_agents(now);
+        self.resume_places();
     }
 
     fn adopt_prepared(&mut self, task: Prepared) {

@@ -25,6 +25,7 @@ impl Jobs {
         self.hosts.have_changed |= before.revision != self.hosts.supply.revision;
         self.queue
             .wake_if(before.serial != self.hosts.supply.serial);
+        self.withhold_places();
     }
 
     /// Sets the agents without contact. The caller does that regularly, so it also makes a round
@@ -51,7 +52,9 @@ impl Jobs {
             self.queue.set_due(false);
             return self.announce(BTreeMap::new(), true);
         }
+        let returned = self.return_to_places(now);
         let decisions = round::run(self, now);
+        self.restore_supply(returned);
         let mut is_complete = !decisions.is_cut;
         (self.queue.backfill_memory).adopt(now, decisions.backfill_update, decisions.is_cut);
         let mut claims = Claims::default();
@@ -88,6 +91,13 @@ impl Jobs {
         let (roles, seen) = (self.waiting_roles(), self.hosts.supply.serial);
         let demand = (self.queue).announce(roles, booked, has_seen_all.then_some(seen));
         self.outbox.claims.extend(demand.map(JobCall::Demand));
+    }
+
+    /// Launches a start in a claim of its own.
+    pub(crate) fn launch_alone(&mut self, now: Millis, start: Start) {
+        let mut claims = Claims::default();
+        self.launch(now, start, &mut claims);
+        (self.outbox.claims).extend(claims.all.into_iter().map(JobCall::Claim));
     }
 
     fn launch(&mut self, now: Millis, start: Start, claims: &mut Claims) {
@@ -184,6 +194,8 @@ impl Jobs {
         self.evictions.note_task(id, &live);
         let run = &mut self.jobs[(id, index)];
         (run.live, run.not_before) = (Some(live), None);
+        // The next step knows whether the claim was granted, and gives an instance its place.
+        self.wake_service(id);
     }
 
     /// Queues the runs of a claim again that the leader has refused. None of its tasks exists, so

@@ -11,7 +11,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::lending::as_revocable;
 use caprock_model::{Name, Quantities, Ranges, Resource, Resources, Role, Scalar};
 
-use crate::cluster::Host;
+use crate::cluster::{Host, Hosts};
 use crate::faults::{self, Fault};
 use crate::job::Job;
 use crate::runner::services::Services;
@@ -109,7 +109,11 @@ impl Job {
 
 impl<'a> Need<'a> {
     pub fn new(jobs: &'a Jobs, job: &'a Job, index: Index) -> Self {
-        let spec = job.target(index).0;
+        Self::for_spec(jobs, job, index, job.target(index).0)
+    }
+
+    /// Describes a task with this specification, which need not be that of the run's next one.
+    pub fn for_spec(jobs: &'a Jobs, job: &'a Job, index: Index, spec: &'a Spec) -> Self {
         let mut need = Self {
             job,
             spec,
@@ -193,10 +197,11 @@ impl<'a> Need<'a> {
     pub fn turn_to(&mut self, jobs: &'a Jobs, index: Index) {
         let job = self.job;
         self.index = index;
-        self.only = jobs.pin(job, index).map(String::as_str);
+        let binding = jobs.services.volumes.binding(&jobs.hosts, self.spec, index);
+        let pin = job.pins.get(index.position());
+        self.only = pin.or(binding.map(|it| &it.agent)).map(String::as_str);
         if self.spec.is_stateful() {
             self.demand = jobs.services.volumes.demand(&jobs.hosts, self.spec, index);
-            let binding = jobs.services.volumes.binding(&jobs.hosts, self.spec, index);
             self.awaits_volumes = binding.is_some_and(|it| it.former.is_some());
         }
         // A single crash does not justify violating the spread of a service.
@@ -248,6 +253,22 @@ impl<'a> Need<'a> {
         *self.siblings.by_agent.entry(agent).or_default() += 1;
         if let Some(value) = host.and_then(|host| self.value_of(host)) {
             *self.siblings.by_value.entry(value).or_default() += 1;
+        }
+    }
+
+    /// Stops counting the tasks of this run, because they exit before its next one starts.
+    pub fn forget_own_tasks(&mut self, hosts: &'a Hosts) {
+        let runs = Index::all().zip(&self.job.runs);
+        let others = runs.filter(|(index, _)| *index != self.index);
+        let others = others.flat_map(|(_, run)| run.tasks());
+        self.siblings.occupied = others.map(|it| it.agent.id.as_str()).collect();
+        if let Some(live) = &self.job.runs[self.index.position()].live {
+            let value = hosts.get(&live.agent.id).and_then(|it| self.value_of(it));
+            let by_value = value.and_then(|it| self.siblings.by_value.get_mut(&it));
+            let by_agent = self.siblings.by_agent.get_mut(live.agent.id.as_str());
+            for count in by_agent.into_iter().chain(by_value) {
+                *count = count.saturating_sub(1);
+            }
         }
     }
 
@@ -315,7 +336,8 @@ impl<'a> Need<'a> {
             && (self.spec.resource_pool).is_none_or(|pool| pool.includes(entry))
     }
 
-    fn usable(&self, room: &Resources) -> Resources {
+    /// Returns the part of a room from which a task can take anything but its volumes.
+    pub fn usable(&self, room: &Resources) -> Resources {
         let divisible = task::without_ports(task::divisible(room), &self.foreign_ports);
         match self.spec.resource_pool {
             Some(pool) => pool.select(&divisible),

@@ -22,6 +22,7 @@ mod lines;
 mod nodes;
 mod profile;
 mod search;
+mod successor;
 mod victims;
 
 use std::cell::{Cell, OnceCell};
@@ -46,6 +47,7 @@ use lines::{Line, Lines};
 use nodes::Nodes;
 use profile::KnownPools;
 use search::{Reach, Search};
+pub(crate) use successor::evict_for_successor;
 use victims::Future;
 
 /// Maximum number of tasks that one round starts. The next round follows at once.
@@ -221,6 +223,18 @@ impl<'a> Round<'a> {
         false
     }
 
+    fn search_for(&self, need: Need<'a>, key: Key) -> Search<'a> {
+        let job = need.job;
+        let party = Party {
+            job,
+            role: need.role.clone(),
+            key,
+            length: self.jobs.queue.estimates.length(job),
+            is_owed: false,
+        };
+        Search::new(need, party)
+    }
+
     /// Decides what becomes of one run.
     fn decide(
         &mut self,
@@ -229,18 +243,14 @@ impl<'a> Round<'a> {
         attempt: Attempt,
     ) -> Verdict {
         let (job, index, key) = run;
+        if self.jobs.places.is_waiting(job.id, index) {
+            return Verdict::Placed;
+        }
         let version = (job.id, job.target(index).1);
-        let mut search = self.searches.remove(&version).unwrap_or_else(|| {
-            let need = Need::new(self.jobs, job, index);
-            let party = Party {
-                job,
-                role: need.role.clone(),
-                key,
-                length: self.jobs.queue.estimates.length(job),
-                is_owed: false,
-            };
-            Search::new(need, party)
-        });
+        let mut search = self
+            .searches
+            .remove(&version)
+            .unwrap_or_else(|| self.search_for(Need::new(self.jobs, job, index), key));
         search.turn_to(self, index, key);
         let verdict = match attempt {
             _ if job.spec.gang && !self.jobs.queue.is_assembled(job) => {

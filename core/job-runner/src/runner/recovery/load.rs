@@ -165,6 +165,7 @@ impl Jobs {
                 self.quarantine
                     .insert(*subject, *id, Stored::decode(value)?);
             }
+            Key::Place(agent, id, index) => self.places.load(agent, (*id, *index), value)?,
             Key::Zone(name) => {
                 let rules = ZoneRules::decode(name, value)?;
                 self.schedules.zones.load(name.clone(), rules);

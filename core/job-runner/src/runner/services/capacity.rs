@@ -34,7 +34,14 @@ impl<'a> Capacity<'a> {
     /// Offers count as room, because most are answered at once.
     pub fn has_room(&self, host: Host<'_>, leaving: &[&Live]) -> bool {
         let need = &self.need;
-        let freed: Resources = leaving.iter().map(|task| &task.resources).sum();
+        let mut freed: Resources = leaving.iter().map(|task| &task.resources).sum();
+        for kept in self.hosts.supply.kept_on(host.id) {
+            // An instance of an unproven version gives up its place while it is down.
+            let (id, index) = (kept.instance.0, Index(kept.instance.1));
+            if id == need.job.id.0 && (index == need.index || need.job.has_joined(index)) {
+                freed += &kept.taken;
+            }
+        }
         let mut vacancy = host.unused();
         vacancy.give(&freed.unallocated(), Holder::Jobs);
         let room = vacancy.regular(&need.role);

@@ -73,6 +73,7 @@ impl Jobs {
                     self.changed.insert(Key::Job(id));
                 }
             }
+            self.review_places(id);
             self.report_readiness(now, id);
         }
     }
@@ -171,6 +172,7 @@ impl Jobs {
     /// Delays a cover that keeps failing, and rolls an update back if its new instance does.
     pub(crate) fn instance_ended(&mut self, now: Millis, id: JobId, index: Index, task: &Live) {
         self.wake_service(id);
+        self.keep_place_of((id, index), task);
         let job = self.jobs.get(&id).filter(|job| job.version == task.version);
         if job.is_some_and(|job| self.services.has_starting_peer(&self.jobs, job))
             && let Some(run) = self.jobs.run_mut(id, index)

@@ -9,8 +9,11 @@ use caprock_jobs::changes::{Change, JobChange};
 use caprock_jobs::spec::Spec;
 use caprock_jobs::timeline::{Agent, Cause};
 use caprock_jobs::view::{Detail, State};
-use caprock_leader::{AgentState, JobCall, Offered, ResourceClaim, Stock, Supply, Window};
+use caprock_leader::{
+    AgentState, InstancePlaces, JobCall, Offered, ResourceClaim, Stock, Supply, Window,
+};
 use caprock_model::exit::{Consumption, ExitReport};
+use caprock_model::job_task::JobTaskId;
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, Millis, Name, Quantities, Resources, Scalar};
 use caprock_proto::mesos::v1::offer::Operation;
@@ -70,6 +73,7 @@ pub struct World {
     pub booked: Vec<String>,
     /// The supply that the runner was given last.
     supply: Supply,
+    instance_places: InstancePlaces,
     serial: u64,
     /// Every task that was ever started, with its command.
     pub started: Vec<(String, String)>,
@@ -114,6 +118,7 @@ impl World {
             withheld: BTreeSet::new(),
             booked: Vec::new(),
             supply: Supply::default(),
+            instance_places: InstancePlaces::default(),
             serial: 0,
             started: Vec::new(),
             dies_after: None,
@@ -205,6 +210,7 @@ impl World {
     fn current_supply(&self) -> Supply {
         let mut supply = Supply {
             roles: Default::default(),
+            kept: Default::default(),
             total: Quantities::new(),
             free: Quantities::new(),
             ..self.supply.clone()
@@ -245,6 +251,11 @@ impl World {
             }
             supply.set_stock(&id.into(), Some(stock));
             supply.change(id, &self.used(id), Holder::Jobs, true);
+            supply.keep(&id.into(), &self.instance_places, |instance| {
+                self.used_by(id, |it| {
+                    JobTaskId::parse(it).is_some_and(|it| (it.job, it.index) == instance)
+                })
+            });
             if self.withheld.contains(id) {
                 let resources = supply.agents[id.as_str()]
                     .vacancy
@@ -335,6 +346,7 @@ impl World {
 
     /// Starts a new runner that has not subscribed, and so knows no tasks.
     pub fn restore(&mut self) {
+        self.instance_places = InstancePlaces::default();
         let records = self.records.iter();
         let records = records.map(|(key, value)| (key.as_str(), value.as_slice()));
         self.jobs = Jobs::restore(self.now, records).unwrap();
@@ -494,8 +506,12 @@ impl World {
     }
 
     fn used(&self, agent: &str) -> Resources {
+        self.used_by(agent, |_| true)
+    }
+
+    fn used_by(&self, agent: &str, has_id: impl Fn(&str) -> bool) -> Resources {
         let tasks = self.tasks.values().filter(|task| !is_terminal(task.state));
-        let tasks = tasks.filter(|task| task.agent == agent);
+        let tasks = tasks.filter(|task| task.agent == agent && has_id(&task.info.task_id.value));
         tasks.fold(Resources::new(), |sum, it| {
             sum + &crate::task::resources_of(&it.info)
         })
@@ -545,6 +561,7 @@ impl World {
                     volumes.remove(&moved.from);
                     volumes.insert(&moved.to);
                 }
+                JobCall::Keep(places) => self.instance_places = places,
                 JobCall::Demand(it) => {
                     self.booked = it.booked.keys().map(|id| id.to_string()).collect();
                 }

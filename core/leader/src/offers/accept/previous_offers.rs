@@ -65,7 +65,12 @@ impl OfferHandler<'_> {
             return;
         }
         let own = &basis.resources - &basis.previous;
-        let free = left_on(self.agents, agent, [&self.held_on(cx, &agent.id), &own]);
+        let mut free = left_on(self.agents, agent, [&self.held_on(cx, &agent.id), &own]);
+        for kept in
+            (self.allocation.keeping()).on((cx.registry, self.agents), agent, || free.clone())
+        {
+            free -= kept.taken;
+        }
         let wanted = basis.previous.unallocated();
         let missing = &wanted - &for_frameworks(free);
         let granted = (&wanted - &missing).allocated_to(basis.role.as_str());

@@ -111,7 +111,7 @@ impl<'a> Ends<'a> {
             (Some(end), _) => (guess(now - end), Basis::Overdue),
             (None, basis) => (guess(now.since(task.launched_at)), basis),
         };
-        if task.killed.is_some() && end > now + grace(&job.spec) {
+        if self.jobs.places.is_leaving(job, task) && end > now + grace(&job.spec) {
             (end, basis) = (now + grace(&job.spec), Basis::Certain);
         }
         Holding {

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use caprock_allocator::{Accounts, Holder, Vacancy};
 use caprock_jobs::{Index, JobId};
+use caprock_leader::Supply;
 use caprock_model::{DurationMs, Quantities, Resource, Resources, Role};
 
 use super::Round;
@@ -79,6 +80,11 @@ impl<'a> Round<'a> {
     /// Finds the victims, and what exiting tasks free. That is all that jobs use on an agent except
     /// for the tasks that stay, so it is right even if the supply has not seen an exit yet.
     fn foresee(&mut self) {
+        self.foresee_on(&self.jobs.hosts.supply);
+    }
+
+    /// Does the same if instances keep what they do in this supply.
+    pub(super) fn foresee_on(&mut self, supply: &Supply) {
         if self.future.is_some() {
             return;
         }
@@ -89,7 +95,7 @@ impl<'a> Round<'a> {
         let mut victims: Vec<Victim<'a>> = Vec::new();
         for (job, index, live) in jobs.live.batch_tasks(&jobs.jobs).chain(instances) {
             let node = self.nodes.find(&live.agent.id);
-            let Some(node) = node.filter(|_| live.killed.is_none()) else {
+            let Some(node) = node.filter(|_| !jobs.places.is_leaving(job, live)) else {
                 continue;
             };
             *staying.entry(node).or_default() += &live.resources;
@@ -115,7 +121,9 @@ impl<'a> Round<'a> {
             for (role, part) in leaving.allocations() {
                 accounts.change(&role, &part, Holder::Jobs, false);
             }
-            self.nodes.change(node).leaving = leaving.unallocated();
+            let kept = supply.kept_on(self.nodes[node].host.id).iter();
+            let collected: Resources = kept.map(|it| &it.missing).sum();
+            self.nodes.change(node).leaving = leaving.unallocated() - &collected;
         }
         if self.is_settling() {
             victims.clear();

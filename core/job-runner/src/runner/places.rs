@@ -1,0 +1,209 @@
+//! The places of instances: resources that belong to an instance, and not to its current task.
+//!
+//! | Module | Responsibility |
+//! |---|---|
+//! | `tenancy` | what an instance holds, and when it gives that up |
+//! | `successor` | finds room for the next task of an instance, and starts it there |
+//!
+//! The unused part of a place is taken out of the supply, here and by the leader, so no other code
+//! has to know about it. A place has a record only while it has such a part.
+
+mod successor;
+mod tenancy;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use caprock_jobs::record::Key;
+use caprock_jobs::{Index, JobId};
+use caprock_leader::{InstancePlaces, JobCall, Kept};
+use caprock_model::{AgentId, Resources};
+use caprock_proto::MesosMessage;
+use caprock_proto::mesos::v1;
+use caprock_registry::{Feature, Map};
+
+use super::{Jobs, runs_of};
+use crate::faults::{self, Fault};
+use crate::job::{Job, Live, Phase};
+use tenancy::Tenancy;
+
+type RunId = (JobId, Index);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Places {
+    tenancies: Map<RunId, Tenancy>,
+    /// The same by agent, as the leader needs it.
+    by_agent: InstancePlaces,
+    /// The places that the tasks of their instance do not fill.
+    unused: BTreeSet<(AgentId, RunId)>,
+    stored: BTreeMap<(AgentId, RunId), Resources>,
+    is_resumed: bool,
+    /// The agents whose places the leader has to be told.
+    unsent: BTreeSet<AgentId>,
+    has_announced: bool,
+    /// Whether they have to be repeated, even without a change.
+    is_in_doubt: bool,
+    /// What the leader keeps. It may have seen the end of a task before the runner.
+    reported: Map<AgentId, Vec<Kept>>,
+    /// The queued runs that wait for their place, and that a round therefore leaves alone.
+    waiting: BTreeSet<RunId>,
+}
+
+/// Returns the least resources that contain both.
+fn union(one: &Resources, other: &Resources) -> Resources {
+    one - other + other
+}
+
+impl Places {
+    pub fn is_waiting(&self, id: JobId, index: Index) -> bool {
+        self.waiting.contains(&(id, index))
+    }
+
+    /// Returns whether a task was killed, and its exit frees its resources for other jobs.
+    pub fn is_leaving(&self, job: &Job, task: &Live) -> bool {
+        let is_kept = || {
+            let run = job.runs.get(task.index.position());
+            self.tenancies.contains_key(&(job.id, task.index))
+                && run.is_some_and(|run| run.kept().next().is_none())
+        };
+        task.killed.is_some() && !is_kept()
+    }
+
+    /// Returns what the tasks of an instance use on an agent.
+    fn used(&self, agent: &AgentId, run: RunId) -> Resources {
+        let own = self.tenancies.get(&run).and_then(|it| it.used.get(agent));
+        let own = own.cloned().unwrap_or_default();
+        let mut reported = self.reported.get(agent).into_iter().flatten();
+        match reported.find(|it| it.instance == (run.0.0, run.1.0)) {
+            Some(kept) => &own - &(&own - &kept.used),
+            None => own,
+        }
+    }
+
+    /// Returns the record of a place: its resources in the JSON format of Mesos.
+    pub fn record(&self, agent: &str, run: RunId) -> Option<Vec<u8>> {
+        let resources = self.stored.get(&(agent.into(), run))?.to_protos();
+        Some(serde_json::to_vec(&resources).expect("resources are plain data"))
+    }
+
+    pub fn load(&mut self, agent: &str, run: RunId, value: &[u8]) -> serde_json::Result<()> {
+        let corrupt = |text: String| serde_json::Error::io(std::io::Error::other(text));
+        let entries = v1::Resource::list_from_json(value).map_err(|it| corrupt(it.to_string()))?;
+        let resources = Resources::from_protos(&entries).map_err(|it| corrupt(it.to_string()))?;
+        self.stored.insert((agent.into(), run), resources);
+        Ok(())
+    }
+}
+
+impl Jobs {
+    /// Takes the places out of a new supply, as far as the leader may not have done that.
+    pub(crate) fn withhold_places(&mut self) {
+        self.places.reported = self.hosts.supply.kept.clone();
+        let unused = self.places.unused.iter().map(|(agent, _)| agent);
+        self.withhold_on(unused.chain(&self.places.unsent).cloned().collect());
+    }
+
+    fn withhold_on(&mut self, agents: BTreeSet<AgentId>) {
+        for agent in agents {
+            let used_by = |(id, index)| self.places.used(&agent, (JobId(id), Index(index)));
+            Arc::make_mut(&mut self.hosts.supply).keep(&agent, &self.places.by_agent, used_by);
+        }
+    }
+
+    /// Replaces what a run holds. Returns the agents on which the supply has to follow.
+    #[must_use]
+    fn set_tenancy(&mut self, run: RunId, tenancy: Tenancy) -> BTreeSet<AgentId> {
+        let places = &mut self.places;
+        if faults::is(Fault::ForgetPlaces) {
+            return BTreeSet::new();
+        }
+        let before = places.tenancies.get(&run).into_iter();
+        let agents = before.chain([&tenancy]).flat_map(Tenancy::agents);
+        let (agents, instance): (BTreeSet<_>, _) = (agents.cloned().collect(), (run.0.0, run.1.0));
+        for agent in &agents {
+            let (place, key) = (tenancy.place_on(agent), (agent.clone(), run));
+            let used = tenancy.used.get(agent).cloned().unwrap_or_default();
+            let held = place.as_ref().map(|it| &it.held);
+            let held = held.filter(|held| !used.contains(held));
+            match held.is_some() || place.as_ref().is_some_and(|it| !used.contains(&it.wanted)) {
+                true => places.unused.insert(key.clone()),
+                false => places.unused.remove(&key),
+            };
+            if self.mode.supports(Feature::KeptRoom) && places.stored.get(&key) != held {
+                (self.changed).insert(Key::Place(agent.to_string(), run.0, run.1));
+                match held {
+                    Some(held) => places.stored.insert(key, held.clone()),
+                    None => places.stored.remove(&key),
+                };
+            }
+            let mut here = places.by_agent.get(agent).cloned().unwrap_or_default();
+            if here.get(&instance) != place.as_ref() {
+                places.by_agent.remove_mut(agent);
+                match place {
+                    Some(place) => Arc::make_mut(&mut here).insert(instance, place),
+                    None => Arc::make_mut(&mut here).remove(&instance),
+                };
+                if !here.is_empty() {
+                    places.by_agent.insert_mut(agent.clone(), here);
+                }
+                places.unsent.insert(agent.clone());
+                self.queue.wake();
+            }
+        }
+        match tenancy.agents().count() > 0 {
+            true => places.tenancies.insert_mut(run, tenancy),
+            false => drop(places.tenancies.remove_mut(&run)),
+        }
+        agents
+    }
+
+    fn change_tenancy(&mut self, run: RunId, change: impl FnOnce(&mut Tenancy)) {
+        let mut tenancy = self.places.tenancies.get(&run).cloned().unwrap_or_default();
+        tenancy.settled = None;
+        change(&mut tenancy);
+        let agents = self.set_tenancy(run, tenancy);
+        self.withhold_on(agents);
+    }
+
+    /// Continues with the stored places, once the tasks are known.
+    pub(crate) fn resume_places(&mut self) {
+        // The last call may not have reached the leader.
+        self.places.is_in_doubt = self.places.has_announced;
+        if std::mem::replace(&mut self.places.is_resumed, true) {
+            return;
+        }
+        let mut ids = self.services.ids().clone();
+        for ((agent, run), resources) in self.places.stored.clone() {
+            ids.insert(run.0);
+            self.change_tenancy(run, |it| it.resume(agent, &resources));
+        }
+        ids.into_iter().for_each(|id| self.review_places(id));
+    }
+
+    /// Gives up the places of the services that were cancelled in this step.
+    pub(crate) fn release_cancelled_places(&mut self) {
+        let changed = (self.changed).range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
+        let cancelled = changed.filter_map(|key| {
+            let Key::Job(id) = key else { return None };
+            self.places.tenancies.range(runs_of(*id)).next()?;
+            let is_active = self
+                .jobs
+                .get(id)
+                .is_some_and(|it| it.phase == Phase::Active);
+            (!is_active).then_some(*id)
+        });
+        for id in Vec::from_iter(cancelled) {
+            self.review_places(id);
+        }
+    }
+
+    /// Tells the leader of changed places, before the claims that rely on them.
+    pub(crate) fn announce_places(&mut self) {
+        self.release_cancelled_places();
+        if !std::mem::take(&mut self.places.unsent).is_empty() || self.places.is_in_doubt {
+            (self.places.has_announced, self.places.is_in_doubt) = (true, false);
+            let call = JobCall::Keep(self.places.by_agent.clone());
+            self.outbox.claims.insert(0, call);
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Decides what an instance holds.
+//!
+//! It holds the resources of its tasks, and keeps them until its next task has started. If an
+//! update could not leave its old task running, it keeps them until the update is complete, so that
+//! a rollback finds them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_jobs::{Index, JobId};
+use caprock_leader::{AgentState, InstancePlace};
+use caprock_model::{AgentId, Amount, Resources};
+
+use super::{RunId, union};
+use crate::faults::{self, Fault};
+use crate::job::{Job, Live, Phase, Run};
+use crate::runner::{Jobs, runs_of};
+use crate::task;
+
+/// After this many failures in a row, an instance no longer keeps its place during its backoff.
+const FAILURES_MAX: u32 = 8;
+
+/// Resources in allocated form, by agent.
+type ByAgent = BTreeMap<AgentId, Resources>;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Tenancy {
+    pub held: ByAgent,
+    /// What its tasks use, including those that are exiting.
+    pub used: ByAgent,
+    pub next: Option<Next>,
+    /// Whether it has been without a task since it last held nothing but its tasks.
+    was_down: bool,
+    /// The number of its only task, if it holds nothing else.
+    pub settled: Option<u32>,
+}
+
+/// The room for the next task of an instance.
+#[derive(Clone, Debug)]
+pub(super) struct Next {
+    pub agent: AgentId,
+    pub resources: Resources,
+    /// Whether all of it, and its quota, was available. Until then it is being collected.
+    pub is_secured: bool,
+    /// Whether the current evaluation of the service has asked for it.
+    pub is_requested: bool,
+}
+
+impl Tenancy {
+    pub fn agents(&self) -> impl Iterator<Item = &AgentId> {
+        (self.held.keys()).chain(self.next.as_ref().map(|next| &next.agent))
+    }
+
+    pub fn place_on(&self, agent: &AgentId) -> Option<InstancePlace> {
+        let mut place = InstancePlace::default();
+        place.held += self.held.get(agent).cloned().unwrap_or_default();
+        match self.next.as_ref().filter(|next| next.agent == *agent) {
+            Some(next) if next.is_secured => place.held = union(&place.held, &next.resources),
+            Some(next) => place.wanted = next.resources.clone(),
+            None => {}
+        }
+        (place != InstancePlace::default()).then_some(place)
+    }
+
+    /// Adds resources that the instance has had before.
+    pub fn resume(&mut self, agent: AgentId, resources: &Resources) {
+        self.hold(agent, resources);
+        self.was_down = true;
+    }
+
+    fn hold(&mut self, agent: AgentId, resources: &Resources) {
+        let held = self.held.entry(agent).or_default();
+        *held = union(held, &holdable(resources));
+    }
+}
+
+/// Leaves out volumes, which belong to their instance anyway, and what is only borrowed.
+pub(super) fn holdable(resources: &Resources) -> Resources {
+    resources.filter(|it| !it.is_persistent_volume() && !it.is_revocable())
+}
+
+/// Returns what these tasks have needed to start.
+pub(super) fn resources_of<'a>(job: &Job, tasks: impl IntoIterator<Item = &'a Live>) -> ByAgent {
+    let mut by_agent = ByAgent::new();
+    for task in tasks {
+        let sum = by_agent.entry(task.agent.id.as_str().into()).or_default();
+        *sum += &task.resources;
+        // An adopted task lacks the resources of the sidecars that have finished.
+        if let Some(version) = job.history.get(&task.version).filter(|_| task.has_sidecars) {
+            let lacking = task::demand(&version.spec) - &task.resources.counts();
+            for name in ["cpus", "mem"] {
+                if let Some(entry) = task.resources.iter().find(|it| it.name().as_str() == name) {
+                    sum.insert(&entry.with_amount(Amount::Scalar(lacking.get(name))));
+                }
+            }
+        }
+    }
+    by_agent
+}
+
+/// Which runs of a service wait for room that they do not have.
+#[derive(Clone, Copy, Default)]
+struct Homeless {
+    /// One of the new version. It may need what the update has freed.
+    new: bool,
+    /// One of the proven version, which goes before a new one that is down.
+    proven: bool,
+}
+
+impl Jobs {
+    /// Adjusts the places of a service to its tasks. No claim may be in flight.
+    pub(crate) fn review_places(&mut self, id: JobId) {
+        if !self.places.is_resumed && !self.is_dry_run {
+            return;
+        }
+        let tenancies = &self.places.tenancies;
+        let mut gone: BTreeSet<Index> = tenancies.range(runs_of(id)).map(|it| it.0.1).collect();
+        let mut changes = Vec::new();
+        if let Some(job) = self.jobs.get(&id).filter(|job| job.phase == Phase::Active) {
+            let homeless = self.homeless(job);
+            for (index, run) in job.used_runs() {
+                gone.remove(&index);
+                let before = tenancies.get(&(id, index));
+                let settled = before.and_then(|it| it.settled);
+                if settled.is_none() || settled != only_task(run) {
+                    let before = before.cloned().unwrap_or_default();
+                    changes.push((index, self.review_tenancy((job, index), before, homeless)));
+                }
+            }
+        }
+        changes.extend(gone.into_iter().map(|index| (index, Tenancy::default())));
+        let agents = changes.into_iter();
+        let agents = agents.flat_map(|(index, it)| self.set_tenancy((id, index), it));
+        let agents = agents.collect();
+        self.withhold_on(agents);
+    }
+
+    fn homeless(&self, job: &Job) -> Homeless {
+        let mut homeless = Homeless::default();
+        let is_movable = !job.spec.every_agent && !job.proven().0.is_stateful();
+        let ready = self.queue.ready.range(runs_of(job.id));
+        for (_, index) in ready.filter(|run| job.fallback.is_some() && !self.has_place(**run)) {
+            let is_new = job.target(*index).1 == job.version;
+            homeless.new |= is_new && !job.spec.every_agent;
+            homeless.proven |= !is_new && is_movable && !job.stops_first();
+        }
+        homeless
+    }
+
+    /// Returns whether a run holds resources beyond those of the tasks that keep running.
+    pub(super) fn has_place(&self, id: RunId) -> bool {
+        self.places.tenancies.get(&id).is_some_and(|tenancy| {
+            let staying = resources_of(&self.jobs[&id.0], self.jobs[id].kept());
+            let mut held = tenancy.held.iter();
+            tenancy.next.is_some()
+                || held.any(|(agent, it)| staying.get(agent).is_none_or(|used| !used.contains(it)))
+        })
+    }
+
+    fn review_tenancy(
+        &self,
+        (job, index): (&Job, Index),
+        mut tenancy: Tenancy,
+        homeless: Homeless,
+    ) -> Tenancy {
+        let run = &job.runs[index.position()];
+        let running = run.live.as_ref().filter(|it| it.killed.is_none());
+        let keeps_crashing =
+            run.failures >= FAILURES_MAX && run.attempts.last().is_some_and(|it| it.is_crash());
+        let yields = homeless.proven && job.target(index).1 != job.proven().1;
+        tenancy.was_down |= run.kept().next().is_none();
+        let retains = match (running, &run.live) {
+            (Some(task), _) => {
+                let may_roll_back = job.has_joined(index) && !homeless.new && !homeless.proven;
+                tenancy.was_down && (may_roll_back || job.is_obsolete(index, task))
+            }
+            (None, Some(_)) => true,
+            (None, None) => !keeps_crashing && !yields && !job.target(index).0.is_stand_in(),
+        };
+        if retains && run.live.is_none() && run.previous.is_empty() {
+            for (agent, resources) in resources_of(job, &run.stopping) {
+                tenancy.hold(agent, &resources);
+            }
+        }
+        // An instance that is tied to its agent also waits for the end of a drain.
+        let pin = self.pin(job, index);
+        let is_possible = |agent: &AgentId| {
+            self.hosts.get(agent).is_some_and(|host| match pin {
+                Some(pin) => pin == agent.as_str(),
+                None => host.stock.state == AgentState::Active,
+            })
+        };
+        tenancy.held.retain(|it, _| retains && is_possible(it));
+        tenancy.was_down &= retains;
+        // The leader tells the place of a task by its ID, and an inherited one names another job.
+        let serving = run.live.iter().chain(&run.previous);
+        let serving = serving.filter(|it| !self.jobs.is_inherited(&it.task));
+        for (agent, resources) in resources_of(job, serving) {
+            tenancy.hold(agent, &resources);
+        }
+        let is_queued = self.queue.ready.contains(&(job.id, index));
+        tenancy.next.take_if(|next| {
+            let is_due = retains && running.is_none() && (next.is_secured || is_queued);
+            !(std::mem::take(&mut next.is_requested) || is_due) || !is_possible(&next.agent)
+        });
+        tenancy.used = resources_of(job, run.tasks());
+        tenancy.settled = only_task(run).filter(|_| !retains && tenancy.next.is_none());
+        tenancy
+    }
+
+    /// Keeps the resources of an instance's last task, which may have ended before any review.
+    pub(crate) fn keep_place_of(&mut self, run: RunId, task: &Live) {
+        let job = self.jobs.get(&run.0);
+        let job = job.filter(|job| job.is_service() && job.phase == Phase::Active);
+        let is_down = (self.jobs.run(run.0, run.1)).is_some_and(|it| it.tasks().next().is_none());
+        if let Some(job) = job.filter(|_| is_down && !faults::is(Fault::ForgetPlaces)) {
+            let mut tenancy = self.places.tenancies.get(&run).cloned().unwrap_or_default();
+            for (agent, resources) in resources_of(job, [task]) {
+                tenancy.resume(agent, &resources);
+            }
+            // The review that follows passes it on.
+            tenancy.settled = None;
+            self.places.tenancies.insert_mut(run, tenancy);
+        }
+    }
+}
+
+/// Returns the number of a run's live task, if it has no other and that one is not being killed.
+fn only_task(run: &Run) -> Option<u32> {
+    let task = run.live.as_ref().filter(|it| it.killed.is_none())?;
+    (run.tasks().count() == 1).then_some(task.number)
+}
