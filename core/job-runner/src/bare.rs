@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_allocator::{Holder, Quota, RoleUsage};
+use caprock_allocator::{Booked, Holder, Quota, RoleUsage};
 use caprock_leader::{ClaimRefusal, JobCall, Stock, Supply};
 use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::mesos::v1::{AgentInfo, TaskState, TaskStatus};
 
-use crate::runner::Jobs;
+use crate::runner::{Booking, Jobs};
 use crate::task;
 
 /// The jobs, and the resources of their running tasks.
 #[derive(Debug)]
 pub struct BareQueue {
     pub jobs: Jobs,
-    supply: Supply,
+    pub supply: Supply,
     running: BTreeMap<String, (AgentId, Resources)>,
 }
 
@@ -52,9 +52,25 @@ impl BareQueue {
         self.supply.roles.insert_mut(role.into(), usage);
     }
 
+    /// Gives the runner's framework these roles, which otherwise takes a round.
+    pub fn subscribe(&mut self, roles: &[&str]) {
+        (self.jobs.roles).set_subscribed(roles.iter().map(|it| (*it).to_owned()));
+    }
+
     /// Returns the agent of a running task.
     pub fn agent_of(&self, task: &str) -> Option<&AgentId> {
         self.running.get(task).map(|(agent, _)| agent)
+    }
+
+    /// Returns the plan of the next round.
+    pub fn plan(&mut self, now: Millis) -> Vec<Booking> {
+        self.jobs.set_supply(Arc::new(self.supply.clone()));
+        self.jobs.bookings(now)
+    }
+
+    /// Returns what the leader would keep from frameworks.
+    pub fn withheld(&self) -> BTreeMap<AgentId, Vec<Booked>> {
+        self.jobs.queue.booked()
     }
 
     /// Runs one round, and returns the IDs of the tasks that it starts.

@@ -250,7 +250,7 @@ impl Jobs {
                 .map(|at| self.clock.steady_time(at)),
             self.services.next_wakeup().map(|at| now.max(at)),
             self.hosts.next_lost,
-            self.queue.needs_round().then_some(now),
+            self.queue.next_round(now),
             (self.hosts.are_known && self.hosts.have_changed).then_some(now),
         ];
         let next = times.into_iter().flatten().min();

@@ -78,7 +78,8 @@ pub struct Session {
 
 impl Session {
     /// Creates a session that has not subscribed yet.
-    pub fn new(now: Millis, jobs: Jobs, intervals: Intervals) -> Self {
+    pub fn new(now: Millis, mut jobs: Jobs, intervals: Intervals) -> Self {
+        jobs.pace_rounds();
         Self {
             jobs,
             intervals,

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `launch` | runs a round when one is due, and carries out its decisions |
 //! | `round` | one pass over the queue: it starts runs, books later starts, and chooses victims |
+//! | `pace` | spaces out costly rounds |
 //! | `backfill_memory` | keeps those bookings steady between rounds |
 //! | `need` | what the task of a run needs from an agent |
 //! | `lanes`, `classes` | indexes: the waiting jobs in order, and in groups of equal needs |
@@ -19,6 +20,7 @@ mod lanes;
 mod launch;
 pub(super) mod need;
 pub(super) mod outlook;
+mod pace;
 pub(super) mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +40,7 @@ use backfill_memory::BackfillMemory;
 use classes::{Class, Classes};
 use estimates::Estimates;
 use lanes::Lanes;
+use pace::Pace;
 
 /// The resources by which a round tells that an agent is full.
 const BOUNDED: [&str; 2] = ["cpus", "mem"];
@@ -58,6 +61,9 @@ pub(crate) struct Queue {
     is_open: bool,
     /// Whether the next tick has to place the queue.
     is_due: bool,
+    /// Whether it has to because time has passed.
+    is_stale: bool,
+    pace: Pace,
     /// What the leader was last told; `None` if that is not known.
     demand: Option<Demand>,
 }
@@ -127,8 +133,10 @@ impl Queue {
         self.is_due |= has_changed;
     }
 
-    pub fn needs_round(&self) -> bool {
-        self.is_due && self.is_open
+    /// Returns when the queue has to be placed next.
+    pub fn next_round(&self, now: Millis) -> Option<Millis> {
+        let next = (self.is_due || self.is_stale).then_some(now);
+        next.or(self.pace.next_round()).filter(|_| self.is_open)
     }
 
     /// Records whether another round has to follow at once.
@@ -141,6 +149,9 @@ impl Queue {
         let is_first = !self.has_ready(job.id);
         self.ready.insert((job.id, index));
         self.is_due = true;
+        if is_first {
+            self.pace.note_arrival(job.id);
+        }
         if job.is_service() {
             return;
         }
@@ -264,9 +275,13 @@ impl Queue {
         role: &str,
         roles: &Roles,
     ) -> impl Iterator<Item = &'a BatchJobs> {
-        let all = self.batch.iter();
-        all.filter(move |(named, _)| named.as_deref().unwrap_or(roles.default_role()) == role)
-            .map(|(_, batch)| batch)
+        let unnamed = self
+            .batch
+            .get(&None)
+            .filter(|_| role == roles.default_role());
+        unnamed
+            .into_iter()
+            .chain(self.batch.get(&Some(role.to_owned())))
     }
 
     /// Returns amounts that every ready run needs.

@@ -1,9 +1,11 @@
-//! Simulates the queue on clusters with time limits, constraints, quota limits and maintenance, and
-//! checks the promises of its plan. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` select other cases.
+//! Simulates the queue on clusters with CPUs, memory, GPUs, weights, quota limits, maintenance and
+//! a framework. It compares each plan with a slow model, and checks the promises that follow.
+//! `PROPTEST_CASES` and `PROPTEST_RNG_SEED` select other cases.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
 mod case;
+mod model;
 mod oracle;
 mod simulation;
 
@@ -11,8 +13,8 @@ use proptest::prelude::*;
 
 proptest! {
     #[test]
-    fn no_job_waits_in_vain_and_the_first_starts_when_it_was_announced(case in case::any_case()) {
-        simulation::run(&case)?;
+    fn queue_agrees_with_the_model_and_keeps_its_promises(case in case::any_case()) {
+        simulation::run(&case, true)?;
     }
 }
 
@@ -22,10 +24,12 @@ fn every_promise_detects_its_fault() {
     use caprock_model::faults;
     use proptest::test_runner::{RngAlgorithm, TestError, TestRng, TestRunner};
 
-    for (fault, text) in [
-        ("IgnoreBookings", "was announced for"),
-        ("NeverBackfill", "could start without delaying"),
-        ("IgnoreMaintenance", "runs into maintenance"),
+    for (fault, has_model, text) in [
+        ("IgnoreBookings", true, "delays a job that outranks it"),
+        ("NeverBackfill", true, "the model books"),
+        ("IgnoreBookings", false, "was announced for"),
+        ("NeverBackfill", false, "could start without delaying"),
+        ("IgnoreMaintenance", false, "runs into maintenance"),
     ] {
         let config = ProptestConfig {
             cases: 4096,
@@ -36,9 +40,11 @@ fn every_promise_detects_its_fault() {
         let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
         let mut runner = TestRunner::new_with_rng(config, random);
         faults::set(Some(fault));
-        let outcome = runner.run(&case::any_case(), |case| match simulation::run(&case) {
-            Err(violation) if violation.to_string().contains(text) => Err(violation),
-            _ => Ok(()),
+        let outcome = runner.run(&case::any_case(), |case| {
+            match simulation::run(&case, has_model) {
+                Err(violation) if violation.to_string().contains(text) => Err(violation),
+                _ => Ok(()),
+            }
         });
         faults::set(None);
         assert!(

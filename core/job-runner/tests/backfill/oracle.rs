@@ -2,23 +2,37 @@
 
 use caprock_jobs::Order;
 
-use crate::case::{Case, Work};
+use crate::case::{Case, Size, Work};
 
 /// A time that stands for the start of a run that waits for a task without a limit.
 pub const UNKNOWN: i64 = i64::MAX / 2;
 
-/// CPUs that a task holds, or that a job has booked, on an agent or only within its role's limit.
+/// What a task holds, or that a job has booked, on an agent or only within its role's limit.
 #[derive(Clone, Debug)]
 pub struct Use {
-    pub job: usize,
+    /// `None` for a task of the framework.
+    pub job: Option<usize>,
     pub agent: Option<usize>,
-    pub cpus: i64,
+    pub size: Size,
     pub from: i64,
     /// The latest end; `None` without a time limit.
     pub until: Option<i64>,
 }
 
+/// Returns what some uses leave of a total at a time.
+pub fn free<'a>(total: Size, uses: impl Iterator<Item = &'a Use>, time: i64) -> Size {
+    let active = uses.filter(|it| it.from <= time && it.until.is_none_or(|end| time < end));
+    active.fold(total, |free, it| [0, 1, 2].map(|at| free[at] - it.size[at]))
+}
+
+/// Returns how many tasks of a size fit.
+pub fn slots(free: Size, size: Size) -> i64 {
+    let needed = (0..3).filter(|at| size[*at] > 0);
+    needed.map(|at| free[at].max(0) / size[at]).min().unwrap()
+}
+
 /// The cluster at one time.
+#[derive(Clone)]
 pub struct Moment<'a> {
     pub case: &'a Case,
     pub now: i64,
@@ -26,58 +40,83 @@ pub struct Moment<'a> {
 }
 
 impl Moment<'_> {
-    pub fn runs_into_maintenance(&self, work: &Work, agent: usize) -> bool {
+    pub fn runs_into_maintenance(&self, work: &Work, agent: usize, from: i64) -> bool {
         let window = self.case.agents[agent].window.zip(work.span());
-        window.is_some_and(|((start, end), span)| self.now < end && self.now + span > start)
+        window.is_some_and(|((start, end), span)| from < end && from + span > start)
     }
 
-    /// Returns the CPUs that stay free from now until a task ends, of those that `counts` selects.
-    fn free(
+    /// Returns the weighted dominant share of a role, or of the framework.
+    pub fn share(&self, role: Option<usize>) -> f64 {
+        let case = self.case;
+        let is_own = |it: &&&Use| it.job.map(|job| case.jobs[job].role) == role;
+        let shares = (0..3).map(|at| {
+            let used: i64 = self.tasks.iter().filter(is_own).map(|it| it.size[at]).sum();
+            let total: i64 = case.agents.iter().map(|it| it.size[at]).sum();
+            used as f64 / total.max(1) as f64
+        });
+        shares.fold(0.0, f64::max) / role.map_or(1, |role| case.weights[role]) as f64
+    }
+
+    /// Returns how many tasks of a job could start on an agent at a time, and leave the room of the
+    /// bookings that they have to respect.
+    pub fn slots(
         &self,
-        total: i64,
-        work: &Work,
-        backfill: &[&Use],
-        counts: impl Fn(&Use) -> bool,
+        (work, agent, from): (&Work, usize, i64),
+        bookings: &[&Use],
+        respects: &impl Fn(&Use) -> bool,
     ) -> i64 {
-        let uses = || self.tasks.iter().chain(backfill).filter(|it| counts(it));
-        let used_at = |time: i64| -> i64 {
-            let is_active = |it: &&&Use| it.from <= time && it.until.is_none_or(|end| time < end);
-            uses().filter(is_active).map(|it| it.cpus).sum()
-        };
-        let starts = uses().map(|it| it.from.max(self.now)).chain([self.now]);
-        let crossed = starts.filter(|from| work.span().is_none_or(|span| self.now + span > *from));
-        total - crossed.map(used_at).max().unwrap_or(0)
+        let host = &self.case.agents[agent];
+        if work.rack.is_some_and(|it| it != host.rack)
+            || self.runs_into_maintenance(work, agent, from)
+        {
+            return 0;
+        }
+        let is_here = |it: &Use| it.agent == Some(agent);
+        let slots = self.slots_in(host.size, (work, from), bookings, (is_here, respects));
+        slots.min(if work.is_apart { 1 } else { i64::MAX })
+    }
+
+    fn slots_in(
+        &self,
+        total: Size,
+        (work, from): (&Work, i64),
+        bookings: &[&Use],
+        (counts, respects): (impl Fn(&Use) -> bool, impl Fn(&Use) -> bool),
+    ) -> i64 {
+        let tasks = || self.tasks.iter().copied().filter(|it| counts(it));
+        let bookings = || bookings.iter().copied().filter(|it| counts(it));
+        let respected = || bookings().filter(|it| respects(it));
+        let at_first = slots(free(total, tasks().chain(respected()), from), work.size);
+        let until = work.span().map_or(i64::MAX, |span| from + span);
+        let crossed = respected().filter(|it| at_first > 0 && (from..until).contains(&it.from));
+        let expected = || bookings().filter(|it| it.from < UNKNOWN || respects(it));
+        crossed
+            .map(|it| slots(free(total, tasks().chain(expected()), it.from), work.size))
+            .fold(at_first, i64::min)
     }
 
     /// Returns whether a job could start without delaying any booking of another job.
-    pub fn could_start(&self, job: usize, backfill: &[Use]) -> bool {
+    pub fn could_start(&self, job: usize, backfill: &[&Use]) -> bool {
         let (case, work) = (self.case, &self.case.jobs[job]);
-        let backfill: Vec<&Use> = backfill.iter().filter(|it| it.job != job).collect();
-        let slots = case.agents.iter().enumerate().map(|(at, agent)| {
-            if work.rack.is_some_and(|rack| rack != agent.rack)
-                || self.runs_into_maintenance(work, at)
-            {
-                return 0;
-            }
-            let free = self.free(agent.cpus, work, &backfill, |it| it.agent == Some(at));
-            (free.max(0) / work.cpus).min(if work.is_apart { 1 } else { i64::MAX })
-        });
-        let is_limited = |it: &Use| case.jobs[it.job].role == 0;
+        let backfill = Vec::from_iter(backfill.iter().copied().filter(|it| it.job != Some(job)));
+        let all = |_: &Use| true;
+        let slots =
+            (0..case.agents.len()).map(|at| self.slots((work, at, self.now), &backfill, &all));
+        let is_limited = |it: &Use| it.job.is_some_and(|job| case.jobs[job].role == 0);
         let limit = case.limit.filter(|_| work.role == 0);
         let allowed = limit.map_or(i64::MAX, |limit| {
-            self.free(limit, work, &backfill, is_limited)
+            self.slots_in(
+                [limit, i64::MAX, i64::MAX],
+                (work, self.now),
+                &backfill,
+                (is_limited, all),
+            )
         });
-        slots.sum::<i64>() >= work.tasks() && allowed >= work.tasks() * work.cpus
+        slots.sum::<i64>().min(allowed) >= work.tasks()
     }
 
     /// Returns whether a job that has just arrived may go before the first waiting job.
     pub fn outranks(&self, new: &Work, first: &Work) -> bool {
-        let used = |role: usize| {
-            let tasks = self.tasks.iter();
-            let own = tasks.filter(|it| self.case.jobs[it.job].role == role);
-            // Agents have so much memory that only CPUs count for the shares.
-            own.map(|it| it.cpus).sum::<i64>()
-        };
         let by_policy = match self.case.rules.order {
             Order::Fcfs => false,
             Order::Sjf => new.seconds < first.seconds,
@@ -86,7 +125,7 @@ impl Moment<'_> {
         new.priority > first.priority
             || match new.role == first.role {
                 true => new.priority == first.priority && by_policy,
-                false => used(new.role) <= used(first.role),
+                false => self.share(Some(new.role)) <= self.share(Some(first.role)),
             }
     }
 

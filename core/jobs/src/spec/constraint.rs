@@ -85,6 +85,18 @@ impl Constraints {
         let all = self.0.as_ref();
         all.is_some_and(|all| all.iter().all(|one| one.matches(agent)))
     }
+
+    /// Returns an attribute, and values of which every matching agent has one, if there are such.
+    pub fn required(&self) -> Option<(&str, Vec<String>)> {
+        let exact = self.0.iter().flatten().find(|it| {
+            let has_wildcard = it.patterns.iter().any(|pattern| pattern.contains('*'));
+            !it.negated && !it.is_for_any_attribute() && !has_wildcard
+        })?;
+        let numbers = exact.patterns.iter().flat_map(|it| it.parse::<f64>());
+        let values = numbers.map(|it| it.to_string());
+        let values = values.chain(exact.patterns.iter().cloned());
+        Some((&exact.attribute, values.collect()))
+    }
 }
 
 /// Returns whether both are the same number. An agent reports an attribute such as `5.10` or `07`

@@ -19,11 +19,22 @@ pub struct Booking {
     pub agents: Vec<(AgentId, usize)>,
 }
 
+/// How firmly a booking binds other roles. One long queue must not keep a whole cluster from them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Weight {
+    /// It is one of its role's first leading bookings. A framework that it has bound stays bound.
+    Firm,
+    /// It is the first of its shape in its role.
+    Leads,
+    Follows,
+}
+
 /// A booking and its history.
 #[derive(Clone, Debug)]
 pub(crate) struct Memo {
     pub booking: Booking,
-    /// When the run was first booked, and when all agents were last compared for it.
+    pub weight: Weight,
+    /// Since when the run has led its shape, and when all agents were last compared for it.
     pub since: Millis,
     pub searched_at: Millis,
     /// The roles of the frameworks that have come before it so far, and of those that it binds.
@@ -31,8 +42,6 @@ pub(crate) struct Memo {
     pub behind: BTreeSet<Role>,
     /// Whether it collects resources that are offered to frameworks.
     pub gathers: bool,
-    /// Whether the last round has made it. A round on a full cluster may need no backfill plan.
-    pub is_current: bool,
 }
 
 /// The part of a round's result that the next one needs.
@@ -69,19 +78,13 @@ impl BackfillMemory {
         self.outbid_since.get(&id).copied()
     }
 
-    /// Returns the bookings of the last round.
-    pub fn bookings(&self) -> impl Iterator<Item = &Booking> {
-        let current = self.memos.values().filter(|memo| memo.is_current);
-        current.map(|memo| &memo.booking)
-    }
-
     /// Forgets a run that has left the queue.
     pub fn forget(&mut self, id: JobId, index: Index) {
         self.memos.remove(&(id, index));
     }
 
     /// Applies the result of a round. One that was cut short has not seen the whole queue.
-    pub fn adopt(&mut self, now: Millis, mut update: BackfillUpdate, is_cut: bool) {
+    pub fn adopt(&mut self, now: Millis, update: BackfillUpdate, is_cut: bool) {
         let still_waits =
             |id: &JobId| update.outbid.contains(id) && !update.rescinding.contains(id);
         self.outbid_since.retain(|id, _| still_waits(id));
@@ -90,8 +93,7 @@ impl BackfillMemory {
         }
         if !is_cut {
             self.senior = update.senior;
-            self.memos.values_mut().for_each(|it| it.is_current = false);
         }
-        self.memos.append(&mut update.memos);
+        self.memos.extend(update.memos);
     }
 }

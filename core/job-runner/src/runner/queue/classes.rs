@@ -22,6 +22,8 @@ pub(crate) enum Class {
         priority: i32,
         owner: String,
         demand: Quantities,
+        /// The resources of which it takes all that an agent has.
+        whole: Vec<&'static str>,
         constraints: Vec<String>,
         preemptible: bool,
         /// The declared duration, the time limit and the grace period.
@@ -39,7 +41,6 @@ impl Class {
             || spec.every_agent
             || spec.is_stateful()
             || spec.spread.is_some()
-            || spec.whole_resources().next().is_some()
             || spec.resource_pool.is_some()
             || !task::fixed_ports(spec).is_empty()
     }
@@ -53,6 +54,7 @@ impl Class {
             priority: spec.priority,
             owner: job.member().into_owned(),
             demand: task::demand(spec),
+            whole: spec.whole_resources().collect(),
             constraints: spec.constraints.clone(),
             preemptible: spec.preemptible,
             durations: [spec.duration, spec.time_limit, spec.stop_grace]
@@ -98,6 +100,13 @@ impl Classes {
     /// Returns the jobs of each class.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &BTreeSet<JobId>> {
         self.members.values()
+    }
+
+    /// Returns the jobs of a job's class, unless it is in a class of its own.
+    pub fn equals_of(&self, job: &Job) -> Option<&BTreeSet<JobId>> {
+        let class = self.by_job.get(&(name(job), job.id));
+        self.members
+            .get(class.filter(|it| matches!(it, Class::Shared { .. }))?)
     }
 
     /// Returns the jobs with this name, and whether each shares its class.

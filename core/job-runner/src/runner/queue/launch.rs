@@ -8,10 +8,11 @@ use caprock_jobs::spec::prologue::slurm::node_name;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
-use caprock_model::{AgentId, Millis, Resources, Role, sizes};
+use caprock_model::{AgentId, DurationMs, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 
 use super::need::Allotment;
+use super::pace::Cause;
 use super::round::{self, Start};
 use crate::cluster::Silence;
 use crate::faults::{self, Fault};
@@ -19,6 +20,11 @@ use crate::runner::Jobs;
 use crate::task::{self, Place};
 
 impl Jobs {
+    /// Lets a pause follow each costly round. The caller then has to honour [`Jobs::next_tick`].
+    pub fn pace_rounds(&mut self) {
+        self.queue.pace.is_enabled = true;
+    }
+
     /// Sets the agents and the quotas.
     pub fn set_supply(&mut self, supply: Arc<Supply>) {
         let before = std::mem::replace(&mut self.hosts.supply, supply);
@@ -32,8 +38,8 @@ impl Jobs {
     /// due for whatever depends on the time alone.
     pub fn set_silence(&mut self, silence: Silence) {
         self.hosts.have_changed |= self.hosts.silence != silence;
-        self.hosts.silence = silence;
-        self.queue.wake();
+        self.queue.wake_if(self.hosts.silence != silence);
+        (self.hosts.silence, self.queue.is_stale) = (silence, true);
     }
 
     /// Returns whether waiting runs have not seen this supply.
@@ -45,9 +51,14 @@ impl Jobs {
 
     /// Places the queue if anything has changed since the last round.
     pub(crate) fn place_queue(&mut self, now: Millis) {
-        if !self.queue.needs_round() {
+        if self.queue.next_round(now).is_none_or(|at| at > now) {
             return;
         }
+        self.queue.is_stale = false;
+        if self.defers_round(now) {
+            return;
+        }
+        self.queue.pace.note_round(now, DurationMs::ZERO);
         if self.queue.ready.is_empty() && self.evictions.lowest_priority().is_none() {
             self.queue.set_due(false);
             return self.announce(BTreeMap::new(), true);
@@ -55,21 +66,9 @@ impl Jobs {
         let returned = self.return_to_places(now);
         let decisions = round::run(self, now);
         self.restore_supply(returned);
-        let mut is_complete = !decisions.is_cut;
         (self.queue.backfill_memory).adopt(now, decisions.backfill_update, decisions.is_cut);
-        let mut claims = Claims::default();
-        for start in decisions.starts {
-            let first = self.jobs.get(&start.job).zip(start.tasks.first());
-            if first.is_some_and(|(job, task)| self.sizes.may_launch_now(job, task.0)) {
-                self.launch(now, start, &mut claims);
-            } else {
-                is_complete = false;
-                break;
-            }
-        }
-        self.outbox
-            .claims
-            .extend(claims.all.into_iter().map(JobCall::Claim));
+        self.queue.pace.note_round(now, decisions.cost);
+        let is_complete = self.launch_all(now, decisions.starts) && !decisions.is_cut;
         let mut booked = decisions.booked;
         if decisions.is_cut {
             self.evictions.claimants.extend(decisions.claimants);
@@ -84,6 +83,61 @@ impl Jobs {
         for (run, eviction) in decisions.evictions {
             self.evict_with_gang(now, run, &eviction);
         }
+    }
+
+    /// Returns whether the round that is due runs later. New jobs may start in the meantime.
+    fn defers_round(&mut self, now: Millis) -> bool {
+        let pace = &mut self.queue.pace;
+        if !pace.is_enabled || self.is_dry_run {
+            return false;
+        }
+        let cause = match self.queue.is_due {
+            _ if self.live.len() < pace.tasks => Cause::Work,
+            true => Cause::Change,
+            false => Cause::Time,
+        };
+        pace.request(now, cause);
+        let is_paused = |jobs: &Self| jobs.queue.pace.next_round().is_some_and(|at| at > now);
+        if !is_paused(self) && self.queue.ready.len() <= round::PLAN_DEPTH {
+            return false;
+        }
+        let has_started = self.start_arrivals(now);
+        self.queue.set_due(false);
+        // A round needs a supply that shows these starts.
+        has_started || is_paused(self)
+    }
+
+    /// Starts the new jobs that compete with no waiting one. Returns whether there are any.
+    fn start_arrivals(&mut self, now: Millis) -> bool {
+        let Some(arrivals) = self.queue.pace.take_arrivals(now) else {
+            self.queue.pace.request(now, Cause::Work);
+            return false;
+        };
+        let mut uncontested = self.queue.pace.uncontested.take();
+        let (starts, has_waiting) = round::express::run(self, now, &arrivals, &mut uncontested);
+        self.queue.pace.uncontested = uncontested;
+        let has_started = !starts.is_empty();
+        if !self.launch_all(now, starts) || has_waiting {
+            self.queue.pace.request(now, Cause::Work);
+        }
+        has_started
+    }
+
+    /// Launches as many runs as fit into this step. Returns whether that is all of them.
+    fn launch_all(&mut self, now: Millis, starts: Vec<Start>) -> bool {
+        let mut claims = Claims::default();
+        let is_complete = starts.into_iter().all(|start| {
+            let first = self.jobs.get(&start.job).zip(start.tasks.first());
+            let fits = first.is_some_and(|(job, task)| self.sizes.may_launch_now(job, task.0));
+            if fits {
+                self.launch(now, start, &mut claims);
+            }
+            fits
+        });
+        let claims = claims.all.into_iter().map(JobCall::Claim);
+        self.outbox.claims.extend(claims);
+        self.queue.pace.tasks = self.live.len();
+        is_complete
     }
 
     /// Tells the leader what the queue waits for, unless it knows that.
@@ -201,7 +255,7 @@ impl Jobs {
     /// Queues the runs of a claim again that the leader has refused. None of its tasks exists, so
     /// their IDs stay unused. The next round waits until the supply has changed.
     pub fn claim_refused(&mut self, tasks: &[String]) {
-        let was_due = self.queue.needs_round();
+        let was_due = self.queue.is_due;
         for id in tasks
             .iter()
             .filter(|_| !faults::is(Fault::IgnoreRefusedClaims))

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use caprock_allocator::{Holder, Vacancy};
 use caprock_jobs::spec::Spec;
@@ -69,6 +70,23 @@ pub(crate) struct Siblings<'a> {
     by_value: BTreeMap<Cow<'a, str>, u32>,
 }
 
+/// The instances of services with `every_agent` on each agent. No agent is ever without them.
+#[derive(Debug)]
+pub(crate) struct Residents<'a>(BTreeMap<&'a str, Vec<(&'a Job, Index)>>);
+
+impl<'a> Residents<'a> {
+    pub fn of(jobs: &'a Jobs) -> Rc<Self> {
+        let mut all: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        let services = jobs.services.all(&jobs.jobs);
+        for job in services.filter(|job| job.spec.every_agent) {
+            for (index, agent) in Index::all().zip(&job.pins) {
+                all.entry(agent).or_default().push((job, index));
+            }
+        }
+        Rc::new(Self(all))
+    }
+}
+
 /// The needs of one run, or of a whole gang.
 #[derive(Debug)]
 pub(crate) struct Need<'a> {
@@ -95,6 +113,8 @@ pub(crate) struct Need<'a> {
     avoided: Vec<&'a str>,
     /// The size of the agents that it uses, in the resources that it takes whole.
     whole: Option<Quantities>,
+    /// Set if it takes any resource whole.
+    residents: Option<Rc<Residents<'a>>>,
 }
 
 impl Job {
@@ -114,6 +134,17 @@ impl<'a> Need<'a> {
 
     /// Describes a task with this specification, which need not be that of the run's next one.
     pub fn for_spec(jobs: &'a Jobs, job: &'a Job, index: Index, spec: &'a Spec) -> Self {
+        let mut need = Self::least(jobs, (job, index, spec), || Residents::of(jobs));
+        need.grow_to_an_agent(jobs);
+        need
+    }
+
+    /// Does the same, but leaves a run that takes whole agents at the amounts that it states.
+    pub fn least(
+        jobs: &'a Jobs,
+        (job, index, spec): (&'a Job, Index, &'a Spec),
+        residents: impl FnOnce() -> Rc<Residents<'a>>,
+    ) -> Self {
         let mut need = Self {
             job,
             spec,
@@ -130,11 +161,11 @@ impl<'a> Need<'a> {
             siblings: Siblings::default(),
             avoided: Vec::new(),
             whole: None,
+            residents: spec.whole_resources().next().map(|_| residents()),
         };
         need.without_its_ports =
             jobs.services
                 .agents_with_kept_ports(&jobs.jobs, job, &need.fixed_ports);
-        need.grow_to_an_agent(jobs);
         // A gang starts only when none of its tasks is left.
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
             for (index, run) in job.used_runs() {
@@ -157,9 +188,33 @@ impl<'a> Need<'a> {
         need
     }
 
-    /// Returns what the role could use on an agent without tasks.
-    fn capacity_of(&self, host: Host<'_>) -> Quantities {
-        self.usable(&host.empty().regular(&self.role)).counts()
+    /// Returns the demand on an agent of a run that takes all that the residents leave, or `None`
+    /// if that is too little.
+    pub fn demand_on(&self, host: Host<'_>) -> Option<Quantities> {
+        let usable = |all: &Resources| all.filter(|it| !it.is_revocable() && self.can_use(it));
+        let (mut left, least) = (usable(&host.stock.total).counts(), task::demand(self.spec));
+        let residents = self.residents.as_ref()?.0.get(host.id.as_str());
+        let others = residents.into_iter().flatten();
+        for (job, index) in others.filter(|(job, _)| job.id != self.job.id) {
+            let run = job.runs.get(index.position());
+            // An instance that is about to start, or to restart, needs its room too.
+            let held = match run.and_then(|run| run.tasks().next()) {
+                Some(task) => usable(&task.resources).counts(),
+                None => task::demand(job.target(*index).0),
+            };
+            if left.contains(&held) {
+                left -= &held;
+            }
+        }
+        let size = least.clone() - &self.whole_part(&least) + &self.whole_part(&left);
+        left.contains(&least).then_some(size)
+    }
+
+    /// Restricts such a run to the agents on which it has this demand. Returns whether that is new.
+    pub fn resize(&mut self, demand: &Quantities) -> bool {
+        let size = self.whole_part(demand);
+        self.demand = self.demand.clone() - &self.whole_part(&self.demand) + &size;
+        self.whole.replace(size) != self.whole
     }
 
     fn whole_part(&self, amounts: &Quantities) -> Quantities {
@@ -167,30 +222,22 @@ impl<'a> Need<'a> {
         names.map(|it| (Name::from(it), amounts.get(it))).collect()
     }
 
-    /// Raises the demand of a run that takes whole agents to the size of one, after which it waits
-    /// and is charged like any other. It prefers an agent that is free, and then one that can
-    /// become free because it runs no service.
+    /// Gives a run that takes whole agents a plausible size, for callers that have no plan. It
+    /// prefers an agent that is free.
     fn grow_to_an_agent(&mut self, jobs: &Jobs) {
-        if self.spec.whole_resources().next().is_none() {
+        if self.residents.is_none() {
             return;
         }
-        let services = jobs.services.used_by_agent(&jobs.jobs);
         let hosts = jobs.hosts.iter();
         let hosts =
             hosts.filter(|it| it.accepts_tasks() && self.constraints.matches(&it.stock.info));
         let sizes = hosts.filter_map(|host| {
-            let capacity = self.capacity_of(host);
-            let size = self.whole_part(&capacity);
+            let size = self.demand_on(host)?;
             let is_busy = !host.unused().regular(&self.role).counts().contains(&size);
-            let has_services = services.contains_key(host.id.as_str());
-            let is_large = capacity.contains(&self.demand);
-            is_large.then_some((is_busy, has_services, size))
+            Some((is_busy, size))
         });
-        let size = sizes
-            .min()
-            .map_or_else(|| self.whole_part(&self.demand), |it| it.2);
-        self.demand = self.demand.clone() - &self.whole_part(&self.demand) + &size;
-        self.whole = Some(size);
+        let size = sizes.min().map_or_else(|| self.demand.clone(), |it| it.1);
+        self.resize(&size);
     }
 
     /// Describes another run of the same job and version.
@@ -220,15 +267,6 @@ impl<'a> Need<'a> {
     /// Returns the amounts for all tasks.
     pub fn total(&self) -> Quantities {
         (1..self.tasks).fold(self.demand.clone(), |sum, _| sum + &self.demand)
-    }
-
-    /// Returns whether the run may be unable to use agents that other runs of its size can use.
-    pub fn is_constrained(&self) -> bool {
-        !self.spec.constraints.is_empty()
-            || self.whole.is_some()
-            || self.is_exclusive()
-            || self.spec.resource_pool.is_some()
-            || self.spec.is_stateful()
     }
 
     /// Returns whether an agent can take only one task of the job.
@@ -280,8 +318,10 @@ impl<'a> Need<'a> {
         self.only.is_none_or(|only| only == host.id.as_str())
             && !would_displace
             && !self.without_its_ports.contains_key(host.id.as_str())
-            && (self.whole.as_ref())
-                .is_none_or(|size| *size == self.whole_part(&self.capacity_of(host)))
+            && (self.whole.as_ref()).is_none_or(|size| {
+                self.demand_on(host)
+                    .is_some_and(|it| self.whole_part(&it) == *size)
+            })
             && (self.constraints.matches(&host.stock.info) || faults::is(Fault::IgnoreConstraints))
     }
 

@@ -1,7 +1,7 @@
 //! What a waiting job can expect: its place in the queue, its start, and what is in its way.
 //!
-//! The starts come from a *forecast*: a round that is not carried out, and that books room for the
-//! runs behind the first ones too. It is made only on request.
+//! The starts come from the plan by which rounds decide. A round stops deriving it when no further
+//! run can start. A *forecast* continues to its end, and is not carried out.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ impl<'a> Outlooks<'a> {
             obstacle: None,
         };
         let mut forecast = self.forecast.borrow_mut();
-        if position <= round::FORECAST_DEPTH && jobs.queue.is_open() {
+        if position <= round::PLAN_DEPTH && jobs.queue.is_open() {
             // The first forecast ends at its job, because most requests are about one job.
             match &*forecast {
                 None => *forecast = Some(round::forecast(jobs, now, Some(id))),
@@ -124,8 +124,14 @@ impl Jobs {
             .collect()
     }
 
-    /// Returns the backfill plan of the last round.
-    pub fn bookings(&self) -> impl Iterator<Item = &Booking> {
-        self.queue.backfill_memory.bookings()
+    /// Returns the job whose role goes first in the next round, whatever its share.
+    pub fn senior(&self) -> Option<JobId> {
+        self.queue.backfill_memory.senior()
+    }
+
+    /// Returns the plan that a round at this time follows, in its order. A run that starts has a
+    /// booking from that time.
+    pub fn bookings(&self, now: Millis) -> Vec<Booking> {
+        round::forecast(self, now, None).bookings
     }
 }

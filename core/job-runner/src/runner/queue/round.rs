@@ -1,7 +1,7 @@
 //! Places the queue on the allocator's supply, plans the rest, and decides which tasks to evict.
 //!
 //! The roles take turns in the allocator's order, and the runs of a role follow its policy
-//! (`lines`, `keys`). For each run, the first of these that is possible happens:
+//! (`turns`, `lines`, `keys`). For each run, the first of these that is possible happens:
 //!
 //! 1. It starts, on vacant resources or on offers that yield to its role (`search`).
 //! 2. It is *promised* the room of tasks that are exiting, or that are evicted for it (`victims`).
@@ -9,51 +9,74 @@
 //!
 //! Later runs of all roles respect this plan (`backfill`), and so do frameworks (`frameworks`,
 //! `guarantees`). It is not stored: each round derives it again, so a booking ends with its cause.
+//!
+//! A round stops when no further run can start (`remainder`). Its bookings have a budget
+//! (`effort`), and the runs that get none are protected more coarsely (`unplanned`).
 
 mod amounts;
 mod backfill;
 mod booking;
+mod effort;
 mod ends;
+mod exclusive;
+pub(super) mod express;
 mod frameworks;
 mod grounds;
 mod guarantees;
 mod keys;
 mod lines;
 mod nodes;
+mod partitions;
 mod profile;
+mod prospects;
+mod rejections;
+mod remainder;
 mod search;
 mod successor;
+mod turns;
+mod unplanned;
 mod victims;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use caprock_allocator::{Accounts, Booked};
-use caprock_jobs::{Index, JobId};
+use caprock_jobs::{Index, JobId, Order};
 use caprock_model::{AgentId, DurationMs, Millis, Quantities, Resources, Role};
 
-use super::backfill_memory::BackfillUpdate;
-use super::need::{Allotment, Form, Need};
+use super::backfill_memory::{BackfillUpdate, Booking};
+use super::need::{Allotment, Form, Need, Residents};
 use super::outlook::Obstacle;
 use crate::job::{Eviction, Job};
 use crate::runner::Jobs;
 use amounts::Amounts;
 use backfill::{BackfillPlan, Party, UNKNOWN};
-use booking::{Prospects, Purpose};
+use booking::Purpose;
+use effort::Effort;
 use ends::Ends;
+use exclusive::AgentSizes;
+pub(crate) use express::Uncontested;
 use guarantees::Owed;
 pub(crate) use keys::{Key, Keys};
-use lines::{Line, Lines};
+use lines::Line;
 use nodes::Nodes;
 use profile::KnownPools;
+use prospects::Prospects;
+use rejections::Rejections;
+use remainder::Remainder;
 use search::{Reach, Search};
 pub(crate) use successor::evict_for_successor;
+use turns::Turns;
+use unplanned::Unplanned;
 use victims::Future;
 
 /// Maximum number of tasks that one round starts. The next round follows at once.
 const STARTS_MAX: usize = 2_000;
-/// Maximum number of runs of each role for which a forecast books room.
-pub(crate) const FORECAST_DEPTH: usize = 128;
+/// The steps that a start may cost without making the round count as costly.
+const STEPS_PER_START: usize = 200;
+/// The number of runs of each role for which the plan books room.
+pub(crate) const PLAN_DEPTH: usize = 128;
 /// A gang books its room when its next attempt is no further away.
 const RETRY_NOTICE: DurationMs = DurationMs::from_secs(60);
 
@@ -81,6 +104,8 @@ pub(crate) struct Decisions {
     pub is_cut: bool,
     /// The number of runs for which it has looked for free room.
     pub examined: usize,
+    /// Roughly the time that it has spent on the runs that wait.
+    pub cost: DurationMs,
 }
 
 /// The expected starts of the jobs at the head of the queue.
@@ -88,19 +113,20 @@ pub(crate) struct Decisions {
 pub(crate) struct Forecast {
     /// The start of each job's next task if that is known, and what is in its way.
     pub starts: BTreeMap<JobId, (Option<Millis>, Option<Obstacle>)>,
+    pub bookings: Vec<Booking>,
     pub senior: Option<JobId>,
     /// Whether it has ended at the job for which it was made.
     pub is_partial: bool,
 }
 
 /// What a round tries for a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Attempt {
     Start {
         may_borrow: bool,
     },
-    /// The run certainly cannot start.
-    Book,
+    /// The run certainly cannot start. This keeps it from free room, if anything does.
+    Book(Option<Obstacle>),
 }
 
 /// What becomes of a run.
@@ -121,6 +147,12 @@ struct Round<'a> {
     accounts: Accounts,
     /// Whether jobs wait in more than one role.
     has_rival_roles: bool,
+    has_guarantees: bool,
+    /// Whether any run could not start.
+    has_waiting: bool,
+    /// The first job that waits for agents, and the last round's senior job until it starts a run.
+    first: Option<JobId>,
+    incumbent: Option<JobId>,
     /// The accounts with the booked amounts in the shares, by which those roles take turns.
     with_bookings: Option<Accounts>,
     /// The revocable amounts that this round has given to each top-level role.
@@ -131,8 +163,14 @@ struct Round<'a> {
     ends: Ends<'a>,
     prospects: Prospects<'a>,
     known_pools: KnownPools,
-    /// The number of times that an agent was examined for a booking.
-    examinations: Cell<usize>,
+    agent_sizes: AgentSizes<'a>,
+    rejections: Rejections<'a>,
+    remainder: Remainder<'a>,
+    unplanned: Unplanned<'a>,
+    effort: Effort,
+    spent_on_bookings: usize,
+    residents: OnceCell<Rc<Residents<'a>>>,
+    has_reservations: OnceCell<bool>,
     owed: Vec<Owed<'a>>,
     keys: Keys<'a>,
     /// The search of each job and version, which its next run continues.
@@ -155,6 +193,7 @@ pub(crate) fn run(jobs: &Jobs, now: Millis) -> Decisions {
     round.decisions.is_cut = round.serve(&roles, |round| round.started >= STARTS_MAX);
     if !round.decisions.is_cut {
         round.yield_to_frameworks();
+        round.decisions.cost = round.cost();
     }
     round.decisions
 }
@@ -177,22 +216,39 @@ pub(crate) fn forecast(jobs: &Jobs, now: Millis, goal: Option<JobId>) -> Forecas
 
 impl<'a> Round<'a> {
     fn new(jobs: &'a Jobs, now: Millis) -> Self {
+        Self::with_keys(jobs, now, Keys::new(jobs, now))
+    }
+
+    fn with_keys(jobs: &'a Jobs, now: Millis, keys: Keys<'a>) -> Self {
+        let (effort, accounts) = (Effort::default(), jobs.hosts.supply.accounts());
+        let has_guarantees = accounts.guaranteed().next().is_some();
         let mut round = Self {
             jobs,
             now,
-            nodes: Nodes::new(jobs),
-            accounts: jobs.hosts.supply.accounts(),
+            nodes: Nodes::new(jobs, &effort),
+            accounts,
+            has_guarantees,
+            has_waiting: false,
+            first: None,
+            incumbent: jobs.queue.backfill_memory.senior(),
             has_rival_roles: false,
             with_bookings: None,
             borrowed: BTreeMap::new(),
             future: None,
             backfill: BackfillPlan::default(),
             ends: Ends::new(jobs, now),
-            prospects: Prospects::new(),
+            prospects: Prospects::default(),
             known_pools: KnownPools::new(),
-            examinations: Cell::new(0),
+            agent_sizes: AgentSizes::default(),
+            rejections: Rejections::default(),
+            remainder: Remainder::new(jobs),
+            unplanned: Unplanned::default(),
+            effort,
+            spent_on_bookings: 0,
+            residents: OnceCell::new(),
+            has_reservations: OnceCell::new(),
             owed: Vec::new(),
-            keys: Keys::new(jobs, now),
+            keys,
             searches: BTreeMap::new(),
             services: OnceCell::new(),
             lends: OnceCell::new(),
@@ -208,22 +264,28 @@ impl<'a> Round<'a> {
     /// Serves the runs of these roles. Returns whether `is_done` has ended that early.
     fn serve(&mut self, roles: &'a BTreeSet<Role>, is_done: impl Fn(&Self) -> bool) -> bool {
         self.has_rival_roles = roles.len() > 1;
-        let mut lines = Lines::new(self, roles);
+        let mut turns = Turns::new(self, roles);
         // A loan must not take what a later run needs in the regular form, which would then evict
         // it.
         for may_borrow in [false, true] {
-            while let Some(line) = lines.next(self) {
+            while let Some(line) = turns.next(self) {
                 if is_done(self) {
                     return true;
                 }
-                line.serve(self, may_borrow);
+                if self.is_decided() {
+                    return false;
+                }
+                turns.serve(self, line, may_borrow);
             }
-            lines.resume_borrowers();
+            // These runs may be ahead of those that were rejected.
+            self.rejections = Rejections::default();
+            turns.resume_borrowers(self);
         }
         false
     }
 
     fn search_for(&self, need: Need<'a>, key: Key) -> Search<'a> {
+        self.effort.add(4);
         let job = need.job;
         let party = Party {
             job,
@@ -233,6 +295,26 @@ impl<'a> Round<'a> {
             is_owed: false,
         };
         Search::new(need, party)
+    }
+
+    fn cost(&self) -> DurationMs {
+        // The fair policy and the first booking each read all tasks.
+        let is_fair = self.jobs.rules().order == Order::Fair;
+        let passes = usize::from(is_fair) + usize::from(self.spent_on_bookings > 0);
+        let steps = self.effort.steps() + passes * self.jobs.live.len() / 2;
+        let is_drained = self.started >= self.jobs.queue.ready.len();
+        let steps = steps.saturating_sub(STEPS_PER_START * self.started);
+        DurationMs(if is_drained { 0 } else { steps as i64 / 1_000 })
+    }
+
+    /// Returns the accounts in which the bookings count towards the shares.
+    fn future_shares(&self) -> &Accounts {
+        self.with_bookings.as_ref().unwrap_or(&self.accounts)
+    }
+
+    fn need(&self, job: &'a Job, index: Index) -> Need<'a> {
+        let residents = || Rc::clone(self.residents.get_or_init(|| Residents::of(self.jobs)));
+        Need::least(self.jobs, (job, index, job.target(index).0), residents)
     }
 
     /// Decides what becomes of one run.
@@ -247,21 +329,24 @@ impl<'a> Round<'a> {
             return Verdict::Placed;
         }
         let version = (job.id, job.target(index).1);
-        let mut search = self
-            .searches
-            .remove(&version)
-            .unwrap_or_else(|| self.search_for(Need::new(self.jobs, job, index), key));
+        let known = self.searches.remove(&version);
+        let mut search = known.unwrap_or_else(|| self.search_for(self.need(job, index), key));
         search.turn_to(self, index, key);
+        self.choose_size(&mut search, matches!(attempt, Attempt::Start { .. }));
         let verdict = match attempt {
             _ if job.spec.gang && !self.jobs.queue.is_assembled(job) => {
-                self.await_retry(line, &search)
+                self.await_retry(line, &mut search)
             }
-            Attempt::Book => line.book(self, &search, Purpose::Wait),
+            Attempt::Book(obstacle) => {
+                search.barrier.get_mut().first = obstacle;
+                line.book(self, &mut search, Purpose::Wait)
+            }
             Attempt::Start { may_borrow } => {
                 self.decisions.examined += 1;
                 let verdict = self.place(line, &mut search, may_borrow);
                 if matches!(verdict, Verdict::Booked | Verdict::Waits) {
-                    line.note_rejected(self, &search);
+                    self.note_rejected(line.role, &search);
+                    self.note_idle_room(&search.barrier.borrow());
                 }
                 verdict
             }
@@ -309,7 +394,7 @@ impl<'a> Round<'a> {
     }
 
     /// Books the room of a gang whose tasks are exiting, or whose backoff ends soon.
-    fn await_retry(&mut self, line: &mut Line<'a>, search: &Search<'a>) -> Verdict {
+    fn await_retry(&mut self, line: &mut Line<'a>, search: &mut Search<'a>) -> Verdict {
         let job = search.need.job;
         let retry_at = job.runs.iter().filter_map(|run| run.not_before).max();
         let retry_at = retry_at.unwrap_or(self.now);

@@ -3,6 +3,7 @@
 
 use std::ops::{Add, AddAssign, Neg, Sub, SubAssign};
 
+use caprock_jobs::spec::Spec;
 use caprock_model::{Name, Quantities, Resource, Scalar};
 
 const NAMES: [&str; 5] = ["cpus", "mem", "disk", "gpus", "ports"];
@@ -20,6 +21,11 @@ impl Amounts {
 
     pub fn of(quantities: &Quantities) -> Self {
         Self::by_name(|name| quantities.get(name).0)
+    }
+
+    /// Returns a mask of the resources of which a task takes all that its agent has.
+    pub fn whole(spec: &Spec) -> Self {
+        Self::by_name(|name| spec.whole_resources().any(|it| it == name).into())
     }
 
     pub fn sum<'r>(entries: impl IntoIterator<Item = &'r Resource>) -> Self {
@@ -67,7 +73,23 @@ impl Amounts {
     }
 
     pub fn covers(self, demand: Self) -> bool {
-        self.slots(demand) > 0
+        (0..NAMES.len()).all(|at| demand.0[at] <= self.0[at].max(0))
+    }
+
+    /// Returns an upper bound of what any number of tasks of these sizes use of these amounts.
+    pub fn most_used_by(self, sizes: &[Self]) -> Self {
+        let each = sizes.iter().map(|size| size.times(self.slots(*size)));
+        let mut most = each.fold(Self::default(), Add::add);
+        // A resource that all of them need runs out first, which bounds each of the others.
+        for scarce in (0..NAMES.len()).filter(|at| sizes.iter().all(|it| it.0[*at] > 0)) {
+            let filled = sizes.iter().map(|size| {
+                let tasks = self.0[scarce] as f64 / size.0[scarce] as f64;
+                Self(size.0.map(|amount| (amount as f64 * tasks).round() as i64))
+            });
+            let bound = filled.fold(Self::default(), |most, it| most.zip(it, i64::max));
+            most = most.zip(bound, i64::min);
+        }
+        most
     }
 
     /// Returns the resources that do not cover a demand, each with its amount here.

@@ -18,6 +18,7 @@ use crate::cluster::Host;
 use crate::faults::{self, Fault};
 use crate::job::Job;
 use crate::runner::Obstacle;
+use crate::runner::queue::backfill_memory::Weight;
 use crate::runner::queue::estimates::Length;
 use crate::runner::queue::need::{Form, Need};
 
@@ -49,6 +50,19 @@ impl Party<'_> {
         (role, self.priority(), self.is_owed, is_preemptible)
     }
 
+    /// Returns whether this run goes before one that the round has served earlier.
+    pub fn outranks(&self, other: &Party<'_>) -> bool {
+        self.job.is_service()
+            // A run that can only borrow is served late, but keeps its place.
+            || (self.key < other.key && self.role == other.role)
+            || (self.is_owed && !other.is_owed)
+    }
+
+    /// Returns whether its priority lets it take free room that the other run waits for.
+    pub fn is_more_urgent(&self, other: &Party<'_>) -> bool {
+        !other.is_owed && self.priority() > other.priority()
+    }
+
     fn priority(&self) -> i32 {
         self.key.priority.0
     }
@@ -62,10 +76,17 @@ pub(super) struct Reserved<'a> {
     pub from: Millis,
     /// Whether it waits for a task that has exceeded its estimate.
     pub is_overdue: bool,
+    /// Whether it waits for a task with an unknown end that was there before it.
+    pub is_open_ended: bool,
+    pub weight: Weight,
     pub fixed_ports: Ranges,
 }
 
 impl Reserved<'_> {
+    pub fn holds_at(&self, time: Millis) -> bool {
+        self.from <= time && self.until().is_none_or(|until| time < until)
+    }
+
     /// Returns when the run gives its room back, if that is known.
     pub fn until(&self) -> Option<Millis> {
         let span = self.party.length.span();
@@ -107,6 +128,10 @@ pub(super) struct Barrier {
     bookings: BTreeSet<usize>,
     /// The latest start of a maintenance window.
     window: Option<Millis>,
+    /// The latest time from which runs without a booking may need the room.
+    unplanned: Option<Millis>,
+    /// Whether an equal run of a role with a higher share might pass.
+    pub depends_on_role: bool,
     pub first: Option<Obstacle>,
 }
 
@@ -140,31 +165,72 @@ impl<'a> Round<'a> {
     /// Returns whether a run has to respect a booking. It need not if it outranks the other run, or
     /// if that could evict it.
     pub(super) fn binds(&self, booking: usize, run: &Party<'_>, form: Form) -> bool {
+        let other = &self.backfill.bookings[booking];
+        // A booking without a start has no end either, so nothing could be booked behind it.
+        let is_ignored = other.from >= UNKNOWN
+            && run.role != other.party.role
+            && (other.weight == Weight::Follows || run.is_more_urgent(&other.party));
+        !is_ignored && !run.outranks(&other.party) && self.competes(booking, run, form)
+    }
+
+    /// Returns whether what a run takes is lost to a booking.
+    fn competes(&self, booking: usize, run: &Party<'_>, form: Form) -> bool {
         let booking = &self.backfill.bookings[booking];
         let booker = &booking.party;
         // A loan must not take what another role can use without borrowing.
         if (booking.form, form) == (Form::Borrowed, Form::Regular) && run.role != booker.role {
             return false;
         }
-        let outranks = run.job.is_service()
-            // A run that can only borrow is served late, but keeps its place.
-            || (run.role == booker.role && run.key < booker.key)
-            || (!booker.is_owed && (run.is_owed || run.priority() > booker.priority()));
-        !outranks && !self.could_evict(booker, run.job, &run.role, form == Form::Borrowed)
+        !self.could_evict(booker, run.job, &run.role, form == Form::Borrowed)
+    }
+
+    /// Returns whether a run of another role may start although that delays a booking. If it
+    /// cannot, it books behind it, so that the plan promises no room twice.
+    ///
+    /// Room would stay idle for an unknown time if it could not pass an open-ended one. That ends
+    /// when the booking waits only for tasks that have passed it, so it does not starve.
+    fn passes(&self, run: &Party<'_>, booking: usize) -> bool {
+        let booking = &self.backfill.bookings[booking];
+        if run.is_more_urgent(&booking.party) {
+            return true;
+        }
+        if booking.weight == Weight::Follows {
+            return self.passes_follower(run, &booking.party, booking.from);
+        }
+        let booker = &booking.party;
+        booking.is_open_ended
+            && !booker.is_owed
+            && run.role != booker.role
+            && self.accounts.order(&run.role, &booker.role).is_le()
+    }
+
+    /// Does the same for a run that waits behind an equal one, or has no booking.
+    pub(super) fn passes_follower(&self, run: &Party<'_>, other: &Party<'_>, from: Millis) -> bool {
+        run.role != other.role
+            && (from >= UNKNOWN || self.accounts.order(&run.role, &other.role).is_lt())
     }
 
     /// Returns whether a task that is launched at `start` may be running when a booking begins.
     pub(super) fn outlasts(&self, length: Length, start: Millis, booking: usize) -> bool {
         let booking = &self.backfill.bookings[booking];
+        self.runs_beyond(length, start, (booking.from, booking.is_overdue))
+    }
+
+    pub(super) fn runs_beyond(
+        &self,
+        length: Length,
+        start: Millis,
+        (from, is_overdue): (Millis, bool),
+    ) -> bool {
         let is_trusted = match length {
             _ if !self.jobs.rules().backfill || faults::is(Fault::NeverBackfill) => false,
             Length::Limited(_) => true,
             // Tasks that exceed their estimates must not let more of their kind pass for ever.
-            Length::Declared(_) => !booking.is_overdue,
-            Length::Measured(_) | Length::Unknown => booking.from < UNKNOWN,
+            Length::Declared(_) => !is_overdue,
+            Length::Measured(_) | Length::Unknown => from < UNKNOWN,
         };
         let span = length.span().filter(|_| is_trusted);
-        start <= booking.from && span.is_none_or(|span| start + span > booking.from)
+        start <= from && span.is_none_or(|span| start + span > from)
     }
 
     /// Returns the entries whose margin a run has to fit into, if it is launched at `start`.
@@ -219,7 +285,7 @@ impl<'a> Round<'a> {
     pub(super) fn admits(
         &self,
         search: &Search<'a>,
-        (host, form): (Host<'_>, Form),
+        (host, form): (Host<'a>, Form),
         start: Millis,
         claimed: Option<&Resources>,
     ) -> bool {
@@ -231,7 +297,7 @@ impl<'a> Round<'a> {
             return false;
         }
         let is_apart = form == Form::Borrowed && !host.stock.vacancy.lending.lends_idle;
-        if is_apart || self.backfill.bookings.is_empty() || faults::is(Fault::IgnoreBookings) {
+        if is_apart || faults::is(Fault::IgnoreBookings) {
             return true;
         }
         let delays = |entry: &&Entry| {
@@ -244,12 +310,22 @@ impl<'a> Round<'a> {
                 .covers(peers.fold(own, |sum, (_, it)| sum + part(it)))
                 || booking.fixed_ports.overlaps(&need.fixed_ports)
         };
-        let mut crossed = self.crossed(self.entries_on(host), (run, form), start);
-        let booking = crossed.find(delays).map(|entry| entry.booking);
-        let booking = booking.or_else(|| self.strictly_ahead(run, (host, form)).next());
-        booking
-            .inspect(|it| self.note_barrier(&search.barrier, *it))
-            .is_none()
+        let crossed = self.crossed(self.entries_on(host), (run, form), start);
+        let mut delayed = crossed.filter(delays).map(|entry| entry.booking);
+        let booking = delayed.find(|it| !self.passes(run, *it));
+        if let Some(booking) = booking.or_else(|| self.strictly_ahead(run, (host, form)).next()) {
+            self.note_barrier(&search.barrier, booking);
+            return false;
+        }
+        let Some((job, from)) = self.delayed_unplanned(search, (host, form), (start, claimed))
+        else {
+            return true;
+        };
+        let mut barrier = search.barrier.borrow_mut();
+        barrier.unplanned = barrier.unplanned.max(Some(from));
+        barrier.depends_on_role |= from >= UNKNOWN;
+        barrier.first.get_or_insert(Obstacle::Ahead(job));
+        false
     }
 
     /// Without backfill: returns the bookings of the run's role whose runs could use an agent.
@@ -282,8 +358,19 @@ impl<'a> Round<'a> {
     fn note_barrier(&self, barrier: &RefCell<Barrier>, booking: usize) {
         let mut barrier = barrier.borrow_mut();
         barrier.bookings.insert(booking);
-        let job = self.backfill.bookings[booking].party.job;
-        barrier.first.get_or_insert(Obstacle::Ahead(job.id));
+        let booking = &self.backfill.bookings[booking];
+        barrier.depends_on_role |= booking.from >= UNKNOWN;
+        barrier
+            .first
+            .get_or_insert(Obstacle::Ahead(booking.party.job.id));
+    }
+
+    /// Makes the first job senior if room is idle for it, so that the room was not kept in vain.
+    pub(super) fn note_idle_room(&mut self, barrier: &Barrier) {
+        let mut bookings = barrier.bookings.iter();
+        if bookings.any(|it| Some(self.backfill.bookings[*it].party.job.id) == self.first) {
+            self.decisions.backfill_update.senior = self.first;
+        }
     }
 
     /// Returns whether everything in a barrier also stops a task of this length.
@@ -291,6 +378,7 @@ impl<'a> Round<'a> {
         let runs_into = |from| length.stated().is_some_and(|span| self.now + span > from);
         let mut bookings = barrier.bookings.iter();
         barrier.window.is_none_or(runs_into)
+            && (barrier.unplanned).is_none_or(|it| self.runs_beyond(length, self.now, (it, false)))
             && bookings.all(|it| self.outlasts(length, self.now, *it))
     }
 
@@ -310,7 +398,11 @@ impl<'a> Round<'a> {
             let total = Amounts::of(&search.need.demand).times(search.need.tasks);
             let drawn = self.draw(pool, &run.role, total);
             for entry in self.crossed(entries, (run, Form::Regular), start) {
-                if !entry.margin.covers(drawn) && !faults::is(Fault::IgnoreBookings) {
+                if !entry.margin.covers(drawn)
+                    && !self.passes(run, entry.booking)
+                    && !faults::is(Fault::IgnoreBookings)
+                {
+                    search.barrier.borrow_mut().depends_on_role = true;
                     self.note_barrier(&search.barrier, entry.booking);
                     short.extend((entry.margin.positive() + total - drawn).short_of(total));
                 }
@@ -319,15 +411,18 @@ impl<'a> Round<'a> {
         short
     }
 
-    /// Takes a run's amounts on an agent from the margins that it crosses.
+    /// Takes a run's amounts on an agent from the margins of the bookings that it outlasts, also
+    /// of those that it outranks.
     pub(super) fn charge_agent(
         &mut self,
-        run: (&Party<'_>, Form),
+        (run, form): (&Party<'_>, Form),
         (host, start): (Host<'_>, Millis),
         amounts: impl Fn(&Role) -> Amounts,
     ) {
-        let crossed = self.crossed(self.entries_on(host), run, start);
-        let crossed: BTreeSet<usize> = crossed.map(|entry| entry.booking).collect();
+        let bookings = self.entries_on(host).iter().map(|entry| entry.booking);
+        let crossed: BTreeSet<usize> = bookings
+            .filter(|it| self.outlasts(run.length, start, *it) && self.competes(*it, run, form))
+            .collect();
         let entries = self.backfill.agents.get_mut(host.id.as_str());
         for entry in entries.into_iter().flatten() {
             if crossed.contains(&entry.booking) {
@@ -372,7 +467,7 @@ impl<'a> Round<'a> {
 }
 
 /// Returns the part of a task's resources that another job in this role could have used.
-fn usable_in(role: &Role, resources: &Resources) -> Amounts {
+pub(super) fn usable_in(role: &Role, resources: &Resources) -> Amounts {
     let entries = resources.iter();
     Amounts::sum(entries.filter(|it| it.is_available_to(role) && !it.is_indivisible()))
 }

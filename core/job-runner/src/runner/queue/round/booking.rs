@@ -4,7 +4,7 @@
 //! books only that limit, so that it keeps nothing from other roles. One that would not fit even
 //! after all batch tasks books nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Millis};
@@ -12,11 +12,13 @@ use caprock_model::{DurationMs, Millis};
 use super::Round;
 use super::amounts::Amounts;
 use super::backfill::{Entry, Pool, Reserved, UNKNOWN};
+use super::effort::BUDGET;
+use super::ends::guess;
 use super::profile::{Ask, Profile};
 use super::search::Search;
 use crate::cluster::Host;
 use crate::job::Job;
-use crate::runner::queue::backfill_memory::Memo;
+use crate::runner::queue::backfill_memory::{Memo, Weight};
 use crate::runner::queue::classes::Class;
 use crate::runner::queue::need::{Form, Need};
 use crate::runner::{Booking, Obstacle};
@@ -26,17 +28,16 @@ use crate::task;
 /// with each agent, so that the cost of a waiting queue does not.
 const SEARCH_INTERVAL: DurationMs = DurationMs::from_secs(1);
 const SEARCH_MS_PER_AGENT: i64 = 5;
-/// A round searches all agents for no further run once it has examined this many.
-const EXAMINATIONS_MAX: usize = 60_000;
 
-/// Runs of one shape compete for the same room. Only the first of them books any, because the
-/// others cannot start before it.
+/// Runs of one shape compete for the same room.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape<'a> {
-    role: &'a str,
+    pub role: &'a str,
     priority: i32,
     is_preemptible: bool,
-    demand: Amounts,
+    pub demand: Amounts,
+    /// The resources that it takes whole.
+    pub whole: Amounts,
     constraints: &'a [String],
     /// The job if it is unlike any other, and the run if that is tied to an agent.
     special: Option<(JobId, Option<Index>)>,
@@ -55,16 +56,21 @@ pub(super) enum Purpose {
     Retry(Millis),
 }
 
-/// The earliest time at which an agent may have room, whether its GPUs would be stranded, and its
-/// ID. Further bookings only make these times later, so the next run of a shape can reuse them.
-pub(super) type Prospects<'a> = BTreeMap<Shape<'a>, BTreeSet<(Millis, bool, &'a str)>>;
+/// Why a run has no booking.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unbooked {
+    /// No room is in sight.
+    NoRoom,
+    /// It is behind the end of the plan.
+    CutOff,
+}
 
 /// The agents for a run, each with its number of tasks.
-struct Choice<'a> {
-    at: Millis,
-    agents: Vec<(Host<'a>, usize)>,
+pub(super) struct Choice<'a> {
+    pub at: Millis,
+    pub agents: Vec<(Host<'a>, usize)>,
     /// Whether the time follows from time limits alone.
-    is_certain: bool,
+    pub is_certain: bool,
 }
 
 impl Choice<'_> {
@@ -86,23 +92,32 @@ impl<'a> Round<'a> {
             priority: spec.priority,
             is_preemptible: spec.preemptible,
             demand: Amounts::of(&task::demand(spec)),
+            whole: Amounts::whole(spec),
             constraints: &spec.constraints,
             special: is_special.then(|| (job.id, self.jobs.pin(job, index).map(|_| index))),
         }
     }
 
-    /// Books room for a run, and returns whether there is any.
-    pub(super) fn book(&mut self, search: &Search<'a>, purpose: Purpose) -> bool {
+    /// Returns whether the round has no budget left to book room for a job.
+    pub(super) fn is_over_budget(&self, job: &Job) -> bool {
+        self.spent_on_bookings > if job.is_service() { 2 * BUDGET } else { BUDGET }
+    }
+
+    /// Books room for a run, and returns its agents.
+    pub(super) fn book(
+        &mut self,
+        search: &Search<'a>,
+        purpose: Purpose,
+        weight: Weight,
+    ) -> Result<Vec<(Host<'a>, usize)>, Unbooked> {
+        self.effort.add(8);
         let (need, party, jobs) = (&search.need, &search.party, self.jobs);
         let memo = jobs.queue.backfill_memory.memo(need.job.id, need.index);
         let (demand, form) = (Amounts::of(&need.demand), self.form_to_book(search));
         let mut ask = Ask {
-            need,
-            party,
-            demand,
             offers: (purpose == Purpose::Bypass).then_some(&search.yielding),
             form,
-            not_before: self.now,
+            ..Ask::of(search, self.now)
         };
         if let Purpose::Retry(at) = purpose {
             ask.not_before = at.max(self.now);
@@ -113,15 +128,16 @@ impl<'a> Round<'a> {
         } else {
             self.pools(party)
         };
-        let (mut is_limited, mut cause) = (false, None);
+        let (mut is_limited, mut cause, mut allowed_at) = (false, None, self.now);
         for (pool, profile) in &pools {
             let entries = self.backfill.pools.get(pool).map_or(&[][..], Vec::as_slice);
             let first =
                 (self.openings((profile, entries), None, (party, form, total), self.now)).next();
             let Some((at, _)) = first else {
                 self.foretell(search, None, self.obstacle_in(pool));
-                return false;
+                return Err(Unbooked::NoRoom);
             };
+            allowed_at = allowed_at.max(at);
             is_limited |= at > self.now && matches!(pool, Pool::Limit(_));
             if at > ask.not_before {
                 (ask.not_before, cause) = (at.min(UNKNOWN), self.obstacle_in(pool));
@@ -139,9 +155,20 @@ impl<'a> Round<'a> {
         };
         let Some((choice, searched_at)) = chosen else {
             self.foretell(search, None, None);
-            return false;
+            return Err(Unbooked::NoRoom);
         };
+        // Earlier runs without a booking may take this room first. A gang books it nevertheless,
+        // because it would otherwise have to be protected on all agents.
+        let is_contested = choice
+            .agents
+            .iter()
+            .any(|it| self.has_unplanned(&need.role, it.0));
+        if is_contested && need.tasks == 1 && !need.job.is_service() {
+            return Err(Unbooked::CutOff);
+        }
         let from = choice.at.min(UNKNOWN);
+        let since = memo.filter(|it| it.weight != Weight::Follows);
+        let since = since.map_or(self.now, |it| it.since);
         let profiles = choice
             .agents
             .iter()
@@ -164,6 +191,8 @@ impl<'a> Round<'a> {
             form,
             from,
             is_overdue: from == UNKNOWN && all.any(|it| it.is_overdue),
+            is_open_ended: choice.at.max(allowed_at) >= guess(self.now.since(since)),
+            weight,
             fixed_ports: need.fixed_ports.clone(),
         });
         let entry = |amounts, profile: &Profile| Entry {
@@ -196,38 +225,37 @@ impl<'a> Round<'a> {
         if !jobs.rules().backfill && !need.job.is_service() && !is_retry {
             self.keep_strict_order(booking, need);
         }
-        if has_agents {
-            self.decisions
-                .backfill_update
-                .senior
-                .get_or_insert(need.job.id);
-            if self.has_rival_roles {
-                let with_bookings = self
-                    .with_bookings
-                    .get_or_insert_with(|| self.accounts.clone());
-                with_bookings.expect(&need.role, &need.total());
-            }
-        }
-        self.foretell(search, Some(from), cause);
-        let agents = agents.iter().map(|(host, tasks)| (host.id.clone(), *tasks));
+        self.foretell(search, Some(from).filter(|_| !is_contested), cause);
+        let memo = memo.filter(|_| weight == Weight::Firm);
+        let ids = agents.iter().map(|(host, tasks)| (host.id.clone(), *tasks));
         let mut memo = Memo {
             booking: Booking {
                 job: need.job.id,
                 from: (from < UNKNOWN).then_some(from),
-                agents: agents.collect(),
+                agents: ids.collect(),
             },
-            since: memo.map_or(self.now, |it| it.since),
+            weight,
+            since,
             searched_at,
             ahead: memo.map(|it| it.ahead.clone()).unwrap_or_default(),
             behind: memo.map(|it| it.behind.clone()).unwrap_or_default(),
             gathers: purpose == Purpose::Gather,
-            is_current: true,
         };
-        if form == Form::Regular && self.forecast.is_none() {
+        if form == Form::Regular {
             self.bind_frameworks(search, &mut memo, is_retry, headroom);
         }
+        if has_agents {
+            self.nominate(need);
+            if self.has_rival_roles || !jobs.hosts.supply.frameworks.is_empty() {
+                let shares = (self.with_bookings).get_or_insert_with(|| self.accounts.clone());
+                shares.expect(&need.role, &need.total());
+            }
+        }
+        if let Some(forecast) = &mut self.forecast {
+            forecast.bookings.push(memo.booking.clone());
+        }
         (self.decisions.backfill_update.memos).insert((need.job.id, need.index), memo);
-        true
+        Ok(agents)
     }
 
     /// Returns `Borrowed` if quota leaves a run only the idle resources that agents lend.
@@ -273,7 +301,7 @@ impl<'a> Round<'a> {
             .find(|(_, it)| self.shape(it.job, it.index) == shape)
         {
             Some((earlier, _)) => *earlier = booking,
-            None => strict.push((booking, Need::new(self.jobs, need.job, need.index))),
+            None => strict.push((booking, self.need(need.job, need.index))),
         }
         self.backfill.strict = strict;
     }
@@ -293,11 +321,8 @@ impl<'a> Round<'a> {
                 .filter_map(|(id, _)| hosts.get(id));
             Some((self.gather(ask, agents)?, memo))
         });
-        let is_exhausted = self.examinations.get() > EXAMINATIONS_MAX;
         let Some((before, memo)) = before else {
-            return (!is_exhausted)
-                .then(|| self.search_agents(ask))?
-                .map(|it| (it, now));
+            return Some((self.search_agents(ask)?, now));
         };
         let has_slipped = memo
             .booking
@@ -305,59 +330,34 @@ impl<'a> Round<'a> {
             .is_some_and(|from| before.at > from.max(now));
         let interval = DurationMs(SEARCH_MS_PER_AGENT * hosts.supply.agents.size() as i64);
         let is_due = now >= memo.searched_at + interval.max(SEARCH_INTERVAL);
-        if is_exhausted || !(has_slipped || is_due) {
+        // Half of the budget is left to the runs that have no booking yet.
+        if !has_slipped && (!is_due || self.spent_on_bookings > BUDGET / 2) {
             return Some((before, memo.searched_at));
         }
-        // A move gives up the room that the run has collected. On estimates, it therefore has to
-        // gain more the longer the run has waited, so that wrong ones cannot move it for ever.
-        let wait = |at: Millis| at.since(if at < UNKNOWN { now } else { UNKNOWN }).0;
-        let is_better = |other: &Choice<'_>| {
-            let gain = wait(before.at) - wait(other.at);
-            other.at < before.at && (other.is_certain || gain > now.since(memo.since).0 / 2)
-        };
-        let better = self.search_agents(ask).filter(is_better);
+        let other = self.search_agents(ask);
+        let better = other.filter(|it| self.is_worth_moving(memo, &before, it));
         Some((better.unwrap_or(before), now))
+    }
+
+    /// A move gives up the room that the run has collected. On estimates, it therefore has to gain
+    /// more the longer the run has waited, so that wrong ones cannot move it for ever.
+    pub(super) fn is_worth_moving(&self, memo: &Memo, from: &Choice<'_>, to: &Choice<'_>) -> bool {
+        let wait = |at: Millis| at.since(if at < UNKNOWN { self.now } else { UNKNOWN }).0;
+        let gain = wait(from.at) - wait(to.at);
+        to.at < from.at && (to.is_certain || gain > self.now.since(memo.since).0 / 2)
     }
 
     /// Returns the agents that have room for a run first.
     fn search_agents(&mut self, ask: &Ask<'_, 'a>) -> Option<Choice<'a>> {
-        let (need, hosts) = (ask.need, &self.jobs.hosts);
-        if let Some(only) = need.only {
-            return self.gather(ask, hosts.get(only).into_iter());
+        match (ask.need.only, ask.need.tasks) {
+            (Some(only), _) => self.gather(ask, self.jobs.hosts.get(only).into_iter()),
+            (None, 1) => self.earliest_agent(ask),
+            (None, _) => self.gather(ask, self.nodes.partitions.hosts(&ask.need.spec.constraints)),
         }
-        if need.tasks > 1 {
-            return self.gather(ask, hosts.iter());
-        }
-        let shape = self.shape(need.job, need.index);
-        let mut prospects = self.prospects.remove(&shape).unwrap_or_else(|| {
-            let prospect = |host: Host<'a>| {
-                let at = self.profile(ask, host)?.first_fit(ask.demand)?;
-                let strands_gpus = need.spec.gpus == 0 && !host.stock.total.gpus().is_zero();
-                Some((at, strands_gpus, host.id.as_str()))
-            };
-            hosts.iter().filter_map(prospect).collect()
-        });
-        let (mut best, mut examined): (Option<Choice<'a>>, _) = (None, Vec::new());
-        while let Some((at, strands_gpus, id)) = prospects.first().copied()
-            && best
-                .as_ref()
-                .is_none_or(|best| at.max(ask.not_before) < best.at)
-        {
-            prospects.pop_first();
-            let host = hosts.get(id);
-            let profile = host.and_then(|host| self.profile(ask, host));
-            let at = profile.and_then(|it| it.first_fit(ask.demand));
-            examined.extend(at.map(|at| (at, strands_gpus, id)));
-            let here = self.gather(ask, host.into_iter());
-            best = best.into_iter().chain(here).min_by_key(|choice| choice.at);
-        }
-        prospects.extend(examined);
-        self.prospects.insert(shape, prospects);
-        best
     }
 
     /// Returns the first time at which these agents have room for all tasks of a run.
-    fn gather(
+    pub(super) fn gather(
         &self,
         ask: &Ask<'_, 'a>,
         hosts: impl Iterator<Item = Host<'a>>,
@@ -406,7 +406,8 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether a run could book agents, at much less cost than booking them.
-    pub(super) fn could_book(&self, job: &'a Job, index: Index) -> bool {
+    pub(super) fn could_book(&self, need: &Need<'a>) -> bool {
+        let (job, index) = (need.job, need.index);
         let backfill_memory = &self.jobs.queue.backfill_memory;
         let has_agents = |memo: &Memo| !memo.booking.agents.is_empty();
         if backfill_memory.senior() == Some(job.id)
@@ -414,26 +415,25 @@ impl<'a> Round<'a> {
         {
             return true;
         }
-        let (need, offers) = (Need::new(self.jobs, job, index), BTreeSet::new());
-        let shortages = self.accounts.shortages(&need.role, &need.total(), &offers);
-        if shortages.iter().any(|it| it.is_limit)
+        if self.exceeds_limit(&need.role, &need.total())
             || (job.spec.gang && !self.jobs.queue.is_assembled(job))
         {
             return false;
         }
-        self.fits_at_last(&need, |host| self.attainable(&need, host))
+        self.fits_at_last(need, |host| self.attainable(need, host))
     }
 
     /// Returns whether all tasks of a run fit, if each agent has these amounts.
-    fn fits_at_last(&self, need: &Need<'_>, amounts: impl Fn(Host<'_>) -> Amounts) -> bool {
+    pub(super) fn fits_at_last(
+        &self,
+        need: &Need<'a>,
+        amounts: impl Fn(Host<'_>) -> Amounts,
+    ) -> bool {
         let (demand, mut slots) = (Amounts::of(&need.demand), 0);
         let most = if need.is_exclusive() { 1 } else { need.tasks };
-        let mut hosts = self
-            .jobs
-            .hosts
-            .iter()
-            .filter(|it| it.is_usable() && need.suits(*it));
-        hosts.any(|host| {
+        let hosts = self.nodes.partitions.hosts(&need.spec.constraints);
+        hosts.filter(|it| need.suits(*it)).any(|host| {
+            self.effort.add_each(1, 2);
             slots += amounts(host).slots(demand).min(most);
             slots >= need.tasks
         })

@@ -1,5 +1,7 @@
 //! What a round waits for from frameworks, and what it keeps from them.
 
+use std::collections::BTreeSet;
+
 use caprock_allocator::Booked;
 use caprock_jobs::{Index, JobId};
 use caprock_model::{AgentId, DurationMs, Quantities, Role};
@@ -8,7 +10,7 @@ use super::amounts::Amounts;
 use super::search::Search;
 use super::{Round, Verdict};
 use crate::job::Job;
-use crate::runner::queue::backfill_memory::Memo;
+use crate::runner::queue::backfill_memory::{Memo, Weight};
 use crate::runner::queue::need::{Form, Need};
 use crate::task;
 
@@ -97,15 +99,18 @@ impl<'a> Round<'a> {
         mut headroom: Amounts,
     ) {
         let need = &search.need;
-        let is_new = self
+        if memo.weight != Weight::Firm {
+            return self.bind_for_now(search, memo);
+        }
+        let before = self
             .jobs
             .queue
             .backfill_memory
-            .memo(need.job.id, need.index)
-            .is_none();
+            .memo(need.job.id, need.index);
+        let is_new = before.is_none_or(|it| it.weight != Weight::Firm);
         let restarts = is_retry && self.jobs.evictions.claimants.contains(&need.job.id);
         let is_firm = memo.gathers || (restarts && memo.booking.from.is_some());
-        for (role, is_behind) in self.accounts.frameworks(&need.role, &need.demand) {
+        for (role, is_behind) in self.frameworks(&need.role, &need.demand, memo.weight) {
             if is_behind || is_firm {
                 memo.ahead.remove(&role);
                 memo.behind.insert(role);
@@ -127,6 +132,58 @@ impl<'a> Round<'a> {
         }
     }
 
+    /// Keeps a later booking from the frameworks that are behind it at present. Bookings that
+    /// follow each other on an agent use the same amounts, which are kept only once.
+    fn bind_for_now(&mut self, search: &Search<'a>, memo: &Memo) {
+        let need = &search.need;
+        let frameworks = self.frameworks(&need.role, &need.demand, memo.weight);
+        let is_vague = memo.weight == Weight::Follows && memo.booking.from.is_none();
+        if is_vague || !frameworks.iter().any(|(_, is_behind)| *is_behind) {
+            return;
+        }
+        let exempt = BTreeSet::from_iter(frameworks.into_iter().filter(|it| !it.1).map(|it| it.0));
+        for (agent, _) in &memo.booking.agents {
+            let kept = self.decisions.booked.get(agent).into_iter().flatten();
+            let kept = kept.filter(|it| it.exempt.is_subset(&exempt));
+            let kept = kept.fold(Amounts::default(), |sum, it| sum + Amounts::of(&it.amounts));
+            let more =
+                (self.peak_during_last_booking(agent) - kept).among(Amounts::of(&need.demand));
+            if !more.positive().is_zero() {
+                let booked = Booked {
+                    exempt: exempt.clone(),
+                    precedes_guarantees: search.party.is_owed,
+                    ..need.booked(more.quantities(), Form::Regular)
+                };
+                self.withhold(agent, booked);
+            }
+        }
+    }
+
+    /// Returns the most that is booked on an agent at one time while the newest booking lasts.
+    fn peak_during_last_booking(&self, agent: &str) -> Amounts {
+        let bookings = &self.backfill.bookings;
+        let entries = || self.backfill.agents.get(agent).into_iter().flatten();
+        let starts = entries().map(|it| bookings[it.booking].from);
+        let starts = starts.filter(|at| bookings.last().is_some_and(|it| it.holds_at(*at)));
+        starts.fold(Amounts::default(), |peak, at| {
+            let held = entries().filter(|it| bookings[it.booking].holds_at(at));
+            let sum = held.fold(Amounts::default(), |sum, it| sum + it.amounts);
+            peak.zip(sum, i64::max)
+        })
+    }
+
+    /// Returns the roles of frameworks, each with whether a run with such a booking comes first.
+    fn frameworks(&self, role: &Role, demand: &Quantities, weight: Weight) -> Vec<(Role, bool)> {
+        let supply = &self.jobs.hosts.supply;
+        if !supply.frameworks.is_empty() {
+            self.effort.add_each(supply.roles.size(), 2);
+        }
+        match weight {
+            Weight::Firm | Weight::Leads => self.accounts.frameworks(role, demand),
+            Weight::Follows => self.future_shares().frameworks(role, demand),
+        }
+    }
+
     /// Has the leader keep amounts on an agent from frameworks.
     pub(super) fn withhold(&mut self, agent: &AgentId, booked: Booked) {
         let all = self.decisions.booked.entry(agent.clone()).or_default();
@@ -134,14 +191,18 @@ impl<'a> Round<'a> {
     }
 
     /// Returns whether the booking of a run would keep anything from a framework.
-    pub(super) fn concerns_frameworks(&self, role: &Role, (job, index): (&Job, Index)) -> bool {
+    pub(super) fn concerns_frameworks(
+        &self,
+        role: &Role,
+        (job, index): (&Job, Index),
+        weight: Weight,
+    ) -> bool {
         if self.jobs.hosts.supply.frameworks.is_empty() {
             return false;
         }
         let memo = self.jobs.queue.backfill_memory.memo(job.id, index);
-        let frameworks = self
-            .accounts
-            .frameworks(role, &task::demand(job.target(index).0));
+        let memo = memo.filter(|it| it.weight == Weight::Firm);
+        let frameworks = self.frameworks(role, &task::demand(job.target(index).0), weight);
         let mut frameworks = frameworks.into_iter();
         frameworks
             .any(|(role, is_behind)| is_behind || memo.is_some_and(|it| !it.ahead.contains(&role)))

@@ -52,6 +52,15 @@ impl<'a> Keys<'a> {
         }
     }
 
+    /// Skips measuring the usage and the durations, for a caller that compares no keys.
+    pub(super) fn without_policy(jobs: &'a Jobs) -> Self {
+        Self {
+            jobs,
+            shares: None,
+            typical: DurationMs::ZERO,
+        }
+    }
+
     pub fn of(&mut self, job: &'a Job, index: Index) -> Key {
         let by_policy = match (self.jobs.rules().order, &mut self.shares) {
             (Order::Sjf, _) if !job.is_service() => {

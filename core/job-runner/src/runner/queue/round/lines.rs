@@ -4,36 +4,42 @@
 //! placements themselves: each one counts towards its role's share and its owner's usage at once.
 //! Otherwise a role or a user who is slightly behind would get all free resources.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::{Index, JobId};
-use caprock_model::{Quantities, Role};
+use caprock_model::{DurationMs, Role};
 
-use super::backfill::Barrier;
-use super::booking::{Purpose, Shape};
+use super::booking::{Purpose, Shape, Unbooked};
 use super::keys::Key;
 use super::search::Search;
-use super::{Attempt, FORECAST_DEPTH, Round, Verdict};
+use super::{Attempt, PLAN_DEPTH, Round, Verdict};
 use crate::job::Job;
 use crate::runner::Jobs;
+use crate::runner::queue::backfill_memory::Weight;
 use crate::runner::queue::need::Need;
 use crate::task;
 
 /// A line is merged from its classes if it has no more than this many, or fewer than it has lanes.
 const CLASSES_MAX: usize = 64;
-/// Maximum number of rejected runs that are kept to reject larger runs without a search.
-const REJECTED_MAX: usize = 64;
-/// Maximum numbers of batch runs and of instances for which a line books room.
-const BOOKINGS_MAX: [usize; 2] = [8, 64];
+/// The numbers of batch runs and of instances for which a line books room in any case. As many
+/// again may follow, but only [`SHAPE_DEPTH`] of each shape, so that one array leaves others a
+/// place.
+const DEPTHS: [usize; 2] = [PLAN_DEPTH, 64];
+const SHAPE_DEPTH: usize = 4;
+/// The number of shapes of batch runs whose first booking is [`Weight::Firm`].
+const FIRM_SHAPES: usize = 8;
 /// Maximum number of runs that a line looks at only for the backfill plan, when none of them can
 /// start.
-const LOOKS_MAX: usize = 4 * FORECAST_DEPTH;
+const LOOKS_MAX: usize = 4 * PLAN_DEPTH;
 
 /// The remaining runs of a service, a lane or a class.
 struct Cursor<'a> {
     jobs: Box<dyn Iterator<Item = JobId> + 'a>,
-    /// Whether no later job fits if one does not.
-    is_class: bool,
+    /// The last job, if no later job fits when one does not.
+    end_of_class: Option<JobId>,
+    /// The batch job of which a run could not start.
+    stuck: Option<JobId>,
     /// Whether it has the runs of a claimant that go first while they are within the guarantee.
     /// They may have passed earlier runs, which would otherwise take the room of their victims.
     is_early: bool,
@@ -45,29 +51,16 @@ struct Cursor<'a> {
 /// Cursors in order: the early ones, and then by the keys of their next runs.
 type Cursors<'a> = BTreeMap<(bool, Key), Box<Cursor<'a>>>;
 
-/// The size of a run that has found no room, and what it was allowed to do.
-struct Rejected {
-    demand: Quantities,
-    kind: Kind,
-    barrier: Barrier,
-}
-
-/// Whether a job is a service, its priority if it is preemptible, and whether it needs any or only
-/// what its role's guarantee lacks.
-type Kind = (bool, Option<i32>, [bool; 2]);
-
-fn kind(round: &Round<'_>, role: &Role, job: &Job, demand: &Quantities) -> Kind {
-    let is_owed = round.accounts.is_owed(role, demand);
-    (
-        job.is_service(),
-        job.spec.preemptible.then_some(job.spec.priority),
-        [is_owed, is_owed && round.is_within_guarantee(role, demand)],
-    )
+/// What orders the lines before and after their roles' shares.
+#[derive(Clone, Copy)]
+pub(super) struct Precedence {
+    pub rank: [bool; 4],
+    pub tie: (Reverse<i32>, JobId),
 }
 
 /// The waiting runs of one role.
 pub(super) struct Line<'a> {
-    role: &'a Role,
+    pub role: &'a Role,
     cursors: Cursors<'a>,
     /// The runs that were served early.
     served: BTreeSet<(JobId, Index)>,
@@ -76,65 +69,24 @@ pub(super) struct Line<'a> {
     /// The claimants, and the senior job, that have not been served yet.
     claimants: BTreeSet<JobId>,
     senior: Option<JobId>,
-    rejected: Vec<Rejected>,
-    /// The shapes of the runs that have booked room, and the numbers of batch runs and instances.
-    shapes: BTreeSet<Shape<'a>>,
+    /// The numbers of bookings: for each shape, for batch runs and instances, and the firm ones.
+    shapes: BTreeMap<Shape<'a>, usize>,
     bookings: [usize; 2],
+    firm: usize,
+    /// The shapes and lengths that have found no booking.
+    unbooked: BTreeMap<(Shape<'a>, Option<DurationMs>), Unbooked>,
     looks: usize,
     /// Without backfill: the priority of the run that waits for the last agent with room.
     stopped_by: Option<i32>,
 }
 
-/// The lines of all roles.
-pub(super) struct Lines<'a>(Vec<Line<'a>>);
-
-impl<'a> Lines<'a> {
-    pub fn new(round: &mut Round<'a>, roles: &'a BTreeSet<Role>) -> Self {
-        Self(roles.iter().map(|role| Line::new(round, role)).collect())
-    }
-
-    /// Returns the line whose next run is served now. Jobs for which room is being freed go first,
-    /// then the runs ahead of such jobs, then guarantees, the senior job, and the lowest share.
-    pub fn next(&mut self, round: &Round<'a>) -> Option<&mut Line<'a>> {
-        if let [only] = &self.0[..] {
-            let is_open = !only.cursors.is_empty();
-            return self.0.first_mut().filter(|_| is_open);
-        }
-        let accounts = &round.accounts;
-        let shares = round.with_bookings.as_ref().unwrap_or(accounts);
-        let has_guarantees = accounts.guaranteed().next().is_some();
-        let ranked = self.0.iter_mut().filter_map(|line| {
-            let ((_, key), head) = line.cursors.first_key_value()?;
-            let spec = head.job.target(head.index).0;
-            let is_owed = has_guarantees && accounts.is_owed(line.role, &task::demand(spec));
-            let is_claimant = line.claimants.contains(&head.job.id);
-            let rank = (
-                !is_claimant,
-                line.claimants.is_empty(),
-                !is_owed,
-                line.senior.is_none(),
-            );
-            Some((rank, (key.priority, key.job), line))
-        });
-        let first = ranked.min_by(|one, other| {
-            let by_share = || shares.order(one.2.role, other.2.role);
-            (one.0.cmp(&other.0).then_with(by_share)).then(one.1.cmp(&other.1))
-        });
-        first.map(|(.., line)| line)
-    }
-
-    /// Lets the runs continue that could only borrow.
-    pub fn resume_borrowers(&mut self) {
-        for line in &mut self.0 {
-            line.cursors = std::mem::take(&mut line.borrowers);
-            // These runs may be ahead of those that were rejected.
-            line.rejected.clear();
-            line.stopped_by = None;
-        }
-    }
-}
-
 impl<'a> Cursor<'a> {
+    /// Returns whether the run is like an earlier one that could not start.
+    fn is_stuck(&self) -> bool {
+        self.stuck
+            .is_some_and(|id| self.end_of_class.is_some() || id == self.job.id)
+    }
+
     /// Moves to the next run of the job, or else of the next job. Returns false at the end.
     fn advance(&mut self, jobs: &'a Jobs, role: &'a str) -> bool {
         loop {
@@ -151,7 +103,7 @@ impl<'a> Cursor<'a> {
 }
 
 impl<'a> Line<'a> {
-    fn new(round: &mut Round<'a>, role: &'a Role) -> Self {
+    pub fn new(round: &mut Round<'a>, role: &'a Role, services: BTreeSet<JobId>) -> Self {
         let (jobs, order) = (round.jobs, round.jobs.rules().order);
         let is_here = |id: &JobId| {
             let job = jobs.jobs.get(id).filter(|_| jobs.queue.has_ready(*id));
@@ -170,8 +122,9 @@ impl<'a> Line<'a> {
                 .filter(is_here)
                 .collect(),
             senior: jobs.queue.backfill_memory.senior().filter(is_here),
-            rejected: Vec::new(),
-            shapes: BTreeSet::new(),
+            shapes: BTreeMap::new(),
+            firm: 0,
+            unbooked: BTreeMap::new(),
             bookings: [0; 2],
             looks: 0,
             stopped_by: None,
@@ -180,7 +133,8 @@ impl<'a> Line<'a> {
             for job in line.claimants.clone().iter().map(|id| &jobs.jobs[id]) {
                 let cursor = Box::new(Cursor {
                     jobs: Box::new(std::iter::empty()),
-                    is_class: true,
+                    end_of_class: None,
+                    stuck: None,
                     is_early: true,
                     job,
                     runs: Box::new(jobs.startable(job, role)),
@@ -189,16 +143,18 @@ impl<'a> Line<'a> {
                 line.push_next(round, cursor);
             }
         }
-        for job in jobs.ready_services() {
-            line.add(round, Box::new([job.id].into_iter()), false);
+        for id in services {
+            line.add(round, Box::new([id].into_iter()), None);
         }
         for batch in jobs.queue.batch_in(role, &jobs.roles) {
             let classes = batch.classes.iter();
             if classes.len() <= CLASSES_MAX.max(batch.lanes.of(order).count()) {
-                classes.for_each(|it| line.add(round, Box::new(it.iter().copied()), true));
+                classes.for_each(|it| {
+                    line.add(round, Box::new(it.iter().copied()), it.last().copied());
+                });
             } else {
                 let lanes = batch.lanes.of(order);
-                lanes.for_each(|lane| line.add(round, Box::new(lane), false));
+                lanes.for_each(|lane| line.add(round, Box::new(lane), None));
             }
         }
         line
@@ -208,13 +164,15 @@ impl<'a> Line<'a> {
         &mut self,
         round: &mut Round<'a>,
         mut ids: Box<dyn Iterator<Item = JobId> + 'a>,
-        is_class: bool,
+        end_of_class: Option<JobId>,
     ) {
+        round.effort.add(2);
         let (jobs, role) = (round.jobs, self.role);
         if let Some(job) = ids.next().map(|id| &jobs.jobs[&id]) {
             let cursor = Box::new(Cursor {
                 jobs: ids,
-                is_class,
+                end_of_class,
+                stuck: None,
                 is_early: false,
                 job,
                 runs: Box::new(jobs.startable(job, role)),
@@ -225,10 +183,44 @@ impl<'a> Line<'a> {
     }
 
     fn push_next(&mut self, round: &mut Round<'a>, mut cursor: Box<Cursor<'a>>) {
-        if cursor.advance(round.jobs, self.role) {
+        let (job, has_next) = (cursor.job.id, cursor.advance(round.jobs, self.role));
+        // A service may have further instances in another role.
+        let has_one_role = || cursor.job.specs().all(|it| it.role == cursor.job.spec.role);
+        if !cursor.is_early && (cursor.job.id != job || (!has_next && has_one_role())) {
+            round.remainder.served.insert(job);
+        }
+        if has_next {
             let key = round.keys.of(cursor.job, cursor.index);
             self.cursors.insert((!cursor.is_early, key), cursor);
         }
+    }
+
+    /// Returns `None` if the line is empty. Jobs for which room is being freed go first, then the
+    /// runs ahead of such jobs, then guarantees, and then the senior job.
+    pub fn precedence(&self, round: &Round<'a>) -> Option<Precedence> {
+        let ((_, key), head) = self.cursors.first_key_value()?;
+        let demand = || task::demand(head.job.target(head.index).0);
+        let is_owed = round.has_guarantees && round.accounts.is_owed(self.role, &demand());
+        let rank = [
+            !self.claimants.contains(&head.job.id),
+            self.claimants.is_empty(),
+            !is_owed,
+            self.senior.is_none(),
+        ];
+        let tie = (key.priority, key.job);
+        Some(Precedence { rank, tie })
+    }
+
+    /// Returns false if the first run certainly cannot start.
+    pub fn may_start(&self, round: &mut Round<'a>) -> bool {
+        self.cursors.first_key_value().is_some_and(|(_, head)| {
+            !head.is_stuck() && (self.may_evict(round, head.job) || round.may_fit(head.job))
+        })
+    }
+
+    pub fn resume_borrowers(&mut self) {
+        self.cursors = std::mem::take(&mut self.borrowers);
+        self.stopped_by = None;
     }
 
     /// Serves the first run of the line.
@@ -236,6 +228,7 @@ impl<'a> Line<'a> {
         let Some(((is_late, key), mut cursor)) = self.cursors.pop_first() else {
             return;
         };
+        round.effort.add(1);
         let (job, current) = (cursor.job, round.keys.of(cursor.job, cursor.index));
         if current != key {
             // The user's usage has grown since.
@@ -249,17 +242,27 @@ impl<'a> Line<'a> {
             self.push_next(round, cursor);
             return self.pass(job);
         }
-        let Some(verdict) = self.judge(round, (job, cursor.index, key), may_borrow) else {
+        let Some(verdict) = self.judge(round, &cursor, key, may_borrow) else {
             self.senior.take_if(|id| *id == job.id);
             return;
         };
-        let is_forecast = round.forecast.is_some();
-        let has_room = verdict == Verdict::Placed || (verdict == Verdict::Booked && is_forecast);
+        if matches!(verdict, Verdict::Booked | Verdict::Waits) {
+            round.has_waiting = true;
+            if !job.is_service() {
+                cursor.stuck = Some(job.id);
+                round
+                    .remainder
+                    .served
+                    .insert(cursor.end_of_class.unwrap_or(job.id));
+                self.claimants.remove(&job.id);
+            }
+        }
+        let has_room = matches!(verdict, Verdict::Placed | Verdict::Booked);
         if verdict == Verdict::Borrows {
             self.borrowers.insert((is_late, key), cursor);
         } else if has_room || round.jobs.pin(job, cursor.index).is_some() {
             self.push_next(round, cursor);
-        } else if !cursor.is_class {
+        } else if cursor.end_of_class.is_none() {
             // Of a job's other runs, only instances of another version or on their own agent can
             // fit.
             let (jobs, version) = (round.jobs, job.target(cursor.index).1);
@@ -300,72 +303,114 @@ impl<'a> Line<'a> {
     fn judge(
         &mut self,
         round: &mut Round<'a>,
-        run: (&'a Job, Index, Key),
+        cursor: &Cursor<'a>,
+        key: Key,
         may_borrow: bool,
     ) -> Option<Verdict> {
+        let (job, index) = (cursor.job, cursor.index);
+        let (run, is_hopeless) = ((job, index, key), self.is_hopeless(round, job));
+        self.looks += usize::from(is_hopeless);
+        if is_hopeless && (self.looks > LOOKS_MAX || round.is_over_budget(job)) {
+            return None;
+        }
+        // Where no job can start, the plan matters only to readers, to frameworks and to the order
+        // of the roles.
+        if is_hopeless && round.forecast.is_none() {
+            let weight = self.weight(round, job, index);
+            if !round.concerns_frameworks(self.role, (job, index), weight) {
+                let has_frameworks = !round.jobs.hosts.supply.frameworks.is_empty();
+                let continues = self.seeks_first(round, job, index)
+                    || (has_frameworks && weight == Weight::Follows);
+                return continues.then_some(Verdict::Waits);
+            }
+        }
+        let has_no_room = round.has_waiting && !self.may_evict(round, job) && !round.may_fit(job);
+        let is_ordinary = !job.is_service() && !self.claimants.contains(&job.id);
+        let rejection = (is_ordinary && !has_no_room).then(|| round.rejection(self.role, job));
+        let obstacle = rejection.flatten().map(|it| it.first.clone());
+        if !(is_hopeless || has_no_room || cursor.is_stuck() || obstacle.is_some()) {
+            return Some(round.decide(self, run, Attempt::Start { may_borrow }));
+        }
+        if !self.may_book(round, run) {
+            return Some(Verdict::Waits);
+        }
+        Some(round.decide(self, run, Attempt::Book(obstacle.flatten())))
+    }
+
+    /// Nominates a run as the first of the plan, without a booking. Returns whether a later run
+    /// has to be tried.
+    fn seeks_first(&self, round: &mut Round<'a>, job: &'a Job, index: Index) -> bool {
+        if round.first.is_some() || !(round.has_rival_roles || self.senior.is_some()) {
+            return false;
+        }
+        let need = Need::new(round.jobs, job, index);
+        if round.could_book(&need) {
+            round.nominate(&need);
+        }
+        round.first.is_none()
+    }
+
+    fn weight(&self, round: &Round<'a>, job: &'a Job, index: Index) -> Weight {
+        match self.shapes.contains_key(&round.shape(job, index)) {
+            true => Weight::Follows,
+            false if job.is_service() || self.firm < FIRM_SHAPES => Weight::Firm,
+            false => Weight::Leads,
+        }
+    }
+
+    /// Returns whether the plan may have a place for a run. One that is cut off is entered as such.
+    fn may_book(&self, round: &mut Round<'a>, run: (&'a Job, Index, Key)) -> bool {
         let (job, index, _) = run;
-        let (is_forecast, is_hopeless) = (round.forecast.is_some(), self.is_hopeless(round, job));
-        self.looks += usize::from(is_forecast || is_hopeless);
-        let is_full = self.is_full(round, job) || self.looks > LOOKS_MAX;
-        if is_full && (is_forecast || is_hopeless) {
-            return None;
-        }
-        // Where no job can start, the backfill plan matters only to frameworks and to the order of
-        // the roles.
-        if is_hopeless && !is_forecast && !round.concerns_frameworks(self.role, (job, index)) {
-            let is_needed = round.has_rival_roles || self.senior.is_some();
-            if round.decisions.backfill_update.senior.is_some() || !is_needed {
-                return None;
-            }
-            if !round.could_book(job, index) {
-                return Some(Verdict::Waits);
-            }
-            round.decisions.backfill_update.senior = Some(job.id);
-            return None;
-        }
-        // A forecast repeats the search, to learn what is in the way.
-        let is_rejected = self
-            .rejection(round, job)
-            .is_some_and(|it| !is_forecast || it.first.is_none());
-        Some(match is_hopeless || is_rejected {
-            true if self.may_book(round, job, index) => round.decide(self, run, Attempt::Book),
-            true => Verdict::Waits,
-            false => round.decide(self, run, Attempt::Start { may_borrow }),
-        })
-    }
-
-    fn is_full(&self, round: &Round<'a>, job: &Job) -> bool {
-        let kind = usize::from(job.is_service());
-        match round.forecast {
-            Some(_) => self.bookings.iter().sum::<usize>() >= FORECAST_DEPTH,
-            None => self.bookings[kind] >= BOOKINGS_MAX[kind],
-        }
-    }
-
-    fn may_book(&self, round: &Round<'a>, job: &'a Job, index: Index) -> bool {
         // An instance that is being replaced still runs, and the update can stop it to make room.
-        let is_replacement = job
-            .runs
-            .get(index.position())
-            .is_some_and(|it| !it.previous.is_empty());
-        !is_replacement
-            && !self.is_full(round, job)
-            && (round.forecast.is_some() || !self.shapes.contains(&round.shape(job, index)))
+        if (job.runs.get(index.position())).is_some_and(|it| !it.previous.is_empty()) {
+            return false;
+        }
+        let (shape, kind) = (round.shape(job, index), usize::from(job.is_service()));
+        let is_rare = self.shapes.get(&shape).is_none_or(|it| *it < SHAPE_DEPTH);
+        let depth = DEPTHS[kind] * if is_rare { 2 } else { 1 };
+        let is_full = self.bookings[kind] >= depth || round.is_over_budget(job);
+        let span = round.jobs.queue.estimates.length(job).span();
+        let known = self.unbooked.get(&(shape, span)).copied();
+        let cause = known.or(is_full.then_some(Unbooked::CutOff));
+        if cause == Some(Unbooked::CutOff) {
+            round.leave_unplanned(self.role, run);
+        }
+        cause.is_none()
     }
 
     /// Books room for a run that cannot start, unless it is too far back in the line.
     pub fn book(
         &mut self,
         round: &mut Round<'a>,
-        search: &Search<'a>,
+        search: &mut Search<'a>,
         purpose: Purpose,
     ) -> Verdict {
         let (job, index) = (search.need.job, search.need.index);
-        if !self.may_book(round, job, index) || !round.book(search, purpose) {
+        let run = (job, index, search.party.key);
+        if !self.may_book(round, run) {
             return Verdict::Waits;
         }
-        self.shapes.insert(round.shape(job, index));
+        let (shape, weight) = (round.shape(job, index), self.weight(round, job, index));
+        let before = round.effort.steps();
+        let booked = round.book(search, purpose, weight);
+        round.spent_on_bookings += round.effort.steps() - before;
+        match booked {
+            Ok(agents) if search.need.spec.one_per_agent => {
+                (agents.into_iter()).for_each(|(host, _)| search.need.count(host.id, Some(host)));
+            }
+            Ok(_) => {}
+            Err(cause) => {
+                self.unbooked
+                    .insert((shape, search.party.length.span()), cause);
+                if cause == Unbooked::CutOff {
+                    round.leave_unplanned(self.role, run);
+                }
+                return Verdict::Waits;
+            }
+        }
+        *self.shapes.entry(shape).or_default() += 1;
         self.bookings[usize::from(job.is_service())] += 1;
+        self.firm += usize::from(weight == Weight::Firm && !job.is_service());
         if self.stopped_by.is_none() && self.has_no_open_agent(round) {
             self.stopped_by = Some(search.need.spec.priority);
         }
@@ -401,38 +446,9 @@ impl<'a> Line<'a> {
         let is_stopped = self.stopped_by.is_some_and(|priority| {
             !job.is_service() && lowest.is_none_or(|lowest| lowest >= priority)
         });
-        // A forecast continues, to learn what is in the way.
-        let is_stopped = is_stopped && round.forecast.is_none();
-        (is_stopped || round.nodes.next_roomy(&mut 0).is_none()) && !self.may_evict(round, job)
-    }
-
-    /// If a job is certain not to fit because an easier one did not, returns what stopped that one.
-    fn rejection(&self, round: &Round<'_>, job: &Job) -> Option<&Barrier> {
-        if self.rejected.is_empty() || job.is_service() || self.claimants.contains(&job.id) {
-            return None;
-        }
-        let (demand, length) = (
-            task::demand(&job.spec),
-            round.jobs.queue.estimates.length(job),
-        );
-        let kind = kind(round, self.role, job, &demand);
-        let easier = self
-            .rejected
-            .iter()
-            .filter(|it| it.kind == kind && demand.contains(&it.demand));
-        easier
-            .map(|it| &it.barrier)
-            .find(|barrier| round.stops(barrier, length))
-    }
-
-    pub fn note_rejected(&mut self, round: &Round<'a>, search: &Search<'a>) {
-        let need = &search.need;
-        if !need.is_constrained() && !need.spec.gang && self.rejected.len() < REJECTED_MAX {
-            self.rejected.push(Rejected {
-                demand: need.demand.clone(),
-                kind: kind(round, self.role, need.job, &need.demand),
-                barrier: search.barrier.borrow().clone(),
-            });
-        }
+        // Other roles may still start, so they need the rest of this role's plan. A forecast
+        // continues too, to learn what is in the way.
+        let is_stopped = is_stopped && !round.has_rival_roles && round.forecast.is_none();
+        (is_stopped || round.is_spent()) && !self.may_evict(round, job)
     }
 }

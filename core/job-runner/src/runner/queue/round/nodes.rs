@@ -5,11 +5,17 @@ use std::ops::Index;
 
 use caprock_allocator::{Accounts, Holder, Vacancy};
 use caprock_leader::Stock;
-use caprock_model::{Name, Quantities, Resources, Role, Scalar};
+use caprock_model::{AgentId, Name, Quantities, Resources, Role, Scalar};
 
+use super::amounts::Amounts;
+use super::effort::Effort;
+use super::partitions::Partitions;
 use crate::cluster::Host;
 use crate::runner::Jobs;
 use crate::runner::queue::need::Need;
+
+/// A round looks up the agents for constraints once it has tested this many in vain.
+const MISSES_MAX: usize = 256;
 
 /// An agent, with the decisions of the round so far. All resources are in unallocated form.
 #[derive(Clone, Debug)]
@@ -25,6 +31,8 @@ pub(super) struct Node<'a> {
     /// The share of its most used resource.
     pub load: f64,
     pub has_gpus: bool,
+    /// What [`Node::at_most`] returns for each resource.
+    most: Amounts,
 }
 
 impl<'a> Node<'a> {
@@ -39,6 +47,7 @@ impl<'a> Node<'a> {
             leaving: Resources::new(),
             promised: Resources::new(),
             load: 0.0,
+            most: Amounts::default(),
             has_gpus: !host.stock.total.gpus().is_zero(),
         };
         node.measure();
@@ -51,6 +60,7 @@ impl<'a> Node<'a> {
             .iter()
             .map(|(name, total)| total.minus_clamped(self.unused(name)).share_of(total));
         self.load = shares.fold(0.0, f64::max);
+        self.most = at_most(&self.vacancy, self.offers.iter().map(|(_, offer)| offer));
     }
 
     fn unused(&self, name: &Name) -> Scalar {
@@ -132,13 +142,22 @@ fn amount(resources: &Resources, name: &Name) -> Scalar {
     named.map(|entry| entry.amount().count()).sum()
 }
 
-/// The same test as [`Node::may_have`], for an agent that the round has not touched.
-fn may_have(stock: &Stock, wanted: &Quantities) -> bool {
-    wanted.iter().all(|(name, wanted)| {
-        let offered = stock.offers.iter().map(|it| amount(&it.resources, name));
-        let lent = stock.vacancy.lending.oversubscribed.of(name);
-        amount(&stock.vacancy.unused, name) + lent + offered.sum() >= wanted
-    })
+fn at_most<'r>(vacancy: &Vacancy, offers: impl Iterator<Item = &'r Resources>) -> Amounts {
+    let lent = Amounts::of(&vacancy.lending.oversubscribed);
+    Amounts::sum(&vacancy.unused) + Amounts::sum(offers.flatten()) + lent
+}
+
+/// The same as [`Node::at_most`], for an agent that the round has not touched.
+fn at_most_on(stock: &Stock) -> Amounts {
+    at_most(&stock.vacancy, stock.offers.iter().map(|it| &it.resources))
+}
+
+/// A usable agent. It has its node once a run might fit on it.
+#[derive(Clone, Copy)]
+struct Slot<'a> {
+    host: Host<'a>,
+    at_most: Amounts,
+    node: Option<usize>,
 }
 
 /// The usable agents. A node is known by its position.
@@ -147,12 +166,17 @@ pub(super) struct Nodes<'a> {
     nodes: Vec<Node<'a>>,
     by_id: BTreeMap<&'a str, usize>,
     /// Amounts that every ready run needs.
-    pub smallest: Quantities,
-    /// The agents that had those amounts, of which the first `filled` no longer have them. Each has
-    /// its node once a run might fit on it.
-    roomy: Vec<(Host<'a>, Option<usize>)>,
+    smallest: Amounts,
+    /// The agents that have been read, of which the first `filled` do not have those amounts.
+    slots: Vec<Slot<'a>>,
     filled: usize,
-    /// The agents that have not been examined for `roomy`.
+    pub partitions: Partitions<'a>,
+    /// The agents that failed a constraint; `None` if the positions are not those of `partitions`.
+    misses: Option<usize>,
+    /// For constraints and a demand, the position before which no agent has room.
+    first_fits: BTreeMap<(&'a [String], Amounts), usize>,
+    effort: Effort,
+    /// The agents that have not been read.
     rest: Box<dyn Iterator<Item = Host<'a>> + 'a>,
     /// Whether a framework waits for one of the nodes.
     has_turns: bool,
@@ -169,13 +193,17 @@ impl<'a> Index<usize> for Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub fn new(jobs: &'a Jobs) -> Self {
+    pub fn new(jobs: &'a Jobs, effort: &Effort) -> Self {
         Self {
             jobs,
             nodes: Vec::new(),
             by_id: BTreeMap::new(),
-            smallest: jobs.queue.smallest_demand(jobs.ready_services()),
-            roomy: Vec::new(),
+            smallest: Amounts::of(&jobs.queue.smallest_demand(jobs.ready_services())),
+            slots: Vec::new(),
+            partitions: Partitions::new(&jobs.hosts, effort.clone()),
+            misses: Some(0),
+            first_fits: BTreeMap::new(),
+            effort: effort.clone(),
             filled: 0,
             rest: Box::new(jobs.hosts.iter().filter(|host| host.is_usable())),
             has_turns: false,
@@ -183,8 +211,16 @@ impl<'a> Nodes<'a> {
         }
     }
 
+    /// Lets searches see only these agents. Call it before the first one.
+    pub fn restrict_to(&mut self, agents: &'a [AgentId]) {
+        let hosts = &self.jobs.hosts;
+        let hosts = agents.iter().filter_map(|id| hosts.get(id));
+        (self.rest, self.misses) = (Box::new(hosts.filter(|it| it.is_usable())), None);
+    }
+
     fn add(&mut self, host: Host<'a>) -> usize {
         *self.by_id.entry(host.id.as_str()).or_insert_with(|| {
+            self.effort.add(2);
             self.has_turns |= host.stock.turn.is_some();
             self.nodes.push(Node::new(host));
             self.nodes.len() - 1
@@ -200,6 +236,8 @@ impl<'a> Nodes<'a> {
     /// Returns the nodes that pass a filter, in the order of their IDs.
     pub fn all(&mut self, only: Option<&str>, keep: impl Fn(Host<'a>) -> bool) -> Vec<usize> {
         let hosts = &self.jobs.hosts;
+        let count = only.map_or(hosts.supply.agents.size(), |_| 1);
+        self.effort.add_each(count, 4);
         let others = hosts.iter().take_while(|_| only.is_none());
         let all = only.and_then(|id| hosts.get(id)).into_iter().chain(others);
         all.filter(|host| host.is_usable() && keep(*host))
@@ -210,39 +248,80 @@ impl<'a> Nodes<'a> {
     /// Returns the first node from a position on that may have room for any run, and moves the
     /// position past it.
     pub fn next_roomy(&mut self, position: &mut usize) -> Option<usize> {
-        self.next(position, |_| true)
+        let is_from_start = *position <= self.filled && self.journal.is_none();
+        let found = self.seek(*position, &[], self.smallest, |_| true);
+        if is_from_start {
+            self.filled = found.unwrap_or(self.slots.len());
+        }
+        self.visit(found, position)
     }
 
-    /// Does the same, but builds no node for an agent that a run cannot use or that lacks room.
-    pub fn next_for(&mut self, position: &mut usize, need: &Need<'_>) -> Option<usize> {
-        self.next(position, |host| {
-            may_have(host.stock, &need.demand) && need.suits(host)
-        })
+    /// Does the same for the agents that one run can use.
+    pub fn next_for(&mut self, position: &mut usize, need: &Need<'a>) -> Option<usize> {
+        let (constraints, demand) = (&need.spec.constraints, Amounts::of(&need.demand));
+        let found = self.seek(*position, constraints, demand, |host| need.suits(host));
+        self.visit(found, position)
     }
 
-    fn next(
+    fn visit(&mut self, found: Option<usize>, position: &mut usize) -> Option<usize> {
+        *position = found.map_or(usize::MAX, |at| at + 1);
+        let Slot { host, node, .. } = self.slots[found?];
+        let node = node.unwrap_or_else(|| self.add(host));
+        self.slots[found?].node = Some(node);
+        Some(node)
+    }
+
+    /// Returns false if no agent with these constraints has these amounts. No trial may be open.
+    pub fn may_fit(&mut self, constraints: &'a [String], demand: Amounts) -> bool {
+        let from = self.first_fits.get(&(constraints, demand)).copied();
+        self.misses = self.misses.map(|_| MISSES_MAX);
+        let found = self.seek(from.unwrap_or(0), constraints, demand, |_| true);
+        (self.first_fits).insert((constraints, demand), found.unwrap_or(usize::MAX));
+        found.is_some()
+    }
+
+    /// Returns false if an agent certainly lacks these amounts.
+    pub fn may_have_on(&self, host: Host<'_>, demand: Amounts) -> bool {
+        self.effort.add_each(1, 4);
+        let node = || self.by_id.get(host.id.as_str());
+        at_most_on(host.stock).covers(demand)
+            && node().is_none_or(|it| self[*it].most.covers(demand))
+    }
+
+    /// Returns the position of the first suitable agent from `from` on that may have some amounts.
+    fn seek(
         &mut self,
-        position: &mut usize,
-        is_useful: impl Fn(Host<'_>) -> bool,
+        from: usize,
+        constraints: &'a [String],
+        demand: Amounts,
+        suits: impl Fn(Host<'_>) -> bool,
     ) -> Option<usize> {
-        *position = self.filled.max(*position);
+        let from = Some(from.max(self.filled)).filter(|it| *it < usize::MAX)?;
+        let is_indexed = !constraints.is_empty() && self.misses >= Some(MISSES_MAX);
+        let members = is_indexed.then(|| self.partitions.positions(constraints));
+        let mut next = (members.as_ref()).map_or(from, |it| it.partition_point(|at| *at < from));
         loop {
-            if *position == self.roomy.len() {
-                let host = self.rest.find(|it| may_have(it.stock, &self.smallest))?;
-                self.roomy.push((host, None));
+            let at = (members.as_ref()).map_or(Some(next), |it| it.get(next).copied())?;
+            next += 1;
+            while self.slots.len() <= at {
+                let host = self.rest.next()?;
+                let (at_most, node) = (at_most_on(host.stock), None);
+                self.slots.push(Slot {
+                    host,
+                    at_most,
+                    node,
+                });
+                self.effort.add_each(1, 4);
             }
-            let (host, node) = self.roomy[*position];
-            *position += 1;
-            if node.is_none() && !is_useful(host) {
-                continue;
-            }
-            let node = node.unwrap_or_else(|| self.add(host));
-            self.roomy[*position - 1].1 = Some(node);
-            if self.nodes[node].may_have(&self.smallest) {
-                return Some(node);
-            }
-            if *position == self.filled + 1 && self.journal.is_none() {
-                self.filled += 1;
+            self.effort.add_each(1, 100);
+            let slot = &self.slots[at];
+            let most = slot.node.map_or(slot.at_most, |it| self.nodes[it].most);
+            if most.covers(demand) {
+                self.effort.add_each(1, 4);
+                if suits(slot.host) {
+                    return Some(at);
+                }
+                self.misses = self.misses.map(|it| it + 1);
             }
         }
     }

@@ -8,6 +8,7 @@ use super::Round;
 use super::amounts::{Amounts, UNLIMITED};
 use super::backfill::{Entry, NEVER, Party, Pool, Standing, UNKNOWN, charged};
 use super::ends::{Basis, Holding, guess};
+use super::search::Search;
 use crate::cluster::Host;
 use crate::runner::Obstacle;
 use crate::runner::queue::need::{Form, Need};
@@ -32,6 +33,19 @@ pub(super) struct Ask<'s, 'a> {
     /// It is `Borrowed` if quota allows the run nothing else.
     pub form: Form,
     pub not_before: Millis,
+}
+
+impl<'s, 'a> Ask<'s, 'a> {
+    pub fn of(search: &'s Search<'a>, not_before: Millis) -> Self {
+        Self {
+            need: &search.need,
+            party: &search.party,
+            demand: Amounts::of(&search.need.demand),
+            offers: None,
+            form: Form::Regular,
+            not_before,
+        }
+    }
 }
 
 /// A change of the free amounts.
@@ -88,6 +102,18 @@ impl Profile {
     pub fn at(&self, time: Millis) -> Amounts {
         let steps = self.steps.iter().take_while(|step| step.at <= time);
         steps.fold(self.free, |free, step| free + step.change)
+    }
+
+    /// Returns the free amounts now, and from each change on. All unknown times count as one.
+    pub fn levels(&self, now: Millis) -> Vec<(Millis, Amounts)> {
+        let (mut levels, mut free) = (vec![(now, self.free)], self.free);
+        for step in &self.steps {
+            let at = step.at.clamp(now + DurationMs(1), UNKNOWN);
+            free += step.change;
+            levels.pop_if(|(last, _)| *last == at);
+            levels.push((at, free));
+        }
+        levels
     }
 
     /// Returns what the tasks of jobs give back until a time.
@@ -168,7 +194,7 @@ impl<'a> Round<'a> {
 
     /// Returns what will be free for a run on an agent, or `None` if it cannot use the agent.
     pub(super) fn profile(&self, ask: &Ask<'_, 'a>, host: Host<'a>) -> Option<Profile> {
-        self.examinations.set(self.examinations.get() + 1);
+        self.effort.add(1);
         let (need, lends) = (ask.need, host.stock.vacancy.lending.lends_idle);
         let is_suitable =
             need.suits(host) && need.is_apart(host) && (lends || ask.form == Form::Regular);
@@ -231,6 +257,7 @@ impl<'a> Round<'a> {
                 profile.step(until, entry.amounts, cause);
             }
         }
+        self.effort.add_each(profile.steps.len(), 8);
         profile.steps.sort_by_key(|step| step.at);
     }
 
@@ -319,8 +346,8 @@ impl<'a> Round<'a> {
         pools
     }
 
-    /// Returns the pools without the bookings. This examines every task, and a forecast asks
-    /// for each of its runs, so the result is kept until a task starts.
+    /// Returns the pools without the bookings. This examines every task, and each booking asks,
+    /// so the result is kept until a task starts.
     fn unbooked_pools(&mut self, run: &Party<'_>) -> Vec<(Pool, Profile)> {
         let standing = run.standing();
         if let Some(known) = self.known_pools.get(&standing) {
@@ -343,6 +370,7 @@ impl<'a> Round<'a> {
             .map(|it| (Pool::Limit(top.clone()), it));
         let headroom = self.headroom(run, &top).map(|it| (Pool::Headroom(top), it));
         let mut pools: Vec<_> = limit.into_iter().chain(headroom).collect();
+        self.effort.add_each(pools.len() * self.jobs.live.len(), 16);
         for (_, profile) in &mut pools {
             profile.steps.sort_by_key(|step| step.at);
         }

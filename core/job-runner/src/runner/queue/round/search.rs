@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::{Holder, cap_unreserved};
 use caprock_jobs::Index;
-use caprock_model::{Name, Resources, Role, Scalar};
+use caprock_model::{Name, Quantities, Resource, Resources, Role, Scalar};
 
 use super::backfill::{Barrier, Party, charged};
 use super::keys::Key;
@@ -18,6 +18,7 @@ use super::victims::Options;
 use super::{Round, Start, Verdict};
 use crate::cluster::Host;
 use crate::faults::{self, Fault};
+use crate::runner::Booking;
 use crate::runner::queue::need::{Allotment, Form, Need, Penalty};
 use crate::task;
 
@@ -97,15 +98,35 @@ impl<'a> Search<'a> {
     /// Continues with another run of the job.
     pub fn turn_to(&mut self, round: &Round<'a>, index: Index, key: Key) {
         self.need.turn_to(round.jobs, index);
-        let has_guarantee = !round.guarantee_of(&self.need.role).is_zero();
-        self.party.is_owed =
-            has_guarantee && round.is_within_guarantee(&self.need.role, &self.need.total());
         self.party.key = key;
-        self.yielding = round.accounts.yielding(&self.need.role, &self.need.demand);
+        self.trial.clear();
+        self.weigh(round);
         // Each of these runs has its own agent or its own size.
         if self.need.only.is_some() || self.need.spec.is_stateful() {
             self.candidates.clear();
             self.options = Options::default();
+        }
+    }
+
+    /// Sets the demand of a run that takes a whole agent.
+    pub fn resize(&mut self, round: &Round<'a>, demand: &Quantities) {
+        if self.need.resize(demand) {
+            self.candidates.clear();
+            self.options = Options::default();
+            self.weigh(round);
+        }
+    }
+
+    /// Finds out which precedence the run has at its size.
+    fn weigh(&mut self, round: &Round<'a>) {
+        let has_guarantee = !round.guarantee_of(&self.need.role).is_zero();
+        self.party.is_owed =
+            has_guarantee && round.is_within_guarantee(&self.need.role, &self.need.total());
+        self.yielding = round.accounts.yielding(&self.need.role, &self.need.demand);
+        if !round.accounts.holders().is_empty() {
+            round
+                .effort
+                .add_each(round.jobs.hosts.supply.roles.size(), 2);
         }
     }
 
@@ -174,6 +195,13 @@ impl<'a> Round<'a> {
             reach,
             roles,
         };
+        // Only reservations and loans are not charged, so no agent would do.
+        let mut allowed = terms.allowance.iter();
+        let is_short =
+            allowed.any(|(name, it)| *it < search.need.demand.of(name) && name.as_str() != "ports");
+        if is_short && form == Form::Regular && !self.has_reservations() {
+            return None;
+        }
         let (first, mut placed) = (search.need.index, Vec::new());
         for index in (first.0..).map(Index).take(search.need.tasks) {
             let (node, allotment) = self.choose(search, candidates, &terms, index)?;
@@ -238,6 +266,16 @@ impl<'a> Round<'a> {
             *allowed = left.min(*allowed);
         }
         allowance
+    }
+
+    pub(super) fn lacks_quota(&self, role: &Role, amounts: &Quantities) -> bool {
+        let shortages = self.accounts.shortages(role, amounts, &BTreeSet::new());
+        !shortages.is_empty()
+    }
+
+    pub(super) fn exceeds_limit(&self, role: &Role, amounts: &Quantities) -> bool {
+        let shortages = self.accounts.shortages(role, amounts, &BTreeSet::new());
+        shortages.iter().any(|it| it.is_limit)
     }
 
     /// Finds the best node on which one task fits. It drops the better ones, which did not fit.
@@ -331,6 +369,14 @@ impl<'a> Round<'a> {
         if terms.reach == Reach::Yielding && self.is_withheld(need, at) {
             return None;
         }
+        // Where the demand is all that the plan needs to know, asking it first saves the allotment.
+        self.effort.add(1);
+        let is_plain =
+            node.offers.is_empty() && node.host.stock.total.iter().all(Resource::is_unreserved);
+        if is_plain && !self.admits(search, (node.host, terms.form), self.now, None) {
+            return None;
+        }
+        self.effort.add(4);
         let booked_ports = self.booked_ports(&search.party, node.host, terms.form);
         let allot = |roles: &BTreeSet<Role>| {
             let mut room = need.room(&node.with_offers(roles), terms.form);
@@ -349,7 +395,8 @@ impl<'a> Round<'a> {
         let allotment =
             allot(&BTreeSet::new()).or_else(|| has_offers.then(|| allot(&terms.roles))?)?;
         let claimed = &allotment.claimed;
-        let is_allowed = self.admits(search, (node.host, terms.form), self.now, Some(claimed))
+        let is_allowed = (is_plain
+            || self.admits(search, (node.host, terms.form), self.now, Some(claimed)))
             && (self.owed.is_empty()
                 || self.leaves_guarantees(search, node.host, charged(claimed)));
         is_allowed.then_some(allotment)
@@ -390,6 +437,14 @@ impl<'a> Round<'a> {
             tasks.push((task.index, host.id.clone(), task.allotment));
         }
         self.started += tasks.len();
+        self.incumbent.take_if(|id| *id == need.job.id);
+        if let Some(forecast) = &mut self.forecast {
+            forecast.bookings.push(Booking {
+                job: need.job.id,
+                from: Some(self.now),
+                agents: tasks.iter().map(|it| (it.1.clone(), 1)).collect(),
+            });
+        }
         self.decisions.starts.push(Start {
             job: need.job.id,
             role: need.role.clone(),

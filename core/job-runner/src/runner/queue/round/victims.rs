@@ -91,6 +91,7 @@ impl<'a> Round<'a> {
         let jobs = self.jobs;
         let services = jobs.services.all(&jobs.jobs);
         let instances = services.flat_map(|job| job.live().map(move |it| (job, it.index, it)));
+        self.effort.add(jobs.live.len());
         let mut staying: BTreeMap<usize, Resources> = BTreeMap::new();
         let mut victims: Vec<Victim<'a>> = Vec::new();
         for (job, index, live) in jobs.live.batch_tasks(&jobs.jobs).chain(instances) {
@@ -438,6 +439,7 @@ impl<'a> Round<'a> {
         at: usize,
     ) -> Option<(Choice, Vec<(usize, Ground)>)> {
         self.future.as_mut()?.examinations += 1;
+        self.effort.add(4);
         let (need, node, future) = (&search.need, &self.nodes[at], self.future.as_ref()?);
         let is_open = need.suits(node.host) && need.is_apart(node.host);
         let start = self.after_evictions(need.job);
