@@ -882,6 +882,32 @@ fn job_within_its_guarantee_passes_the_earlier_jobs_of_its_role() {
     }
 }
 
+/// The victims would otherwise have been evicted for a job that does not get their room.
+#[test]
+fn job_that_has_evicted_for_its_guarantee_goes_before_a_user_who_arrives_meanwhile() {
+    let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
+    let (order, backfill) = (Order::Fair, false);
+    rig.runner
+        .jobs
+        .set_rules(Rules { order, backfill })
+        .unwrap();
+    start(&mut rig, firm("a", 1, 2.0));
+    start(&mut rig, spot("b", 1, 2.0));
+    rig.guarantee("a", "cpus:4");
+    rig.submit(firm("a", 1, 2.0));
+    rig.run(1.0);
+    assert_eq!((cpus(&rig, "a"), stopped(&rig).len()), (2.0, 1));
+    let role = Some("a".to_owned());
+    start(
+        &mut rig,
+        Spec {
+            role,
+            ..firm("newcomer", 1, 2.0)
+        },
+    );
+    assert_eq!((cpus(&rig, "a"), cpus(&rig, "newcomer")), (4.0, 0.0));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 

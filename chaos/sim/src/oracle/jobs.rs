@@ -47,6 +47,7 @@ pub struct JobHistory {
     evictable: BTreeSet<JobId>,
     /// The names of the jobs that have launched a task on revocable resources.
     borrowers: BTreeSet<String>,
+    heirs: sharing::Heirs,
     /// The slots in which a process exited with status 0, with the job's name.
     succeeded: BTreeSet<(String, u32)>,
     /// The tasks whose process exited with status 0.

@@ -2,10 +2,12 @@
 //! has a running task, and usage is in the log. A task is evicted only with consent, and for a
 //! waiting job that has precedence and can run.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use caprock_job_runner::Jobs;
 use caprock_jobs::changes::{Change, JobChange};
 use caprock_jobs::view::{Detail, RunState, State};
-use caprock_jobs::{Order, Spec};
+use caprock_jobs::{JobId, Order, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{Millis, marks};
 use caprock_proto::mesos::v1::TaskInfo;
@@ -15,6 +17,32 @@ use super::{JOBS, parse};
 use crate::jobs::TOO_MANY_PORTS;
 use crate::lending::OWNER;
 use crate::world::World;
+
+/// The tasks that get the room which was freed for their role's guarantee. That room is booked
+/// against all jobs, also against those of a user who arrives while the victims exit.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Heirs {
+    /// The number of further tasks of each job for which its victims have made room.
+    room: BTreeMap<JobId, u32>,
+    tasks: BTreeSet<String>,
+}
+
+impl Heirs {
+    fn note_eviction(&mut self, victim: &Spec, (id, heir): (JobId, &Spec)) {
+        if heir.role.as_deref() == Some(OWNER) && victim.role != heir.role {
+            *self.room.entry(id).or_default() += victim.ports.div_ceil(heir.ports.max(1));
+        }
+    }
+
+    /// Returns whether a launch takes such room. A refused claim repeats its launches.
+    fn inherits(&mut self, task: &str) -> bool {
+        let room = parse(task).and_then(|(_, (id, _))| self.room.get_mut(&id));
+        if let Some(room) = room.filter(|it| **it > 0) {
+            *room -= u32::from(self.tasks.insert(task.to_owned()));
+        }
+        self.tasks.contains(task)
+    }
+}
 
 pub(super) fn details(jobs: &Jobs) -> Vec<Detail> {
     let all = jobs.list(true).into_iter();
@@ -73,12 +101,14 @@ impl World {
         let Some(jobs) = state.runner.as_ref().map(|runner| &runner.core.jobs) else {
             return;
         };
+        let mut heirs = std::mem::take(&mut self.oracles.jobs.heirs);
         let violation = changes.iter().find_map(|job| {
             let Change::Evicted { for_job, .. } = job.change else {
                 return None;
             };
             let victim = self.planned_job(&job.name)?;
             let waiting = jobs.detail(&for_job?.to_string()).ok()?;
+            heirs.note_eviction(victim, (waiting.summary.id, &waiting.spec));
             // The victim has none of these grounds against the waiting job at the same time.
             let is_owner = |job: &Spec| job.role.as_deref() == Some(OWNER);
             let is_final = !waiting.spec.preemptible
@@ -86,17 +116,20 @@ impl World {
             let has_precedence = victim.priority < waiting.spec.priority
                 || (is_owner(&waiting.spec) && !is_owner(victim))
                 || (self.oracles.jobs.borrowers.contains(&victim.name) && is_final);
+            // The room of a successor is freed while its predecessor still runs.
+            let needs_room = waiting.summary.tasks.waiting > 0 || waiting.spec.service.is_some();
             let flaw = if !victim.preemptible {
                 "without consent"
             } else if !has_precedence {
                 "without precedence, which could repeat indefinitely,"
-            } else if waiting.summary.tasks.waiting == 0 || waiting.spec.ports == TOO_MANY_PORTS {
+            } else if !needs_room || waiting.spec.ports == TOO_MANY_PORTS {
                 "without benefit"
             } else {
                 return None;
             };
             Some(format!("{} is evicted {flaw} for {waiting:?}", victim.name))
         });
+        self.oracles.jobs.heirs = heirs;
         if let Some(text) = violation {
             self.fail(JOBS, text);
         }
@@ -124,7 +157,8 @@ impl World {
         let regular = call
             .tasks()
             .filter(|task| task.resources.iter().all(|it| it.revocable.is_none()));
-        let mut regular = regular.map(|task| task.task_id.value.as_str());
+        let regular = regular.map(|task| task.task_id.value.as_str());
+        let mut regular = regular.filter(|task| !self.oracles.jobs.heirs.inherits(task));
         if let Some((task, job)) = regular.find_map(|it| Some((it, passed_over(&jobs, it)?))) {
             let name = &job.spec.name;
             self.fail(
@@ -147,5 +181,27 @@ pub(super) fn check_stored_usage(jobs: &Jobs, registry: &Registry) -> Result<(),
     match served.find(|job| !usage.contains_key(&job.user)) {
         Some(job) => Err(format!("the usage of {} is not in the log", job.user)),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_room_that_was_freed_for_a_guarantee_excuses_passing_a_new_user() {
+        let job = |role: &str| Spec {
+            role: Some(role.to_owned()),
+            ports: 10,
+            ..Spec::new("rival", "succeed")
+        };
+        let mut heirs = Heirs::default();
+        heirs.note_eviction(&job("other"), (JobId(1), &job(OWNER)));
+        heirs.note_eviction(&job(OWNER), (JobId(2), &job(OWNER)));
+        let tasks = ["rival.2.0.1", "rival.1.4.1", "rival.1.4.1", "rival.1.5.1"];
+        assert_eq!(
+            tasks.map(|it| heirs.inherits(it)),
+            [false, true, true, false]
+        );
     }
 }
