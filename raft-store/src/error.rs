@@ -68,6 +68,17 @@ pub enum OpenError {
         /// The newest format that this version reads.
         known: u32,
     },
+    /// The cluster has committed a log revision that this version lacks.
+    #[error(
+        "the data directory {} has log revision {found}, but this version supports revisions up \
+         to {known}; run the newer version again",
+        path.display()
+    )]
+    NewerRevision {
+        path: PathBuf,
+        found: u32,
+        known: u32,
+    },
     /// The directory belongs to another member.
     #[error(
         "the data directory {} belongs to member {found}, not to member {given}; use the \
@@ -250,6 +261,7 @@ impl OpenError {
             | Self::Locked { .. }
             | Self::ForeignFormat { .. }
             | Self::NewerFormat { .. }
+            | Self::NewerRevision { .. }
             | Self::OtherMember { .. }
             | Self::OtherCluster { .. }
             | Self::WipedMember { .. }
@@ -337,6 +349,16 @@ pub enum MemberError {
     LacksKey {
         member_id: MemberId,
         key: crate::MissingKey,
+    },
+    /// The member's version lacks the cluster's log revision.
+    #[error(
+        "member {member_id} runs an older release that supports log revisions up to {supported}, \
+         but the cluster has revision {needed}; upgrade it first"
+    )]
+    TooOld {
+        member_id: MemberId,
+        supported: u32,
+        needed: u32,
     },
     /// Another change is in progress.
     #[error("another membership change is in progress, and has to finish first")]

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context;
 use caprock_model::marks;
 use caprock_proto::caprock::raft as pb;
+use caprock_quorum::revision::Report;
 use openraft::errors::{InitializeError, RaftError};
 use pb::join_response::Verdict;
 
@@ -452,9 +453,8 @@ impl AdmitJoin for Node {
             .unwrap_or_default();
         // Older versions do not report their cluster, but their disk ID identifies it.
         if bound_disk.is_empty() || bound_disk == request.disk_id {
-            self.links
-                .revisions
-                .note(request.member_id, request.revision);
+            let report = Report::received(request.revision, request.supported_revision);
+            self.links.revisions.note(request.member_id, report);
         }
         pb::IdentifyResponse {
             member_id: self.id(),
@@ -470,7 +470,8 @@ impl AdmitJoin for Node {
             removed: cluster.used.contains(&request.member_id)
                 && !cluster.members.contains(&request.member_id),
             address: self.options.address.clone(),
-            revision: self.options.revision,
+            revision: self.options.revisions().allowed,
+            supported_revision: self.options.revision,
             acknowledged: self.integrity.rollback.acknowledged(),
             voted: self.integrity.rollback.voted(),
             entry_checksum,

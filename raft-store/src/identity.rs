@@ -13,8 +13,10 @@ use crate::db::{Db, META};
 use crate::faults::{self, Fault};
 use crate::{MemberId, OpenError, determinism};
 
-/// The format that this version writes, and the newest one that it reads.
+/// The format of snapshots, and of a directory without a committed log revision.
 pub(crate) const FORMAT: u32 = 1;
+/// The format of a directory with one. Releases up to 0.6.0 check only the format.
+const FORMAT_WITH_REVISION: u32 = 2;
 /// The epoch of a cluster that was just formed, and of one that an older version wrote.
 pub(crate) const FIRST_EPOCH: u64 = 1;
 const KEY: &[u8] = b"identity";
@@ -221,6 +223,11 @@ impl MemberIdentity {
         })
     }
 
+    /// Stores the committed log revision.
+    pub(crate) fn set_revision(&self, revision: u32) -> anyhow::Result<()> {
+        self.change(|value| raise_revision(value, revision))
+    }
+
     /// Marks this directory, so that it is rejected at the next start.
     pub(crate) fn set_loss(&self, loss: Loss) -> anyhow::Result<()> {
         self.change(|value| loss.mark_in(value))
@@ -265,6 +272,13 @@ impl MemberIdentity {
     }
 }
 
+/// Makes binaries without this log revision refuse the directory.
+pub(crate) fn raise_revision(value: &mut StoreIdentity, revision: u32) {
+    if revision > value.revision {
+        (value.format, value.revision) = (FORMAT_WITH_REVISION, revision);
+    }
+}
+
 /// Returns the epoch. Older versions stored none, so their formed clusters are in the first epoch.
 fn epoch_of(value: &StoreIdentity) -> u64 {
     let formed = !value.cluster_id.is_empty();
@@ -287,8 +301,8 @@ fn read(db: &Db) -> Result<Option<StoreIdentity>, OpenError> {
     let value = StoreIdentity::decode(bytes.as_slice())
         .context("its identity cannot be read")
         .map_err(unusable)?;
-    if value.format > FORMAT {
-        let (found, known) = (value.format, FORMAT);
+    if value.format > FORMAT_WITH_REVISION {
+        let (found, known) = (value.format, FORMAT_WITH_REVISION);
         return Err(OpenError::NewerFormat { path, found, known });
     }
     if value.format == 0 || value.disk_id.is_empty() {
@@ -406,12 +420,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let db = open(dir.path());
         let newer = StoreIdentity {
-            format: FORMAT + 1,
+            format: FORMAT_WITH_REVISION + 1,
             ..create(&db, 1).expect("a fresh directory")
         };
         store(&db, &newer).unwrap();
         let error = MemberIdentity::open(db, 1).unwrap_err();
-        assert!(error.to_string().contains("format 2"), "{error}");
+        assert!(error.to_string().contains("format 3"), "{error}");
     }
 
     #[test]

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::status::{Leadership, Role, Status};
-use crate::{Leader, ProposeError, epoch, formation};
+use crate::{Leader, ProposeError, epoch, formation, upgrade};
 
 /// How often a member without a working leader checks whether it has one again.
 const TICK: Duration = Duration::from_millis(20);
@@ -115,10 +115,12 @@ async fn prepare(node: &Node, term: u64) -> Result<bool, ProposeError> {
     if !Box::pin(epoch::admit_leader(node, first.is_some())).await {
         return Ok(false);
     }
+    let is_new_cluster = first.is_some();
     if let Some(command) = first {
         Box::pin(formation::wait_for_late_members(node)).await;
         Box::pin(node.propose(Some(term), command)).await?;
     }
+    Box::pin(upgrade::raise(node, term, is_new_cluster)).await?;
     node.published.set_caught_up_in(begun.elapsed());
     Ok(true)
 }

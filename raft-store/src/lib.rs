@@ -22,7 +22,7 @@
 //! |---|---|
 //! | state of `Node` | `lifecycle`, `published`, `storage`, `parts` |
 //! | membership | `identity`, `formation`, `membership`, `joint`, `removal`, `epoch` |
-//! | member addresses and log revisions | `peers`, `addresses`, `revisions` |
+//! | member addresses and log revisions | `peers`, `addresses`, `revisions`, `upgrade` |
 //! | leases and reads | `acks`, `lease`, `reads`, `read_rounds`, `heartbeat_pause`, `resignation` |
 //! | elections | `timeouts`, `contact`, `early_election`, `transfer` |
 //! | log and state | `log`, `state`, `snapshot`, `network`, `replication` |
@@ -110,9 +110,11 @@ mod tests;
 mod timeouts;
 mod transfer;
 mod types;
+mod upgrade;
 mod usable;
 
 pub use caprock_quorum::ReplicationState;
+pub use caprock_quorum::revision::LAST_UNCOMMITTED;
 pub use caprock_quorum::{Finding, HeldKeys, Key, KeyId, MemberId, MissingKey, Purpose, Remedy};
 pub use departure::{Departure, LastContact};
 pub use epoch::Witnesses;

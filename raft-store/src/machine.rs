@@ -35,6 +35,17 @@ pub trait StateMachine: Send + 'static {
         None
     }
 
+    /// Returns the log revision that the applied commands have committed, or 0.
+    fn revision(&self) -> u32 {
+        0
+    }
+
+    /// Returns the command that commits this log revision. The leader proposes it once every member
+    /// allows the revision.
+    fn raise_command(&self, _revision: u32) -> Option<Bytes> {
+        None
+    }
+
     /// Returns a cheap frozen view, which another thread writes while `apply` continues.
     fn freeze(&self) -> Box<dyn FrozenState>;
 
@@ -62,6 +73,8 @@ pub(crate) type AnyOutcome = Box<dyn Any + Send>;
 pub(crate) trait ErasedMachine: Send {
     fn apply(&mut self, batch: &[Committed]) -> Result<Vec<AnyOutcome>, ApplyError>;
     fn first_command(&self, cluster_id: &str) -> Option<Bytes>;
+    fn revision(&self) -> u32;
+    fn raise_command(&self, revision: u32) -> Option<Bytes>;
     fn freeze(&self) -> Box<dyn FrozenState>;
     fn restore(
         &mut self,
@@ -82,6 +95,14 @@ impl<S: StateMachine> ErasedMachine for Erased<S> {
 
     fn first_command(&self, cluster_id: &str) -> Option<Bytes> {
         self.0.first_command(cluster_id)
+    }
+
+    fn revision(&self) -> u32 {
+        self.0.revision()
+    }
+
+    fn raise_command(&self, revision: u32) -> Option<Bytes> {
+        self.0.raise_command(revision)
     }
 
     fn freeze(&self) -> Box<dyn FrozenState> {

@@ -12,7 +12,7 @@ use openraft::{BasicNode, ChangeMembers};
 use crate::faults::{self, Fault};
 use crate::node::Node;
 use crate::types::{Metrics, TypeConfig};
-use crate::{MemberError, MemberId, ReplicationState, compaction};
+use crate::{MemberError, MemberId, ReplicationState, compaction, upgrade};
 
 impl Node {
     /// Adds a learner. Its process may be started before or after this call.
@@ -50,6 +50,7 @@ impl Node {
                 "this id was used before, and ids are never reused; the next free id is {next}"
             ));
         }
+        Box::pin(upgrade::check_newcomer(self, member_id, &address)).await?;
         compaction::renew_for_new_member(self).await;
         let nodes = BTreeMap::from([(member_id, BasicNode::new(address))]);
         self.change_members(ChangeMembers::AddNodes(nodes)).await
@@ -75,6 +76,7 @@ impl Node {
         if !self.cluster.borrow().disks.contains_key(&member_id) {
             return refuse("it has not joined yet; start it if it is not running".to_owned());
         }
+        upgrade::check_member(self, member_id, self.links.revisions.of(member_id))?;
         if !force {
             // A caller that waits for the member repeats this, and a probe would write each time.
             self.check_learner(member_id, self.survey().as_ref(), Survey::check_log)?;

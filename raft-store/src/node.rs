@@ -377,15 +377,12 @@ impl Node {
         status
     }
 
-    /// Returns the lowest revision among the members. A member that has never been in contact is
-    /// ignored: this member queries all others at startup, and members that start later query this
-    /// one.
+    /// Returns the revision that a leader writes.
     pub(crate) fn common_revision(&self) -> u32 {
         let cluster = self.cluster.borrow();
         let others = cluster.members.iter().filter(|id| **id != self.id());
-        others
-            .filter_map(|id| self.links.revisions.of(*id))
-            .fold(self.options.revision, u32::min)
+        let reports = others.filter_map(|id| self.links.revisions.of(*id));
+        caprock_quorum::revision::current(cluster.revision, self.options.revisions(), reports)
     }
 
     /// Publishes that this member neither leads nor follows from now on.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_quorum::revision::Report;
 use caprock_tls::Tls;
 
 use crate::simulation::World;
@@ -55,6 +56,8 @@ pub struct Options {
     /// The revision of the log format that the state machine supports. See
     /// `Store::common_revision`.
     pub revision: u32,
+    /// Keeps the cluster's revision from rising above this one.
+    pub pinned_revision: Option<u32>,
     /// The TLS configuration for connections to other members. Without it they use plaintext.
     pub tls: Option<Tls>,
     /// Asks the agents which epoch they follow. Without it, only other members are asked.
@@ -84,6 +87,7 @@ impl Default for Options {
             max_command_bytes: 80 * 1024 * 1024,
             install_snapshot_timeout_ms: 120_000,
             revision: 0,
+            pinned_revision: None,
             tls: None,
             keys: None,
             witnesses: None,
@@ -99,6 +103,14 @@ impl Options {
             BTreeMap::from([(self.member_id, self.address.clone())])
         } else {
             self.members.clone()
+        }
+    }
+
+    /// Returns the log revisions that this member reports to the others.
+    pub(crate) fn revisions(&self) -> Report {
+        Report {
+            allowed: self.revision.min(self.pinned_revision.unwrap_or(u32::MAX)),
+            supported: self.revision,
         }
     }
 

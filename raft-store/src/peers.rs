@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_proto::caprock::raft as pb;
+use caprock_quorum::revision::Report;
 use futures::future::join_all;
 use openraft::{BasicNode, ChangeMembers};
 use tokio::time::Instant;
@@ -27,6 +28,10 @@ const PAUSE_LEADERLESS: Duration = Duration::from_millis(300);
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) type Peers = Vec<(MemberId, pb::IdentifyResponse)>;
+
+pub(crate) fn revisions_of(answer: &pb::IdentifyResponse) -> Report {
+    Report::received(answer.revision, answer.supported_revision)
+}
 
 /// Queries the identity of these members. Returns the responses that arrive in time.
 pub(crate) async fn ask(node: &Node, members: &BTreeMap<MemberId, String>) -> Peers {
@@ -69,7 +74,8 @@ pub(crate) async fn identify_through(
             ..header(&node.identity, id)
         }),
         address: node.options.address.clone(),
-        revision: node.options.revision,
+        revision: node.options.revisions().allowed,
+        supported_revision: node.options.revision,
         rolled_back: matches!(loss, Some(Loss::Entry(_) | Loss::Vote(_))),
         claim: node.claim().to_string(),
         gives_way_to: node.standing.gives_way_to(),
@@ -161,7 +167,7 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
                 node.integrity.rollback.note_loss(Loss::Contradicted(index));
             }
             node.links.addresses.claim(*id, &answer.address);
-            node.links.revisions.note(*id, answer.revision);
+            node.links.revisions.note(*id, revisions_of(answer));
             answered.entry(*id).or_default().insert(address.clone());
         }
     }

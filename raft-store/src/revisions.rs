@@ -4,22 +4,24 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
+use caprock_quorum::revision::Report;
+
 use crate::MemberId;
 
 /// The revisions that other members have reported in requests and responses.
 #[derive(Debug, Default)]
-pub(crate) struct Revisions(Mutex<BTreeMap<MemberId, u32>>);
+pub(crate) struct Revisions(Mutex<BTreeMap<MemberId, Report>>);
 
 impl Revisions {
-    pub(crate) fn note(&self, member: MemberId, revision: u32) {
+    pub(crate) fn note(&self, member: MemberId, report: Report) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = known.insert(member, revision);
-        if before != Some(revision) {
-            tracing::debug!(member, revision, "learned a member's log revision");
+        let before = known.insert(member, report);
+        if before != Some(report) {
+            tracing::debug!(member, ?report, "learned a member's log revision");
         }
     }
 
-    pub(crate) fn of(&self, member: MemberId) -> Option<u32> {
+    pub(crate) fn of(&self, member: MemberId) -> Option<Report> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&member).copied()
     }

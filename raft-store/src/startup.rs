@@ -27,7 +27,7 @@ use crate::timeouts::Timeouts;
 use crate::{OpenError, Options};
 use crate::{
     compaction, determinism, early_election, formation, heartbeat_pause, joint, leadership,
-    monitor, peers, simulation, space, supervision, timeouts,
+    monitor, peers, simulation, space, supervision, timeouts, upgrade,
 };
 
 /// The parts of an open data directory.
@@ -147,6 +147,9 @@ impl Node {
         self.spawn(supervision::stop_on_loss(self.clone()));
         self.spawn(monitor::track_replication(self.clone()));
         self.spawn(compaction::run(self.clone(), db));
+        if upgrade::is_unfinished(self) {
+            self.spawn(upgrade::run(self.clone()));
+        }
         if self.options.keys.is_some() {
             self.spawn(monitor::track_keys(self.clone()));
         }
@@ -204,6 +207,7 @@ fn open_disk(options: &Options) -> Result<Opened, OpenError> {
     let (db, closed) = Db::open(&options.data_dir)?;
     let db = Arc::new(db);
     let identity = Arc::new(MemberIdentity::open(db.clone(), options.member_id)?);
+    upgrade::check_directory(options, identity.value().revision)?;
     if let Some(world) = &options.world {
         world.disk_opened(simulation::Disk::new(&db));
     }

@@ -106,6 +106,24 @@ impl StateStore {
         machine.first_command(&cluster_id)
     }
 
+    /// See `StateMachine::raise_command`.
+    pub(crate) fn raise_command(&mut self, revision: u32) -> Option<Bytes> {
+        self.machine().ok()?.raise_command(revision)
+    }
+
+    /// Returns the machine's revision, once the directory refuses binaries that lack it.
+    async fn store_revision(&mut self) -> io::Result<u32> {
+        let revision = self.machine()?.revision();
+        let known = self.cluster.borrow().revision;
+        if revision > known {
+            let identity = self.identity.clone();
+            blocking(move || identity.set_revision(revision)).await?;
+            self.cluster
+                .send_modify(|cluster| cluster.revision = revision);
+        }
+        Ok(revision)
+    }
+
     fn machine(&mut self) -> io::Result<&mut Box<dyn ErasedMachine>> {
         let machine = self
             .machine
@@ -245,6 +263,7 @@ impl StateStore {
             cluster_id: cluster.cluster_id.clone(),
             disks: cluster.disks.clone(),
             epoch: cluster.epoch,
+            revision: cluster.revision,
             used_members: cluster.used.iter().copied().collect(),
             ..pb::SnapshotMeta::default()
         }
@@ -310,7 +329,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             }
             self.applied = Some(id);
         }
-        self.apply_batch(&mut batch)
+        self.apply_batch(&mut batch)?;
+        self.store_revision().await.map(drop)
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
@@ -353,7 +373,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             meta.last_log_id,
             self.applied
         );
-        let cluster = cluster_of(snapshot.meta());
+        let mut cluster = cluster_of(snapshot.meta());
         if !cluster.cluster_id.is_empty() {
             self.note_cluster(&cluster.cluster_id, cluster.epoch)
                 .await?;
@@ -385,6 +405,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             .unwrap_or_else(PoisonError::into_inner) = Some(machine);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
+        cluster.revision = self.store_revision().await?;
         self.cluster.send_replace(cluster);
         tracing::info!(
             index = meta.last_log_id.as_ref().map(|id| id.index()),
@@ -450,6 +471,7 @@ pub(crate) fn cluster_of(meta: &pb::SnapshotMeta) -> ClusterState {
         cluster_id: meta.cluster_id.clone(),
         epoch: meta.epoch.max(if formed { FIRST_EPOCH } else { 0 }),
         disks: meta.disks.clone(),
+        revision: meta.revision,
         used: used.chain(&members).copied().collect(),
         members,
     }

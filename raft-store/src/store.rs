@@ -296,8 +296,13 @@ impl<S> Store<S> {
         self.node.cluster.borrow().used.contains(&self.node.id())
     }
 
-    /// Returns the lowest `revision` among all members. During an upgrade it is the older
-    /// version's, and a leader must not propose commands that only newer versions can apply.
+    /// Returns [`Options::pinned_revision`].
+    pub fn pinned_revision(&self) -> Option<u32> {
+        self.node.options.pinned_revision
+    }
+
+    /// Returns the cluster's log revision. Until an upgrade is finished it is the older version's,
+    /// and a leader must not propose commands that only newer versions can apply.
     pub fn common_revision(&self) -> u32 {
         self.node.common_revision()
     }

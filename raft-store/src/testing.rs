@@ -63,6 +63,15 @@ impl StateMachine for Lines {
         Ok(outcomes)
     }
 
+    fn revision(&self) -> u32 {
+        let raised = |line: &String| line.strip_prefix("revision ")?.parse::<u32>().ok();
+        self.lines.iter().filter_map(raised).max().unwrap_or(0)
+    }
+
+    fn raise_command(&self, revision: u32) -> Option<Bytes> {
+        Some(format!("revision {revision}").into())
+    }
+
     fn freeze(&self) -> Box<dyn FrozenState> {
         Box::new(FrozenLines(self.lines.clone()))
     }

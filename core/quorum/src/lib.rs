@@ -7,7 +7,8 @@
 //! Reading order: `survey` (the definition, and every decision that uses it), `log_ends` (what
 //! "recently" requires), `digests` (when a state is known to differ). `epochs` decides between the
 //! masters of a recovery and the previous ones. `staleness` decides whether a master may answer
-//! from its own state. `directory` decides which masters a client tries.
+//! from its own state. `directory` decides which masters a client tries, and `revision` when the
+//! log revision rises.
 
 mod digests;
 pub mod directory;
@@ -16,6 +17,7 @@ pub mod faults;
 mod keys;
 mod log_ends;
 mod replication;
+pub mod revision;
 pub mod staleness;
 mod survey;
 

@@ -41,6 +41,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
     let now = moment.now;
     let result = match command {
         Command::CreateCluster(create) => cluster::create(registry, create),
+        Command::RaiseRevision(revision) => Ok(cluster::raise_revision(registry, *revision)),
         Command::AdmitAgent(admit) => agent::admit(registry, now, admit),
         Command::AttachAgent(attach) => attach::attach(registry, now, attach),
         Command::MarkAgentUnreachable(mark) => agent::mark_unreachable(registry, moment, mark),

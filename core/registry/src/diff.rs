@@ -23,6 +23,7 @@ impl Registry {
             let quarantine = text("hold", &registry.quarantine().map(|it| it.to_record()));
             vec![
                 text("id", &registry.cluster_id),
+                text("revision", &registry.revision),
                 migration,
                 history,
                 quarantine,

@@ -72,6 +72,8 @@ features! {
     6 => {
         /// Members keep their state at a checkpoint entry.
         Checkpoint,
+        /// Reading the snapshot file inside a cover.
+        Covers,
         /// The limits of the history come from the log.
         History,
         /// Routes and sidecars in job records, and the fair policy.
@@ -132,6 +134,8 @@ features! {
         Attempts,
         /// Audit records are kept for each team, and name the job of a failed task.
         AuditByTeam,
+        /// The revision itself is in the log.
+        CommittedRevision,
         /// A job with `overlap: false` does not list all of its predecessors.
         CompactOverlap,
         /// The predecessor and the author of a deployment.

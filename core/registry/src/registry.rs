@@ -33,6 +33,7 @@ pub struct Registry {
     pub(crate) ledger: Ledger,
     pub(crate) applied: LogIndex,
     pub(crate) cluster_id: Option<Arc<str>>,
+    pub(crate) revision: u32,
     pub(crate) agents: Map<AgentId, Arc<Agent>>,
     /// An index of agents by non-empty registration ID.
     pub(crate) registrations: Map<Arc<str>, AgentId>,
@@ -74,6 +75,7 @@ impl Registry {
             ledger: Ledger::default(),
             applied: 0,
             cluster_id: None,
+            revision: 0,
             agents: Map::new_sync(),
             registrations: Map::new_sync(),
             removed_agents: RemovedAgents::new(),
@@ -156,6 +158,12 @@ impl Registry {
     /// Returns the cluster's ID, once its first entry is applied.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
+    }
+
+    /// Returns the committed log revision, which never decreases. It is 0 until the cluster reaches
+    /// revision 9, because earlier releases store none.
+    pub fn revision(&self) -> u32 {
+        self.revision
     }
 
     /// Returns the teams. The pointer changes only when they do.

@@ -57,6 +57,7 @@ impl Registry {
     /// chained, because each step of the chain would copy a `Chunk` of several kilobytes.
     pub(crate) fn records(&self) -> Box<dyn Iterator<Item = Vec<u8>> + '_> {
         let settings = [
+            (self.revision != 0).then(|| encode(Chunk::Revision(self.revision))),
             self.history_limits.map(Chunk::HistoryLimits).map(encode),
             (self.maintenance.to_record().map(Chunk::Maintenance)).map(encode),
             self.migration_record().map(Chunk::Migration).map(encode),

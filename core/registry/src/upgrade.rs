@@ -6,13 +6,18 @@ use caprock_proto::caprock::registry::change_team::Change;
 use caprock_proto::caprock::registry::{AcceptStep, AttachAgent, ChangeTeam, Entry};
 use caprock_proto::caprock::registry::{accept_step::Step, entry::Command};
 
-use crate::{FORMAT, Feature};
+use crate::{FORMAT, Feature, REVISION};
 
 /// An entry that this build cannot apply. The member must stop, because others may have applied it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsupported {
     #[error("format {found} of the log is newer than {FORMAT}, the newest that this build knows")]
     Newer { found: u32 },
+    #[error(
+        "the cluster has log revision {found}, but this version supports revisions up to \
+         {REVISION}; run a newer version"
+    )]
+    NewerRevision { found: u32 },
     #[error("the log has an entry without a format")]
     NoFormat,
     #[error("the log has a command that this build does not know")]
@@ -31,32 +36,22 @@ pub(crate) fn check_format(format: u32) -> Result<(), Unsupported> {
 
 /// Checks whether this build can apply the entry as it is.
 pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
-    check_format(entry.format)
+    check_format(entry.format)?;
+    match entry.command {
+        Some(Command::RaiseRevision(revision)) => check_revision(revision),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn check_revision(found: u32) -> Result<(), Unsupported> {
+    match found <= REVISION {
+        true => Ok(()),
+        false => Err(Unsupported::NewerRevision { found }),
+    }
 }
 
 /// Removes from an entry what members of this revision do not support, and would therefore apply
-/// differently:
-///
-/// | Revision | Members know |
-/// |---|---|
-/// | 1 | `forget_keys_to`; those before it forget keys by the times of entries alone |
-/// | 2 | `write_jobs`; those before it would stop, so it is not proposed before |
-/// | 3 | authorities, join tokens and certificates; not proposed before either |
-/// | 4 | the audit trail |
-/// | 5 | `scheduler_id` and `resumes` of a subscription |
-/// | 5 | wall-clock times in audit records; names in join tokens, not proposed before |
-/// | 5 | event details in audit records, and `failure_time_ms`; secrets are not proposed before |
-/// | 5 | imports and Mesos agents; not proposed before |
-/// | 6 | `history_limits` |
-/// | 6 | `receipts` |
-/// | 6 | `checkpoint` |
-/// | 7 | teams; not proposed before |
-/// | 8 | `discard_held`, `revoke_user` and `restore_user`; not proposed before |
-/// | 8 | `force_after_ms` and `cancels_drain`; not proposed before |
-/// | 8 | the team and the run in audit records; the policy of a team is not proposed before |
-/// | 8 | who has requested a kill |
-/// | 9 | `attempt` of a subscription, and `has_left` of a disconnection |
-/// | 9 | `audit_by_team` |
+/// differently.
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
@@ -152,6 +147,7 @@ pub fn needed_revision(entry: &Entry) -> u32 {
         Some(Command::RevokeUser(_) | Command::RestoreUser(_)) => Feature::Login.revision(),
         Some(Command::DrainAgent(it)) if it.force_after_ms.is_some() => Feature::Drains.revision(),
         Some(Command::ReactivateAgent(it)) if it.cancels_drain => Feature::Drains.revision(),
+        Some(Command::RaiseRevision(_)) => Feature::CommittedRevision.revision(),
         Some(Command::DiscardHeld(_)) => Feature::Hold.revision(),
         Some(Command::Launch(it)) if it.borrows => Feature::Lending.revision(),
         Some(Command::Accept(it)) if it.steps.iter().any(borrows) => Feature::Lending.revision(),

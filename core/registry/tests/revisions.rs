@@ -4,9 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use caprock_proto::caprock::registry::Entry;
+use caprock_model::Millis;
+use caprock_proto::caprock::registry::{Entry, entry::Command, snapshot_chunk::Chunk};
 use caprock_registry::REVISION;
 use caprock_registry::{Feature, needed_revision, to_revision};
+use caprock_registry::{Limits, Registry, Unsupported};
 use prost::{Message, encoding};
 
 const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");
@@ -112,6 +114,8 @@ const ADDED: &[(Feature, &str)] = &[
     (Feature::Hold, "FoundVolume.agent_id = 1"),
     (Feature::Hold, "FoundVolume.id = 2"),
     (Feature::AuditByTeam, "Entry.audit_by_team = 8"),
+    (Feature::CommittedRevision, "Entry.raise_revision = 190"),
+    (Feature::CommittedRevision, "SnapshotChunk.revision = 190"),
     (Feature::Attempts, "SubscribeFramework.attempt = 102"),
     (Feature::Attempts, "SubscribeAttempt.scheduler = 1"),
     (Feature::Attempts, "SubscribeAttempt.number = 2"),
@@ -243,6 +247,32 @@ fn every_field_of_the_log_declares_its_revision() {
             "{field} has revision {revision}"
         );
     }
+}
+
+fn raise(registry: &mut Registry, revision: u32) -> Result<(), Unsupported> {
+    let entry = caprock_registry::entry(Millis(0), Command::RaiseRevision(revision));
+    registry.apply(registry.applied() + 1, &entry).map(drop)
+}
+
+#[test]
+fn committed_revision_only_rises_and_survives_a_snapshot() {
+    let mut registry = Registry::new(Limits::default());
+    assert_eq!(registry.chunks().count(), 2, "0.6.0 refuses the record");
+    raise(&mut registry, REVISION).unwrap();
+    raise(&mut registry, REVISION - 1).unwrap();
+    let restored = Registry::restore(registry.chunks()).unwrap();
+    assert_eq!(restored.revision(), REVISION);
+}
+
+#[test]
+fn newer_revision_is_refused_in_an_entry_and_in_a_snapshot() {
+    let (mut registry, found) = (Registry::new(Limits::default()), REVISION + 1);
+    let refusal = Unsupported::NewerRevision { found };
+    assert_eq!(raise(&mut registry, found), Err(refusal.clone()));
+    raise(&mut registry, REVISION).unwrap();
+    let mut chunks: Vec<_> = registry.chunks().collect();
+    chunks[1].chunk = Some(Chunk::Revision(found));
+    assert_eq!(Registry::restore(chunks).err(), Some(refusal.into()));
 }
 
 #[test]

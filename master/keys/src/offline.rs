@@ -272,6 +272,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         Chunk::Header(_)
         | Chunk::Trailer(_)
         | Chunk::HistoryLimits(_)
+        | Chunk::Revision(_)
         | Chunk::Maintenance(_)
         | Chunk::Migration(_)
         | Chunk::Hold(_)

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::SnapshotChunk;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
-use caprock_registry::{Digest, FORMAT, Hasher, RestoreError, Unsupported};
+use caprock_registry::{Digest, FORMAT, Hasher, REVISION, RestoreError, Unsupported};
 
 pub use cover::with_cover;
 
@@ -17,7 +17,8 @@ pub use cover::with_cover;
 #[derive(Debug)]
 pub(crate) struct Verified {
     pub digest: Digest,
-    /// The number of records that are of an unknown kind, or have unknown fields.
+    /// The number of records that are of an unknown kind, have unknown fields, or name a newer log
+    /// revision.
     pub newer_records: u64,
 }
 
@@ -32,6 +33,9 @@ pub(crate) fn verify(pieces: &[Bytes], mut visit: impl FnMut(Chunk)) -> anyhow::
         let decoded = SnapshotChunk::from_delimited(record.clone())?;
         let length = decoded.protobuf_len();
         newer_records += u64::from(prost::length_delimiter_len(length) + length < record.len());
+        if matches!(decoded.chunk, Some(Chunk::Revision(it)) if it > REVISION) {
+            newer_records += 1;
+        }
         match (&decoded.chunk, &mut hasher) {
             (Some(Chunk::Header(header)), None) => {
                 let found = header.format;

@@ -15,14 +15,15 @@ use caprock_process::clock;
 use caprock_process::version::CAPROCK_VERSION;
 use caprock_proto::caprock::admin::admin_server::{Admin, AdminServer};
 use caprock_proto::caprock::admin::{
-    AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, Member, MemberRole,
+    AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, LogRevision, Member, MemberRole,
     MembersResponse, PromoteMemberRequest, QuorumStatusRequest, QuorumStatusResponse,
     RemoveMemberRequest, Replication, SaveSnapshotRequest, SnapshotPiece, TransferLeaderRequest,
     TransferLeaderResponse, WatchLeaderRequest,
 };
 use caprock_raft_store::{
-    Leader, Leadership, MemberError, MemberStatus, Remedy, Role, TransferError,
+    LAST_UNCOMMITTED, Leader, Leadership, MemberError, MemberStatus, Remedy, Role, TransferError,
 };
+use caprock_registry::{Feature, REVISION};
 use caprock_tls::Tls;
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
@@ -57,6 +58,7 @@ impl AdminService {
     pub fn status(&self) -> QuorumStatusResponse {
         let status = self.store.status();
         let reading = self.health.reading(&self.store);
+        let revision = self.store.common_revision();
         QuorumStatusResponse {
             member: Some(Member {
                 member_id: self.member.id,
@@ -88,6 +90,12 @@ impl AdminService {
             refused_files: Vec::clone(&self.refused_files.load()),
             doubtful_files: caprock_process::doubtful_files::flags(),
             issuer_failures: self.secrets.access.authenticator.logins.failures(),
+            log_revision: Some(LogRevision {
+                current: revision,
+                committed: revision > LAST_UNCOMMITTED,
+                supported: REVISION,
+                pinned: self.store.pinned_revision(),
+            }),
         }
     }
 
@@ -166,9 +174,9 @@ impl Admin for AdminService {
         let store = &self.store;
         let pieces = store.save_snapshot(stale, clock::wall().0, version).await;
         let pieces = pieces.map_err(|error| Status::unavailable(error.to_string()))?;
-        // While members of an older release remain, the snapshot has only records that it knows,
-        // and it must stay able to restore them.
-        let is_mixed = store.common_revision() < caprock_registry::REVISION;
+        // While members of a release without covers remain, the snapshot has only records that it
+        // knows, and it must stay able to restore them.
+        let is_mixed = !Feature::Covers.is_in(store.common_revision());
         let pieces = match request.accepts_unknown_records || is_mixed {
             true => pieces,
             false => snapshot_file::with_cover(Arc::clone(&self.secrets), pieces),
@@ -363,7 +371,7 @@ fn member_error(error: &MemberError) -> Status {
         MemberError::NotLeader { .. } | MemberError::Stopped => Status::unavailable(text),
         MemberError::Refused { .. } => Status::failed_precondition(text),
         // Clients repeat a promotion while its precondition fails.
-        MemberError::LacksKey { .. } => Status::invalid_argument(text),
+        MemberError::LacksKey { .. } | MemberError::TooOld { .. } => Status::invalid_argument(text),
         MemberError::InProgress => Status::aborted(text),
         MemberError::Unknown { .. } => Status::unknown(text),
     }

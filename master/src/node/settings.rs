@@ -36,6 +36,7 @@ pub(super) fn store_options(config: &MasterConfig, tls: &Tls) -> Options {
         election_timeout_ms: (timers.min_ms, timers.max_ms),
         adaptive_timeout: timers.is_adaptive,
         revision: caprock_registry::REVISION,
+        pinned_revision: config.pin_revision,
         tls: Some(tls.clone()),
         ..Options::default()
     }

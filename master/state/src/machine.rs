@@ -165,6 +165,15 @@ impl StateMachine for RegistryMachine {
         Some(entry.to_protobuf().into())
     }
 
+    fn revision(&self) -> u32 {
+        self.registry.revision()
+    }
+
+    fn raise_command(&self, revision: u32) -> Option<Bytes> {
+        let entry = caprock_registry::entry(clock::now(), entry::Command::RaiseRevision(revision));
+        Some(entry.to_protobuf().into())
+    }
+
     fn freeze(&self) -> Box<dyn FrozenState> {
         Box::new(FrozenRegistry {
             registry: self.registry.clone(),

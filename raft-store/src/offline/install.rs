@@ -65,6 +65,8 @@ pub(super) fn install(
         addresses: content.members.clone(),
     };
     let cluster = &content.cluster;
+    let mut identity = content.identity.clone();
+    identity::raise_revision(&mut identity, cluster.revision);
     let generation = writer.finish(pb::SnapshotMeta {
         format: FORMAT,
         last_log_id: Some(content.last),
@@ -73,12 +75,13 @@ pub(super) fn install(
         cluster_id: cluster.cluster_id.clone(),
         disks: cluster.disks.clone(),
         epoch: cluster.epoch,
+        revision: identity.revision,
         used_members: cluster.used.iter().copied().collect(),
         ..pb::SnapshotMeta::default()
     });
     let vote = Vote::new(content.last.term, content.identity.member_id);
     let mut batch = WriteBatch::default();
-    identity::put(db, &mut batch, &content.identity);
+    identity::put(db, &mut batch, &identity);
     identity::put_epoch_record(db, &mut batch, &content.epoch_record);
     log::reset(db, &mut batch, &vote, &content.last);
     db.accept_damage(&mut batch);

@@ -91,6 +91,7 @@ pub fn restore(
             lost_term: 0,
             contradicted_index: 0,
             differing_index: 0,
+            revision: 0,
         },
         epoch_record: target.epoch.record(&file.info.members),
         cluster,

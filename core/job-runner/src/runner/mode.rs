@@ -66,8 +66,8 @@ impl Mode {
         match revision <= self.revision() {
             true => Ok(()),
             false => Err(Refusal::Conflict(format!(
-                "a master runs an older release that does not support {feature}: try again when \
-                 all masters are upgraded"
+                "a master runs, or is pinned to, an older release that does not support \
+                 {feature}: finish the upgrade first; see `caprock quorum status`"
             ))),
         }
     }

@@ -20,6 +20,12 @@ pub(super) fn create(
     }
 }
 
+/// Commits a log revision. Two leaders in a row may each propose one.
+pub(super) fn raise_revision(registry: &mut Registry, revision: u32) -> Outcome {
+    registry.revision = registry.revision.max(revision);
+    Outcome::Applied
+}
+
 #[cfg(test)]
 mod tests {
     use caprock_proto::caprock::registry::entry::Command;

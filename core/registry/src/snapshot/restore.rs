@@ -100,6 +100,10 @@ impl Restorer {
     fn add(&mut self, chunk: &Chunk) -> Result<(), RestoreError> {
         match chunk {
             Chunk::Header(_) | Chunk::Trailer(_) => return Err(RestoreError::Disordered),
+            Chunk::Revision(revision) => {
+                upgrade::check_revision(*revision)?;
+                self.registry.revision = *revision;
+            }
             Chunk::HistoryLimits(limits) => self.registry.change_history_limits(*limits),
             Chunk::Maintenance(record) => {
                 self.registry.maintenance = Maintenance::from_record(record);

@@ -128,6 +128,7 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             return it.items.iter().map(discarded).collect();
         }
         Command::CreateCluster(_)
+        | Command::RaiseRevision(_)
         | Command::AttachAgent(_)
         | Command::FinishDrain(_)
         | Command::DisconnectFramework(_)

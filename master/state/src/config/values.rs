@@ -57,6 +57,18 @@ pub(super) fn issuer(text: &str) -> anyhow::Result<String> {
     }
 }
 
+/// Parses a log revision to which this version can be pinned.
+pub(super) fn revision(text: &str) -> anyhow::Result<u32> {
+    let (oldest, newest) = (
+        caprock_raft_store::LAST_UNCOMMITTED,
+        caprock_registry::REVISION,
+    );
+    match text.parse() {
+        Ok(revision) if (oldest..=newest).contains(&revision) => Ok(revision),
+        _ => anyhow::bail!("expected a log revision from {oldest} (release 0.6.0) to {newest}"),
+    }
+}
+
 /// Parses `25%`, as in Mesos, or `25`.
 pub(super) fn percent(text: &str) -> anyhow::Result<usize> {
     let number = text.trim().trim_end_matches('%').parse::<usize>().ok();
