@@ -140,27 +140,15 @@ features! {
         CompactOverlap,
         /// The predecessor and the author of a deployment.
         DeploymentLineage,
-        /// An exclusive task gets all that the services on its agent leave.
-        ExclusiveAgents,
         /// An administrator can give a running job more time.
         ExtendedTimeLimits,
         /// The sidecar that has ended an attempt.
         FailedSidecar,
-        /// Maintenance gives the tasks of jobs their grace period.
-        GracefulMaintenance,
-        /// After a restore, jobs adopt newer tasks, and are held themselves.
+        /// A task has the routes of its instance, for a job that is held after a restore.
         HeldJobs,
-        /// One budget for the history of jobs.
-        HistoryBudget,
         /// An instance of a service keeps its resources between two tasks.
         KeptRoom,
         /// `on_behalf_of` in the record of a job.
         OnBehalf,
-        /// An instance is stopped only when its successor has a place.
-        SecuredStops,
-        /// Every team can have jobs and secrets.
-        TeamLimits,
-        /// The files of a volume get a new owner when its job moves.
-        VolumeOwners,
     }
 }
