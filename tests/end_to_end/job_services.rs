@@ -52,6 +52,40 @@ async fn drain_waits_for_the_replacement_of_a_service_across_a_failover() -> Res
 }
 
 #[tokio::test]
+async fn maintenance_gives_an_instance_its_grace_across_a_failover() -> Result<()> {
+    let mut cluster = Cluster::start(3, 1).await?;
+    let events = cluster.dir.path().join("events");
+    let file = events.display();
+    // An agent that shuts down gives its tasks five seconds.
+    let trap = format!("trap 'trap \"\" TERM; sleep 8; echo clean >> {file}; exit' TERM");
+    let mut spec = web(&format!("{trap}; echo start >> {file}; sleep 900 & wait"));
+    spec["stop_grace"] = json!("5m");
+    submit(&cluster, &spec)?;
+    eventually("the trap", async || std::fs::read(&events)).await;
+    let machines = json!([{"ip": "127.0.0.1"}]);
+    let window = json!({"machine_ids": machines, "unavailability": {"start": {"nanoseconds": 0}}});
+    let schedule = json!({"type": "UPDATE_MAINTENANCE_SCHEDULE",
+        "update_maintenance_schedule": {"schedule": {"windows": [window]}}});
+    let start = json!({"type": "START_MAINTENANCE", "start_maintenance": {"machines": machines}});
+    for call in [schedule, start] {
+        let operator = cluster.operator();
+        operator.post_path("/api/v1", call.to_string()).await?;
+    }
+    cluster.kill_leader().await;
+    eventually("the removal of the agent", async || {
+        let leader = cluster.masters[cluster.leader().await].address();
+        let agents = wire::get(&leader, "/slaves").await;
+        let agents = agents.map_err(|error| error.to_string())?.text();
+        (agents.contains(r#""slaves":[]"#) && !agents.contains("hostname"))
+            .then_some(())
+            .ok_or(agents)
+    })
+    .await;
+    assert_eq!(std::fs::read_to_string(events)?, "start\nclean\n");
+    Ok(())
+}
+
+#[tokio::test]
 async fn drain_reports_its_wait_and_can_be_cancelled_or_forced() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     submit(&cluster, &web("exec sleep 900"))?;

@@ -115,6 +115,12 @@ async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Re
                 eprintln!("warning: no agent is registered on {names}: see 'caprock agent list'");
             }
             confirm_effects(confirmation.yes, &action, operator, &subjects).await?;
+            if !subjects.is_empty() {
+                eprintln!(
+                    "jobs get their stop_grace first: keep each machine running until its agent \
+                     has left 'caprock agent list'"
+                );
+            }
             call.set_type(call::Type::StartMaintenance);
             call.start_maintenance = Some(call::StartMaintenance { machines });
         }

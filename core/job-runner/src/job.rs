@@ -24,7 +24,7 @@ use caprock_jobs::timeline::Timeline;
 use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Millis};
 
-pub use live::{Killed, Live};
+pub use live::{Killed, Live, StopWait};
 use timeline::Attempts;
 
 /// The lifecycle phase of a job.
@@ -123,6 +123,8 @@ pub struct Progress {
     pub wake_at: Option<Millis>,
     /// The numbers of instances by `spread` value when the last move began.
     pub spread_before_move: Vec<usize>,
+    /// The runs whose instance has to stop before its successor starts, and may not yet.
+    pub stop_waits: BTreeMap<Index, StopWait>,
 }
 
 /// The numbers of runs with each outcome.

@@ -17,6 +17,17 @@ pub enum Killed {
     Replaced,
 }
 
+/// What the stop of an instance waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopWait {
+    /// Too few other instances of its service are ready.
+    Minimum,
+    /// Its successor could not start.
+    Place,
+    /// It cannot leave its draining agent, so the instances that can go first.
+    OtherInstances,
+}
+
 /// A task that is not known to be terminal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Live {

@@ -129,7 +129,9 @@ impl Simulation {
                     .notes
                     .push("only the first steps of the update were simulated".to_owned());
             } else if self.runner.live.free_slots(job) > 0 {
-                dry_run.unplaced = self.runner.queue.ready.range(runs_of(*id)).count();
+                let queued = self.runner.queue.ready.range(runs_of(*id)).map(|it| it.1);
+                let unplaced: BTreeSet<Index> = queued.chain(job.runs_without_a_place()).collect();
+                dry_run.unplaced = unplaced.len();
                 dry_run.reason = explainer.why_waiting(job).unwrap_or_default();
                 if dry_run.unplaced == 0 && job.fallback.is_some() {
                     dry_run

@@ -8,6 +8,7 @@
 //! | `deployments` | the result of each request that has changed that definition |
 //! | `every_agent` | constraints that match no agent |
 //! | `volume_bindings` | the agents that hold the instances' volumes |
+//! | `successors` | why the next task of an instance cannot start |
 //! | `drains` | why instances are still on a draining agent |
 //! | `moving` | moving a service and its volumes to another team |
 //! | `routing` | the routes that proxies serve |
@@ -16,13 +17,14 @@ mod canaries;
 mod capacity;
 mod deployments;
 mod drains;
-pub(super) mod every_agent;
+mod every_agent;
 mod moving;
 mod rollbacks;
 mod rollout;
 mod routing;
 pub(super) mod secrets;
 mod spread;
+pub(super) mod successors;
 mod surplus;
 mod versions;
 mod volume_bindings;

@@ -43,6 +43,7 @@ mod sequences;
 mod sizes;
 mod stacks;
 mod standby;
+mod stops;
 mod teams;
 mod time_zones;
 mod timeline;

@@ -46,7 +46,7 @@ pub enum Reason {
     Replacement,
     /// It has been asked to stop.
     Stopping,
-    /// Its service runs on every agent, so it stops after the agent's other tasks.
+    /// It cannot move to another agent, so it stops after other tasks.
     OtherTasks,
     /// The job runner is not running, so no instance can move.
     JobRunner,

@@ -8,7 +8,7 @@ use caprock_model::Millis;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::{STEPS_MIN, Simulation, Tally, WORK_MAX};
-use crate::job::{Job, Live, Outcome, Run};
+use crate::job::{Job, Live, Outcome, Run, StopWait};
 use crate::runner::view::reason::Reader;
 use crate::runner::{Explainer, Jobs};
 
@@ -33,7 +33,7 @@ pub struct Availability {
     /// The number of instances on other agents that are ready now.
     pub ready: usize,
     pub count: usize,
-    /// Whether its instances on the agent stop before their successors start.
+    /// Whether its instances on the agent stop without waiting for their successors.
     pub stops_first: bool,
     /// Whether a drain would wait for its other instances before it stops those.
     pub is_at_minimum: bool,
@@ -118,7 +118,7 @@ impl Simulation {
         let mut ids: Vec<JobId> = places.iter().map(|(id, ..)| *id).collect();
         ids.dedup();
         let before = |id: &JobId| Some((*id, Availability::of(&self.runner.jobs[id], agent)?));
-        let before: BTreeMap<JobId, Availability> = ids.iter().filter_map(before).collect();
+        let mut before: BTreeMap<JobId, Availability> = ids.iter().filter_map(before).collect();
 
         self.begin_drain(now, agent, kills);
         let mut counts = BTreeMap::<(Fate, JobId), (usize, usize)>::new();
@@ -147,12 +147,19 @@ impl Simulation {
         let explainer = Explainer::new(&self.runner).for_reader(reader);
         for (id, index, has_volumes) in places {
             let job = &self.runner.jobs[&id];
+            let wait = job.progress.stop_waits.get(&index);
+            if let Some(availability) = before.get_mut(&id) {
+                availability.stops_first &= wait != Some(&StopWait::Place);
+            }
             let fate = match () {
                 () if has_volumes => Fate::Tied,
                 () if !job.is_service() => Fate::Repeated,
                 () if job.spec.every_agent => Fate::Dropped,
                 () if self.runner.queue.ready.contains(&(id, index)) => {
                     Fate::Unplaced(explainer.why_waiting(job).unwrap_or_default())
+                }
+                () if wait.is_some_and(|it| *it != StopWait::Minimum) => {
+                    Fate::Unplaced(explainer.why_no_place(job, index))
                 }
                 () => Fate::Moved,
             };

@@ -115,6 +115,7 @@ impl Jobs {
             let next = deadline.filter(|_| !task.overdue).into_iter();
             self.hosts.next_lost = next.chain(self.hosts.next_lost).min();
         }
+        self.stop_for_maintenance(id, index);
         self.forget_lost_kills(now, id, index);
         let run = &mut self.jobs[(id, index)];
         let lost = run
@@ -155,6 +156,9 @@ impl Jobs {
             return;
         }
         let constraints = Constraints::of(&job.spec.constraints);
+        // An update leaves the agents that it excludes only once it works on another.
+        let is_untried =
+            job.fallback.is_some() && !job.runs.iter().any(|it| it.serves(job.version));
         let mut pins = job.pins.clone();
         let busy = OnceCell::new();
         let is_needed = |live: &Live, host: Host<'_>| {
@@ -172,7 +176,9 @@ impl Jobs {
                     .live
                     .as_ref()
                     .is_some_and(|live| !host.is_draining() || is_needed(live, host));
-                constraints.matches(&host.stock.info) && (host.accepts_tasks() || keeps_task)
+                let is_wanted = constraints.matches(&host.stock.info)
+                    || (is_untried && run.kept().any(Live::may_serve));
+                is_wanted && (host.accepts_tasks() || keeps_task)
             });
             if !keeps {
                 agent.clear();

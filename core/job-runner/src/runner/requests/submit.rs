@@ -16,7 +16,7 @@ use super::after::Siblings;
 use crate::faults::{self, Fault};
 use crate::job::{Job, Phase, Run};
 use crate::runner::limits::time_limits::admit_time_limit;
-use crate::runner::services::every_agent::lack_of_agents;
+use crate::runner::services::successors::{Misfit, SuccessorCheck};
 use crate::runner::services::{Origin, Versions};
 use crate::runner::{JobTable, Jobs};
 
@@ -196,13 +196,10 @@ impl Jobs {
                 continue;
             };
             removed += present.runs.len();
-            if present.would_lose_all_agents(&job.spec, &self.hosts) {
-                let text = format!(
-                    "{}, so the update would stop all instances: correct them, or cancel the \
-                     service to stop it",
-                    lack_of_agents(&job.spec)
-                );
-                return Err(invalid(&job.spec, "constraints", text));
+            let successor = SuccessorCheck::new(self, present, &job.spec);
+            if let Some(Misfit { field, text }) = successor.find_misfit() {
+                let text = format!("{text}: correct the job, or stop the service first");
+                return Err(invalid(&job.spec, field, text));
             }
             if job.phase == Phase::Blocked && present.phase == Phase::Active {
                 self.mode

@@ -1,9 +1,7 @@
 //! Keeps a service with `every_agent` from counting as deployed on no agent at all.
 
 use caprock_jobs::spec::Spec;
-use caprock_jobs::spec::constraint::Constraints;
 
-use crate::cluster::Hosts;
 use crate::job::Job;
 
 pub(crate) fn lack_of_agents(spec: &Spec) -> String {
@@ -14,15 +12,6 @@ pub(crate) fn lack_of_agents(spec: &Spec) -> String {
 }
 
 impl Job {
-    /// Returns whether a service with `every_agent` has agents, and new constraints match none.
-    pub(crate) fn would_lose_all_agents(&self, new: &Spec, hosts: &Hosts) -> bool {
-        let has_agents = self.spec.every_agent && self.used_runs().next().is_some();
-        has_agents && hosts.are_known && new.constraints != self.proven().0.constraints && {
-            let constraints = Constraints::of(&new.constraints);
-            !hosts.iter().any(|it| constraints.matches(&it.stock.info))
-        }
-    }
-
     /// Returns whether a version with `every_agent` has yet to find an agent that proves it.
     pub(super) fn lacks_agents(&self) -> bool {
         self.spec.every_agent && self.used_runs().next().is_none() && !self.is_deployed()

@@ -14,6 +14,7 @@ mod overlap;
 mod replace;
 mod sets;
 mod stability;
+mod stops;
 
 use caprock_jobs::deployment::DeploymentState;
 use caprock_jobs::record::Key;
@@ -40,12 +41,7 @@ impl Jobs {
                 continue;
             };
             job.progress.wake_at = None;
-            // The submission could not check this if the update has waited, or no agent was known.
-            if job.phase == Phase::Active && job.would_lose_all_agents(&job.spec, &self.hosts) {
-                let cause = lack_of_agents(&job.spec);
-                self.change_service(id, |versions| versions.fail(&cause));
-            }
-            let job = &self.jobs[&id];
+            job.progress.stop_waits.clear();
             if let Some(service) = job.spec.service.clone()
                 && job.phase == Phase::Active
             {
@@ -60,7 +56,7 @@ impl Jobs {
                 self.restore_spread(now, id);
                 let was_settled = self.jobs[&id].may_respread();
                 if self.hosts.are_known {
-                    self.extend_new_set(id, service.parallel as usize);
+                    self.extend_new_set(now, id, service.parallel as usize);
                     self.replace_instances(now, id, service.parallel as usize);
                 }
                 self.stop_surplus(id);

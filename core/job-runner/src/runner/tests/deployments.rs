@@ -237,7 +237,7 @@ fn constraints_that_match_no_agent_stop_no_instance() {
     world.restore();
     world.submit_all(vec![proxy("hostname == b*")]).unwrap();
     world.elect();
-    world.run(30);
+    world.run(630);
     assert_eq!(states(&world, id), [Ready, Failed]);
     assert_eq!((world.serving("web").len(), world.starts("web")), (2, 2));
 }

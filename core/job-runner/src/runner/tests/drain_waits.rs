@@ -10,7 +10,7 @@ use super::world::{World, host};
 use crate::runner::Explainer;
 use crate::runner::view::reason::Reader;
 
-fn waits_for(world: &World, reader: Reader<'_>, agent: &str) -> Vec<Wait> {
+pub(super) fn waits_for(world: &World, reader: Reader<'_>, agent: &str) -> Vec<Wait> {
     let jobs = &world.jobs;
     let explainer = Explainer::new(jobs).for_reader(reader);
     let mut waits = (jobs.services).drain_waits(&jobs.jobs, &explainer, |it| it == agent);

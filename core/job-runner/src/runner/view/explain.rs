@@ -106,12 +106,19 @@ impl<'a> Explainer<'a> {
         self.jobs.quarantine.why_job_is_quarantined(job.id)
     }
 
-    /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
+    /// Explains why the successor of a running instance could not start.
+    pub fn why_no_place(&self, job: &Job, index: Index) -> String {
+        self.jobs.why_no_place(job, index)
+    }
+
+    /// Explains why a job is waiting, or returns `None` if none of its runs waits for a place.
     pub fn why_waiting(&self, job: &Job) -> Option<String> {
         if self.jobs.mode.is_copy || (self.is_brief && !job.is_service()) {
             return None;
         }
-        let (_, index) = self.jobs.queue.ready.range(runs_of(job.id)).next()?;
+        let Some((_, index)) = self.jobs.queue.ready.range(runs_of(job.id)).next() else {
+            return self.jobs.why_stop_waits(job);
+        };
         if let Some(trouble) = self.trouble() {
             return Some(trouble);
         }

@@ -1,11 +1,11 @@
-//! Explains why the instances of a service are still on a draining agent. `replace` decides that,
-//! from the same lineups.
+//! Explains why the instances of a service are still on a draining agent. `replace` and `stops`
+//! decide that.
 
 use caprock_jobs::Index;
 use caprock_jobs::view::drains::{Instance, Reason, Wait};
 
 use super::lineup::Lineup;
-use crate::job::{Job, Live, Phase, Run};
+use crate::job::{Job, Live, Phase, Run, StopWait};
 use crate::runner::Explainer;
 
 impl Job {
@@ -44,6 +44,7 @@ impl Job {
         let minimum = count.saturating_sub(usize::from(stops_first) * self.allowed_down());
         let is_stopping = self.phase != Phase::Active || run.kept().all(|it| it.task != task.task);
         let blocker = self.run_that_blocks_drain(index, task);
+        let wait = self.progress.stop_waits.get(&index);
         let (reason, detail) = match blocker {
             _ if is_stopping => (Reason::Stopping, "is stopping".to_owned()),
             _ if self.spec.every_agent => (
@@ -61,6 +62,17 @@ impl Job {
             None if self.is_surplus(index) => (
                 Reason::Minimum,
                 format!("keeps running, because only {ready} of {count} others are ready"),
+            ),
+            None if wait == Some(&StopWait::OtherInstances) => (
+                Reason::OtherTasks,
+                "cannot move, so it stops after the instances that can".to_owned(),
+            ),
+            None if wait == Some(&StopWait::Place) => (
+                Reason::Replacement,
+                format!(
+                    "keeps running until its replacement can start: {}",
+                    explainer.why_no_place(self, index)
+                ),
             ),
             None if stops_first => (Reason::Stopping, "is stopping".to_owned()),
             None => (

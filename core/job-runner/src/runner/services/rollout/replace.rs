@@ -1,13 +1,14 @@
 //! Starts the tasks that the runs of a service lack, and stops those that they no longer need.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Millis};
 
 use super::lineup::Lineup;
 use super::overlap::Overlap;
-use crate::faults::{self, Fault};
+use super::stops::{Stop, Turns};
 use crate::job::{Job, Killed, Live, Run};
 use crate::runner::Jobs;
 use crate::runner::services::capacity::{Capacity, Room};
@@ -21,8 +22,10 @@ struct Step {
     index: Index,
     /// The numbers of the tasks that stay, the most important one first.
     kept: Vec<u32>,
-    /// The first of these tasks is killed, and the run continues when it has exited.
-    stops_first: bool,
+    /// Set if a task has to exit before the run continues. The numbers replace `kept` once the stop
+    /// is cleared, and begin with that task.
+    stop: Option<(Stop, Vec<u32>)>,
+    is_settled: bool,
     starts_goal: bool,
     /// When the run may start the proven version beside the new one, if it has to.
     cover_at: Option<Millis>,
@@ -41,16 +44,20 @@ impl Jobs {
         if is_steady(job) {
             return;
         }
-        let steps = steps(now, job, &Overlap::new(self, job), parallel);
+        let (steps, mut turns) = steps(now, job, &Overlap::new(self, job), parallel);
         let mut starting = Vec::new();
         for step in steps {
             let (index, starts_cover) = (step.index, step.starts_cover(now));
-            self.arrange(id, index, &step.kept, step.starts_goal || starts_cover);
+            let stop = step.stop.as_ref();
+            let stop = stop.filter(|(stop, _)| self.clear_stop(now, id, stop, &turns));
+            let kept = stop.map_or(&step.kept, |(_, kept)| kept);
+            self.arrange(id, index, kept, step.starts_goal || starts_cover);
             self.jobs[(id, index)].cover.is_next = starts_cover;
             if let Some(at) = step.cover_at.filter(|at| *at > now) {
                 self.services.wake_at(&mut self.jobs[&id], at);
             }
-            if step.stops_first {
+            if stop.is_some() {
+                turns.busy += usize::from(step.is_settled);
                 self.kill_live(id, index, Killed::Replaced);
             } else if step.starts_goal || starts_cover {
                 starting.push(step);
@@ -154,9 +161,10 @@ fn is_steady(job: &Job) -> bool {
     job.fallback.is_none() && job.used_runs().all(is_current)
 }
 
-fn steps(now: Millis, job: &Job, overlap: &Overlap<'_>, parallel: usize) -> Vec<Step> {
+fn steps(now: Millis, job: &Job, overlap: &Overlap<'_>, parallel: usize) -> (Vec<Step>, Turns) {
     let lineups: Vec<Lineup<'_>> = Lineup::all(job).collect();
-    let mut busy = lineups.iter().filter(|it| !it.is_settled()).count();
+    let busy = lineups.iter().filter(|it| !it.is_settled()).count();
+    let mut turns = Turns { parallel, busy };
     let has_working_fallback = job.has_working_fallback();
     let mut steps = Vec::new();
     for lineup in lineups {
@@ -174,14 +182,26 @@ fn steps(now: Millis, job: &Job, overlap: &Overlap<'_>, parallel: usize) -> Vec<
             None => it.may_serve() && !it.draining,
         };
         let has_begun = run.live.is_none() || lineup.has_turn();
-        let mut starts_goal = lineup.needs_goal();
-        if starts_goal && !has_begun && lineup.tasks().any(is_useful) {
-            starts_goal = busy < parallel || faults::is(Fault::IgnoreParallel);
-            busy += usize::from(starts_goal && lineup.is_settled());
+        let needs_turn = !has_begun && lineup.tasks().any(is_useful);
+        let obstacle = obstacle.filter(|_| lineup.needs_goal());
+        let mut starts_goal = lineup.needs_goal() && obstacle.is_none();
+        if starts_goal && needs_turn {
+            starts_goal = turns.has_free();
+            turns.busy += usize::from(starts_goal && lineup.is_settled());
         }
-        let obstacle = obstacle.filter(|_| starts_goal);
-        let may_stay = |it: &&Live| obstacle.is_none() || !overlap.must_stop_first(index, it);
-        let kept = obstacle.into_iter().chain(lineup.tasks().filter(may_stay));
+        let stop = obstacle.map(|task| {
+            let (spec, version) = job.goal(index);
+            let stop = Stop {
+                index,
+                successor: (Arc::clone(spec), version),
+                needs_turn,
+            };
+            let staying = lineup
+                .tasks()
+                .filter(|it| !overlap.must_stop_first(index, it));
+            let kept = [task].into_iter().chain(staying);
+            (stop, kept.map(|it| it.number).collect())
+        });
         let needs_cover = lineup.needs_cover()
             && obstacle.is_none()
             && has_working_fallback
@@ -189,12 +209,13 @@ fn steps(now: Millis, job: &Job, overlap: &Overlap<'_>, parallel: usize) -> Vec<
             && overlap.allows_cover(index);
         steps.push(Step {
             index,
-            kept: kept.map(|it| it.number).collect(),
-            stops_first: obstacle.is_some(),
-            starts_goal: starts_goal && obstacle.is_none(),
+            kept: lineup.tasks().map(|it| it.number).collect(),
+            stop,
+            is_settled: lineup.is_settled(),
+            starts_goal,
             cover_at: needs_cover.then(|| run.cover.not_before.unwrap_or(now)),
             was_cover_next: run.cover.is_next,
         });
     }
-    steps
+    (steps, turns)
 }

@@ -1,0 +1,213 @@
+//! Instances that have to stop before their successors start.
+
+use caprock_jobs::spec::{Megabytes, Spec};
+use caprock_jobs::view::RolloutState;
+use caprock_jobs::view::drains::Reason;
+use caprock_leader::AgentState;
+use caprock_model::DurationMs;
+use serde_json::json;
+
+use super::drain_waits::waits_for;
+use super::rollouts::{deploy, state, web};
+use super::volumes::stateful;
+use super::world::{World, host};
+use crate::runner::Action;
+use crate::runner::view::reason::Reader;
+
+fn changed(mut spec: Spec, change: impl FnOnce(&mut Spec)) -> Spec {
+    change(&mut spec);
+    spec
+}
+
+fn named(name: &str, spec: Spec) -> Spec {
+    changed(spec, |it| it.name = name.to_owned())
+}
+
+fn writer() -> Spec {
+    changed(web("ok 90000", 1), |it| {
+        it.service.as_mut().unwrap().stop_first = true
+    })
+}
+
+fn proxy() -> Spec {
+    changed(web("ok 90000", 1), |it| it.every_agent = true)
+}
+
+fn set_port(spec: &mut Spec, port: u16) {
+    spec.named_ports = serde_json::from_value(json!({ "http": port })).unwrap();
+}
+
+/// Returns one service for each reason to stop first.
+fn kinds() -> [Spec; 5] {
+    [
+        stateful("ok 90000", 1),
+        proxy(),
+        writer(),
+        changed(web("ok 90000", 1), |it| set_port(it, 100)),
+        changed(web("ok 90000", 1), |it| it.one_per_agent = true),
+    ]
+}
+
+fn reasons(world: &World) -> Vec<Reason> {
+    let waits = waits_for(world, Reader::Cluster, "a1");
+    waits.iter().map(|it| it.reason).collect()
+}
+
+#[test]
+fn update_that_can_never_start_is_refused_or_stops_nothing() {
+    let mistakes: [fn(&mut Spec); 3] = [
+        |it| it.mem = Megabytes(2e6),
+        |it| it.constraints = vec!["disk == sdd".to_owned()],
+        |it| set_port(it, 80),
+    ];
+    for spec in kinds() {
+        for (mistake, cause) in mistakes.into_iter().zip(["mem", "sdd", "80"]) {
+            let mut world = World::new(&[2]);
+            let id = deploy(&mut world, spec.clone());
+            let answer = world.submit_all(vec![changed(spec.clone(), mistake)]);
+            assert_eq!(answer.is_err(), spec.is_stateful() || spec.every_agent);
+            world.run(20);
+            let text = answer.map_or_else(|it| it.to_string(), |_| world.reason(id));
+            let names_an_obstacle = text.contains(cause) || text.contains("one_per_agent");
+            assert!(names_an_obstacle, "{text}");
+            assert_eq!(world.lives(), ["web.1.0.1"], "{text}");
+        }
+    }
+}
+
+#[test]
+fn update_waits_for_room_through_a_crash_and_a_failover() {
+    for spec in kinds() {
+        let mut world = World::new(&[2]);
+        let id = deploy(&mut world, spec.clone());
+        let other = deploy(&mut world, named("other", web("ok 90000", 1)));
+        let larger = changed(spec, |it| (it.cpus, it.command) = (2.0, "ok 80000".into()));
+        deploy(&mut world, larger);
+        let reason = world.reason(id);
+        assert!(reason.contains("waiting for cpus:2"), "{reason}");
+        assert_eq!(world.starts("web"), 1);
+        world.crash("web.1.0.1");
+        world.run(10);
+        world.elect();
+        world.run(20);
+        assert_eq!(world.commands("web"), ["ok 90000"]);
+
+        world.act(other, Action::Scale(0)).unwrap();
+        world.run(30);
+        assert_eq!(world.commands("web"), ["ok 80000"]);
+        assert_eq!(state(&world, id), RolloutState::Complete);
+    }
+}
+
+#[test]
+fn room_of_evictable_tasks_counts() {
+    for spec in kinds() {
+        let mut world = World::new(&[2]);
+        let spec = changed(spec, |it| it.priority = 1);
+        let id = deploy(&mut world, spec.clone());
+        world.submit("spot", "ok 90000", |it| it.preemptible = true);
+        world.run(120);
+        deploy(&mut world, changed(spec, |it| it.cpus = 2.0));
+        assert_eq!(state(&world, id), RolloutState::Complete);
+    }
+}
+
+#[test]
+fn restart_waits_for_a_deactivated_agent_but_scaling_down_does_not() {
+    let mut world = World::new(&[2]);
+    let id = deploy(&mut world, stateful("ok 90000", 1));
+    world.agent("a1").state = AgentState::Inactive;
+    world.act(id, Action::Restart).unwrap();
+    world.run(30);
+    assert_eq!(world.lives(), ["web.1.0.1"]);
+    assert!(world.reason(id).contains("deactivated"));
+    world.act(id, Action::Scale(0)).unwrap();
+    world.run(5);
+    assert!(world.lives().is_empty());
+}
+
+#[test]
+fn excluded_agent_keeps_its_instance_until_the_update_works_elsewhere() {
+    for (command, places) in [("ok 80000", ["a2"]), ("sick 80000", ["a1"])] {
+        let mut world = World::new(&[2, 2]);
+        deploy(&mut world, proxy());
+        let mut narrow = changed(proxy(), |it| it.command = command.into());
+        narrow.constraints.push("hostname == a2".to_owned());
+        deploy(&mut world, narrow);
+        assert_eq!(world.places("web"), places);
+    }
+}
+
+#[test]
+fn drain_stops_the_instances_that_cannot_move_last() {
+    let pinned = changed(writer(), |it| it.constraints.push("hostname == a1".into()));
+    let mut world = World::new(&[4]);
+    deploy(&mut world, named("db", stateful("ok 90000", 1)));
+    deploy(&mut world, named("pinned", pinned));
+    deploy(&mut world, web("ok 90000", 1));
+    world.agent("a1").state = AgentState::Draining;
+    world.run(30);
+    let expected = [Reason::Replacement, Reason::OtherTasks, Reason::OtherTasks];
+    assert_eq!(reasons(&world), expected);
+    world.agents.insert("a2".to_owned(), host(4));
+    for _ in 0..30 {
+        world.run(1);
+        assert!(world.places("web") == ["a2"] || world.places("db") == ["a1"]);
+    }
+    assert_eq!(world.lives(), ["web.3.0.2"]);
+}
+
+#[test]
+fn drain_stops_a_single_writer_only_when_another_agent_has_room() {
+    let mut world = World::new(&[1]);
+    deploy(&mut world, writer());
+    world.agents.insert("a2".to_owned(), host(1));
+    world.submit("batch", "ok 60", |it| it.count = 10);
+    world.run(5);
+    world.agent("a1").state = AgentState::Draining;
+    world.run(30);
+    assert_eq!(reasons(&world), [Reason::Replacement]);
+    world.run(40);
+    assert_eq!(world.places("web"), ["a2"]);
+}
+
+#[test]
+fn maintenance_waits_for_no_successor_and_a_single_writer_waits_for_the_exit() {
+    let mut world = World::new(&[8]);
+    deploy(&mut world, named("db", stateful("ok 90000", 2)));
+    deploy(&mut world, named("writer", writer()));
+    deploy(&mut world, named("proxy", proxy()));
+    deploy(&mut world, web("ok 90000", 1));
+    world.submit("batch", "ok 90000", |_| {});
+    world.run(5);
+    world.stop_time = DurationMs::from_secs(20);
+    world.agent("a1").state = AgentState::Down;
+    world.run(1);
+    assert!(world.processes().iter().all(|(_, is_killed)| *is_killed));
+    world.agents.insert("a2".to_owned(), host(8));
+    world.run(5);
+    assert_eq!(world.places("web"), ["a2"]);
+    world.elect();
+    world.run(10);
+    assert_eq!(world.starts("writer"), 1);
+    world.run(10);
+    for name in ["writer", "proxy", "batch"] {
+        assert_eq!(world.places(name), ["a2"], "{name}");
+    }
+}
+
+#[test]
+fn room_that_appears_while_a_drained_writer_exits_starts_no_second_one() {
+    for agent in ["a1", "a2"] {
+        let mut world = World::new(&[2]);
+        deploy(&mut world, writer());
+        world.stop_time = DurationMs::from_secs(20);
+        world.agent("a1").state = AgentState::Draining;
+        world.run(5);
+        world.agents.insert(agent.to_owned(), host(2));
+        world.run(10);
+        assert_eq!(world.lives(), ["web.1.0.1"]);
+        world.run(10);
+        assert_eq!(world.lives(), ["web.1.0.2"]);
+    }
+}
