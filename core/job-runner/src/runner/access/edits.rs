@@ -249,7 +249,7 @@ impl Guarded<'_> {
             restores: None,
             revision: jobs.preconditions().revision(id),
             deployment: jobs.jobs[&id].deployments.get(next).map(|it| it.number),
-            warning: None,
+            warning: jobs.warning_after_move(id),
         })
     }
 

@@ -154,7 +154,9 @@ impl<'a> Need<'a> {
             tasks: if spec.gang { job.runs.len() } else { 1 },
             only: None,
             fixed_ports: task::fixed_ports(spec),
-            foreign_ports: jobs.teams.ports_of_others(spec.team()),
+            // A job has a fixed port of another team only if an administrator has moved it.
+            foreign_ports: (jobs.teams.ports_of_others(spec.team()))
+                .minus(&task::fixed_ports(spec)),
             without_its_ports: BTreeMap::new(),
             awaits_volumes: false,
             constraints: Constraints::of(&spec.constraints),

@@ -63,6 +63,15 @@ impl Jobs {
         }
     }
 
+    /// Asks for the assignment that has to follow the move of a job, if any.
+    pub(crate) fn warning_after_move(&self, id: JobId) -> Option<String> {
+        let used = foreign_use(&self.teams, &self.jobs[&id].spec)?;
+        Some(format!(
+            "the job keeps the {used}, but cannot be updated while that is assigned to another \
+             team: change the assignment with 'caprock team update'"
+        ))
+    }
+
     /// Returns a job that could no longer run if the teams were changed to these, and what it uses.
     pub fn displaced_by(&self, teams: &Teams) -> Option<(JobId, String, String)> {
         let mut unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());

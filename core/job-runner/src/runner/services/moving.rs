@@ -3,7 +3,8 @@
 //! The job belongs to the new team at once, and its instances are replaced as in an update. There
 //! is no automatic rollback, which would give the job back to its former team. The volumes of each
 //! instance are renamed between its old and its new task, so that their role and their ID name the
-//! new team.
+//! new team. The job keeps its host names and ports, because they cannot be assigned to the new
+//! team while a job of the former one uses them.
 
 use std::sync::Arc;
 
@@ -15,13 +16,13 @@ use caprock_model::team::{self, Teams};
 use caprock_model::{Millis, Resource};
 use caprock_registry::Feature;
 
+use super::successors::SuccessorCheck;
 use super::volume_bindings::VolumeBindings;
 use super::{Origin, Services};
 use crate::cluster::Hosts;
 use crate::job::{Job, Phase};
 use crate::runner::limits::sizes::Change;
 use crate::runner::outbox::Outbox;
-use crate::runner::requests::assignments::check_assignments;
 use crate::runner::{Changed, FormerVolumes, JobTable, Jobs, Refusal, VolumeBinding};
 use crate::task::volumes;
 
@@ -203,12 +204,12 @@ impl Jobs {
         let (volumes, role) = (&self.services.volumes, self.roles.role_of(&spec));
         let obstacle = self.services.obstacle_to_move(&self.jobs, job, &spec);
         let obstacle = obstacle
-            .or_else(|| volumes.obstacle_of_volumes(&self.hosts, job, role, renames_volumes));
+            .or_else(|| volumes.obstacle_of_volumes(&self.hosts, job, role, renames_volumes))
+            .or_else(|| self.obstacle_to_successors(job, &spec));
         if let Some(obstacle) = obstacle {
             let text = format!("cannot move '{}': {obstacle}", spec.name);
             return Err(Refusal::Conflict(text));
         }
-        check_assignments(&spec, &self.teams)?;
         self.roles
             .check((&self.jobs, &self.teams), std::slice::from_ref(&spec), None)?;
         self.sizes
@@ -232,6 +233,17 @@ impl Jobs {
         self.occupancy.note(&self.jobs[&id]);
         self.begin_deployment(id, &before, Origin::new(DeploymentRequest::Move, ""));
         Ok(())
+    }
+
+    /// Says why the instances could not start in the new team. Waiting is not enough here: without
+    /// a version to fall back to, an instance that crashed in the meantime would stay down.
+    fn obstacle_to_successors(&self, job: &Job, spec: &Spec) -> Option<String> {
+        let successor = SuccessorCheck::new(self, job, spec);
+        let runs: Vec<_> = job.used_runs().map(|(index, _)| index).collect();
+        let limit = successor.exceeded_limit(&runs);
+        let limit =
+            limit.map(|it| format!("{it}; raise that quota, or stop other jobs of the team"));
+        successor.find_misfit().map(|it| it.text).or(limit)
     }
 
     fn move_service(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {

@@ -168,3 +168,33 @@ fn services_that_share_a_host_move_one_at_a_time() {
     let refusal = move_to(&mut world, twin, "shop").unwrap_err().to_string();
     assert!(refusal.contains("has a job of this name"), "{refusal}");
 }
+
+#[test]
+fn move_into_a_full_quota_is_refused() {
+    let mut world = World::new(&[8]);
+    world.jobs.set_teams(&teams(&[], &[]));
+    let id = deploy(&mut world, of_team("shop", stateful("ok 90000", 2)));
+    world.limits.insert("cpus".into(), 2.0.into());
+    let other = world.submit("other", "ok 30", |_| {});
+    world.run(5);
+    let refusal = move_to(&mut world, id, "default").unwrap_err().to_string();
+    assert!(refusal.contains("to 2: 1 in use, 2 needed"), "{refusal}");
+    world.run_until_over(other);
+    move_to(&mut world, id, "default").unwrap();
+    world.run(60);
+    assert_eq!((world.serving("web").len(), world.starts("web")), (2, 4));
+}
+
+#[test]
+fn service_moves_with_a_host_name_or_a_port_of_its_former_team() {
+    for spec in [routed("web", &json!("example.com")), with_port("web", 100)] {
+        let mut world = World::new(&[8]);
+        world.jobs.set_teams(&teams(&["example.com"], &["100"]));
+        let id = deploy(&mut world, of_team("shop", spec));
+        let moved = world.jobs.moved_spec(id, "blog").unwrap();
+        (world.jobs.move_job(world.now, id, moved, &|_| true)).unwrap();
+        assert!(world.jobs.warning_after_move(id).is_some());
+        world.run(60);
+        assert_eq!((world.serving("web").len(), world.starts("web")), (1, 2));
+    }
+}
