@@ -95,6 +95,8 @@ pub fn all() -> Vec<Mutant> {
         ("EvictInVain", "without benefit"),
         ("ReclaimBeyondGuarantee", "without precedence"),
         ("GrowUnchecked", "beyond its sender's rights"),
+        ("OverlapWriters", "a single writer runs twice"),
+        ("ShutDownAtOnce", "is cut short"),
         ("IgnoreHolds", "is on hold"),
         ("IgnoreConstraints", "against its constraint"),
     ];
@@ -192,6 +194,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     let mut first = None;
     for seed in (0..seeds).map(|offset| (likely_seed(mutant) + offset) % seeds) {
         let case = match mutant.fault {
+            "OverlapWriters" | "ShutDownAtOnce" => Case::of_maintenance(seed),
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             _ => Case::of(seed),

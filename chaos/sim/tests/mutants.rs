@@ -25,3 +25,11 @@ fn gang_that_succeeds_during_its_eviction_runs_again_only_with_the_fault() {
     let (seed, _) = hunt(mutant.unwrap(), 100).first.expect("a seed exposes it");
     run_case(Case::of_late_evictions(seed)).unwrap();
 }
+
+#[test]
+fn single_writers_keep_their_grace_and_never_overlap_without_a_fault() {
+    for seed in 0..40 {
+        let result = run_case(Case::of_maintenance(seed));
+        assert_eq!(result.err(), None, "seed {seed}");
+    }
+}

@@ -25,6 +25,8 @@ caprock_model::declare_faults! {
     HideFailures,
     /// An update stops an instance before its replacement starts.
     StopBeforeReplacing,
+    /// The successor of an instance with `stop_first` starts beside it.
+    OverlapWriters,
     /// An update stops all instances at once.
     IgnoreParallel,
     /// An update does not wait for promotion.

@@ -4,6 +4,7 @@
 mod arrays;
 mod contention;
 mod gangs;
+mod maintenance;
 mod planning;
 mod receipts;
 mod runner;

@@ -12,6 +12,7 @@ mod planning;
 mod rollbacks;
 mod services;
 mod sharing;
+mod stops;
 mod teams;
 #[cfg(test)]
 mod tests;
@@ -74,6 +75,7 @@ pub struct JobHistory {
     overdue: BTreeSet<String>,
     /// The killed tasks whose agent has been silent for so long that their gang need not wait.
     given_up: BTreeSet<String>,
+    stops: stops::Stops,
     updates: rollbacks::Updates,
     tasks: arrays::Tasks,
     retries: arrays::Retries,
@@ -207,6 +209,7 @@ impl World {
         self.note_overdue_agents();
         let agents = &mut self.oracles.jobs.agents;
         agents.insert(task.to_owned(), agent.to_owned());
+        self.judge_single_writer(task, name, slot);
         let history = &self.oracles.jobs;
         let dependencies = self
             .planned_job(name)
@@ -264,6 +267,7 @@ impl World {
                 history.retries.note_launch(&task.task_id.value);
             }
             history.updates.note_launch(task);
+            history.stops.note_launch(task);
             let launched = history.launched.entry(task.agent_id.value.clone());
             launched.or_default().push(task.task_id.value.clone());
         }
@@ -365,11 +369,13 @@ impl World {
         let is_available = victim.is_some_and(|victim| {
             victim.state == TaskState::TaskRunning
                 && !self.oracles.harm.may_lose(victim.agent_id.as_str(), true)
+                // Maintenance waits neither for a successor nor for the minimum.
+                && !self.oracles.jobs.stops.had_maintenance(victim.agent_id.as_str())
         });
         if !(is_first_kill && serves && is_available) {
             return;
         }
-        if job.spec.is_stateful() {
+        if stops::is_single_writer(&job.spec) {
             self.judge_stop_in_place(member, task, slot, &job.spec);
         } else if !is_replaced {
             self.fail(

@@ -119,6 +119,11 @@ impl World {
     ) {
         if index > self.oracles.frontier {
             self.oracles.frontier = index;
+            if let Some(command) = &entry.command
+                && !matches!(outcome, Outcome::Rejected(_))
+            {
+                self.note_forced_stops(member, command);
+            }
             self.note_harm(&entry.command);
             self.judge_sizes(member, &entry.command);
             self.observe_certificates(member, &entry.command, outcome);
@@ -196,6 +201,7 @@ impl World {
         self.judge_terms(agent, effects);
         self.judge_updates(agent, effects);
         self.judge_agent_evictions(agent, effects);
+        self.judge_grace(agent, effects);
     }
 
     /// Observes that an agent's checkpoint is complete. One with a new term is always synced.

@@ -69,11 +69,11 @@ impl World {
         slot: Slot,
         machine: usize,
     ) {
+        self.oracles.jobs.stopped.remove(&slot);
         if !self.planned_job(name).is_some_and(Spec::is_stateful) {
             return;
         }
         let history = &mut self.oracles.jobs;
-        history.stopped.remove(&slot);
         let home = history.homes.entry((name.to_owned(), slot.1));
         let home = *home.or_insert(machine);
         if home != machine {

@@ -30,7 +30,7 @@ impl Job {
     pub(crate) fn never_overlaps(&self, index: Index, task: &Live) -> bool {
         (task.has_volumes && self.goal(index).0.is_stateful())
             || self.spec.every_agent
-            || (self.stops_first() && !task.overdue)
+            || (self.stops_first() && !task.overdue && !faults::is(Fault::OverlapWriters))
     }
 }
 
