@@ -55,6 +55,10 @@ fn union(one: &Resources, other: &Resources) -> Resources {
 }
 
 impl Places {
+    pub fn has_any(&self, run: RunId) -> bool {
+        self.tenancies.contains_key(&run)
+    }
+
     pub fn is_waiting(&self, id: JobId, index: Index) -> bool {
         self.waiting.contains(&(id, index))
     }
@@ -63,8 +67,7 @@ impl Places {
     pub fn is_leaving(&self, job: &Job, task: &Live) -> bool {
         let is_kept = || {
             let run = job.runs.get(task.index.position());
-            self.tenancies.contains_key(&(job.id, task.index))
-                && run.is_some_and(|run| run.kept().next().is_none())
+            self.has_any((job.id, task.index)) && run.is_some_and(|run| run.kept().next().is_none())
         };
         task.killed.is_some() && !is_kept()
     }
@@ -129,7 +132,8 @@ impl Jobs {
                 true => places.unused.insert(key.clone()),
                 false => places.unused.remove(&key),
             };
-            if self.mode.supports(Feature::KeptRoom) && places.stored.get(&key) != held {
+            let may_store = self.mode.supports(Feature::KeptRoom) && !tenancy.is_launching;
+            if may_store && places.stored.get(&key) != held {
                 (self.changed).insert(Key::Place(agent.to_string(), run.0, run.1));
                 match held {
                     Some(held) => places.stored.insert(key, held.clone()),

@@ -26,6 +26,7 @@ mod outcomes;
 mod overlap;
 mod owners;
 mod placement;
+mod places;
 mod plans;
 mod predecessors;
 mod preemption;

@@ -7,6 +7,7 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::COUNT_MAX;
 use caprock_jobs::spec::constraint::Constraints;
 use caprock_jobs::{Index, JobId};
+use caprock_leader::AgentState;
 use caprock_model::exit::Consumption;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
@@ -170,15 +171,25 @@ impl Jobs {
                 (has_services, true) => has_services.is_some() || host.stock.is_shared,
             }
         };
-        for (agent, run) in pins.iter_mut().zip(&job.runs) {
+        let mut deadlines = Vec::new();
+        for ((agent, run), index) in pins.iter_mut().zip(&job.runs).zip(Index::all()) {
             let keeps = self.hosts.get(agent.as_str()).is_some_and(|host| {
                 let keeps_task = run
                     .live
                     .as_ref()
                     .is_some_and(|live| !host.is_draining() || is_needed(live, host));
-                let is_wanted = constraints.matches(&host.stock.info)
-                    || (is_untried && run.kept().any(Live::may_serve));
-                is_wanted && (host.accepts_tasks() || keeps_task)
+                let has_place =
+                    self.places.has_any((id, index)) && host.stock.state == AgentState::Active;
+                let works = run.kept().any(Live::may_serve) || (has_place && run.failures <= 1);
+                let is_wanted = constraints.matches(&host.stock.info) || (is_untried && works);
+                // An agent is also silent until it has found a new leader.
+                let since = host
+                    .silent_since
+                    .filter(|_| has_place && run.live.is_none());
+                let deadline = since.map(|since| since + lost_after(job) + self.clock.paused());
+                let deadline = deadline.filter(|at| *at > self.clock.now());
+                deadlines.extend(deadline);
+                is_wanted && (host.accepts_tasks() || keeps_task || deadline.is_some())
             });
             if !keeps {
                 agent.clear();
@@ -187,7 +198,8 @@ impl Jobs {
         let pinned: BTreeSet<String> = pins.iter().cloned().collect();
         let mut unpinned = self.hosts.iter().filter_map(|host| {
             let is_wanted = host.accepts_tasks() && constraints.matches(&host.stock.info);
-            (is_wanted && !pinned.contains(host.id.as_str())).then(|| host.id.to_string())
+            (is_wanted && !job.spec.is_stand_in() && !pinned.contains(host.id.as_str()))
+                .then(|| host.id.to_string())
         });
         for pin in pins.iter_mut().filter(|pin| pin.is_empty()) {
             *pin = unpinned.next().unwrap_or_default();
@@ -197,9 +209,12 @@ impl Jobs {
         if pins != job.pins {
             self.repin(id, &pins);
         }
+        if let Some(at) = deadlines.into_iter().min() {
+            self.services.wake_at(&mut self.jobs[&id], at);
+        }
     }
 
-    fn repin(&mut self, id: JobId, pins: &[String]) {
+    pub(crate) fn repin(&mut self, id: JobId, pins: &[String]) {
         let job = &mut self.jobs[&id];
         let old = std::mem::replace(&mut job.pins, pins.to_vec());
         self.changed.insert(Key::Job(id));

@@ -342,6 +342,7 @@ impl Jobs {
                 is_secured: true,
                 is_requested: false,
             });
+            tenancy.is_launching = true;
             tenancy.used.insert(agent.clone(), used);
         });
         (agent, claimed)

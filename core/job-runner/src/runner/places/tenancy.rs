@@ -28,6 +28,8 @@ pub(super) struct Tenancy {
     /// What its tasks use, including those that are exiting.
     pub used: ByAgent,
     pub next: Option<Next>,
+    /// Whether its claim may still be lost, so that its records have to stay.
+    pub is_launching: bool,
     /// Whether it has been without a task since it last held nothing but its tasks.
     was_down: bool,
     /// The number of its only task, if it holds nothing else.
@@ -203,6 +205,7 @@ impl Jobs {
             !(std::mem::take(&mut next.is_requested) || is_due) || !is_possible(&next.agent)
         });
         tenancy.used = resources_of(job, run.tasks());
+        tenancy.is_launching = false;
         tenancy.settled = only_task(run).filter(|_| !retains && tenancy.next.is_none());
         tenancy
     }

@@ -1,0 +1,224 @@
+//! An instance keeps its place while batch tasks wait for it.
+
+use caprock_jobs::JobId;
+use caprock_jobs::spec::{Span, Spec};
+use caprock_leader::AgentState;
+
+use super::rollouts::{deploy, web};
+use super::volumes::stateful;
+use super::world::World;
+use crate::runner::Action;
+
+const LONG: &str = "ok 90000";
+
+/// Deploys a service, and fills the rest of the cluster with batch tasks.
+fn fill(mut world: World, service: Spec, batch: impl FnOnce(&mut Spec)) -> (World, JobId) {
+    let id = deploy(&mut world, service);
+    world.submit("batch", LONG, |spec| {
+        spec.count = 20;
+        batch(spec);
+    });
+    world.run(3);
+    (world, id)
+}
+
+fn full(service: Spec) -> (World, JobId) {
+    fill(World::new(&[4]), service, |_| {})
+}
+
+fn sized(command: &str, cpus: f64) -> Spec {
+    Spec {
+        cpus,
+        ..stateful(command, 1)
+    }
+}
+
+fn crash(world: &mut World) {
+    let task = world.serving("web")[0].task_id.value.clone();
+    world.crash(&task);
+}
+
+fn has_record(world: &World) -> bool {
+    world.records.keys().any(|key| key.starts_with("place/"))
+}
+
+#[test]
+fn crashed_instance_keeps_its_place_through_its_backoff_and_a_failover() {
+    let proxy = Spec {
+        every_agent: true,
+        ..web(LONG, 1)
+    };
+    let backoff = Some(Span::secs(20));
+    for spec in [web(LONG, 1), stateful(LONG, 1), proxy] {
+        for seconds_to_failover in [0, 5, 30] {
+            let (mut world, _) = full(Spec {
+                backoff,
+                ..spec.clone()
+            });
+            crash(&mut world);
+            world.run(seconds_to_failover);
+            world.run_without_leader(2);
+            world.run(25);
+            assert_eq!((world.starts("web"), world.starts("batch")), (2, 3));
+            assert!(!has_record(&world));
+        }
+    }
+}
+
+#[test]
+fn place_is_kept_without_a_record_below_its_log_revision() {
+    let backoff = Some(Span::secs(20));
+    let (mut world, _) = full(Spec {
+        backoff,
+        ..web(LONG, 1)
+    });
+    world.jobs.set_common_revision(8);
+    crash(&mut world);
+    world.run(5);
+    assert!(!has_record(&world));
+    world.run(20);
+    assert_eq!((world.starts("web"), world.starts("batch")), (2, 3));
+}
+
+#[test]
+fn instance_keeps_its_part_of_a_quota_even_if_the_limit_is_lowered() {
+    let mut world = World::new(&[4, 4]);
+    world.limits.insert("cpus".into(), 3.0.into());
+    let (mut world, _) = fill(world, web(LONG, 1), |it| it.priority = 5);
+    for limit in [3.0, 2.0] {
+        world.limits.insert("cpus".into(), limit.into());
+        crash(&mut world);
+        world.run(10);
+        assert_eq!((world.serving("web").len(), world.starts("batch")), (1, 2));
+    }
+}
+
+#[test]
+fn smaller_version_frees_resources_only_when_it_cannot_be_rolled_back() {
+    for (command, running, batch) in [("fail 1", LONG, 1), ("ok 80000", "ok 80000", 3)] {
+        let (mut world, _) = full(sized(LONG, 3.0));
+        world.submit_all(vec![sized(command, 1.0)]).unwrap();
+        world.run(3);
+        world.elect();
+        world.run(60);
+        assert_eq!(
+            (world.commands("web"), world.starts("batch")),
+            (vec![running], batch)
+        );
+    }
+}
+
+#[test]
+fn update_to_more_and_smaller_instances_uses_what_it_frees() {
+    let (mut world, _) = full(sized(LONG, 2.0));
+    let mut smaller = stateful("ok 80000", 2);
+    smaller.service.as_mut().unwrap().parallel = 2;
+    world.submit_all(vec![smaller]).unwrap();
+    world.run(60);
+    assert_eq!(world.commands("web"), ["ok 80000"; 2]);
+}
+
+#[test]
+fn larger_version_collects_its_room_while_the_old_one_runs() {
+    let (mut world, _) = full(sized(LONG, 1.0));
+    world.submit_all(vec![sized("ok 80000", 3.0)]).unwrap();
+    for task in ["batch.2.0.1", "batch.2.1.1"] {
+        world.run(10);
+        assert_eq!(world.commands("web"), [LONG]);
+        world.finish(task);
+    }
+    world.run(15);
+    assert_eq!(
+        (world.commands("web"), world.starts("batch")),
+        (vec!["ok 80000"], 3)
+    );
+}
+
+#[test]
+fn larger_version_evicts_only_for_what_its_own_place_lacks() {
+    let evictable = |it: &mut Spec| (it.preemptible, it.priority) = (true, -1);
+    let (mut world, _) = fill(World::new(&[4]), sized(LONG, 1.0), evictable);
+    world.stop_time = Span::secs(5).0;
+    world.submit_all(vec![sized("ok 80000", 2.0)]).unwrap();
+    world.run(30);
+    assert_eq!(world.commands("web"), ["ok 80000"]);
+    assert_eq!(
+        (world.serving("batch").len(), world.starts("batch")),
+        (2, 3)
+    );
+}
+
+#[test]
+fn instance_with_a_volume_keeps_its_place_through_a_drain() {
+    let (mut world, _) = fill(World::new(&[4]), sized(LONG, 1.0), |it| it.priority = 5);
+    for (state, serving) in [(AgentState::Draining, 0), (AgentState::Active, 1)] {
+        world.agent("a1").state = state;
+        world.run(10);
+        assert_eq!(world.serving("web").len(), serving);
+    }
+}
+
+#[test]
+fn instance_that_keeps_crashing_loses_its_place() {
+    let mut world = World::new(&[1]);
+    world.submit_all(vec![web("fail 1", 1)]).unwrap();
+    world.submit("batch", LONG, |_| {});
+    world.run(400);
+    assert_eq!((world.starts("web"), world.starts("batch")), (8, 1));
+    assert!(!has_record(&world));
+}
+
+#[test]
+fn cancelling_or_scaling_down_frees_the_place_at_once() {
+    for cancels in [false, true] {
+        let backoff = Some(Span::secs(200));
+        let (mut world, id) = full(Spec {
+            backoff,
+            ..web(LONG, 1)
+        });
+        crash(&mut world);
+        world.run(3);
+        assert!(has_record(&world));
+        match cancels {
+            true => drop(world.jobs.cancel(world.now, "web").unwrap()),
+            false => drop(world.act(id, Action::Scale(0)).unwrap()),
+        }
+        world.run(1);
+        assert_eq!((world.starts("batch"), has_record(&world)), (4, false));
+    }
+}
+
+#[test]
+fn place_outlasts_a_leader_that_dies_before_the_launch() {
+    let backoff = Some(Span::secs(5));
+    let service = Spec {
+        backoff,
+        ..web(LONG, 1)
+    };
+    let (mut world, _) = fill(World::new(&[4]), service, |it| it.priority = 5);
+    crash(&mut world);
+    world.run(2);
+    world.dies_after = Some(0);
+    world.run(10);
+    assert_eq!(world.dies_after, None);
+    assert_eq!((world.starts("web"), world.starts("batch")), (2, 3));
+}
+
+#[test]
+fn instance_on_every_agent_waits_for_its_silent_agent_until_that_is_lost() {
+    for (silence, is_kept) in [(10, true), (70, false)] {
+        let proxy = Spec {
+            every_agent: true,
+            ..web(LONG, 1)
+        };
+        let (mut world, _) = fill(World::new(&[4]), proxy, |it| it.priority = 5);
+        crash(&mut world);
+        world.run(1);
+        world.agent("a1").silent_since = Some(world.now);
+        world.run(silence);
+        assert_eq!(has_record(&world), is_kept);
+        world.agent("a1").silent_since = None;
+        world.run(5);
+        assert_eq!(world.serving("web").len(), usize::from(is_kept));
+    }
+}
