@@ -58,6 +58,9 @@ pub struct Cut {
 
 impl Case {
     pub fn of(seed: u64) -> Self {
+        if seed >= jobs::full_queue::FIRST_SEED {
+            return Self::of_full_queue(seed);
+        }
         if crate::outages::is_chosen(seed) {
             return Self::of_long_outages(seed);
         }

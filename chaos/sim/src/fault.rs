@@ -91,6 +91,10 @@ pub enum Fault {
         agent: usize,
         back: i64,
     },
+    /// The process of a service's instance fails.
+    CrashInstance {
+        instance: usize,
+    },
     /// A connection of an agent breaks.
     CutLink {
         agent: usize,
@@ -225,6 +229,7 @@ impl World {
         }
         self.note(|| format!("fault {number}: {fault:?}"));
         match fault {
+            Fault::CrashInstance { instance } => self.crash_instance(instance),
             Fault::CutLink { agent } => self.cut_link(agent),
             Fault::BreakStream { framework } => {
                 let framework = framework % self.frameworks.len().max(1);

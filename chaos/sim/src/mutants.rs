@@ -5,7 +5,7 @@ use caprock_jobs::Spec;
 use caprock_model::faults;
 
 use crate::case::Case;
-use crate::jobs::{Request, TOO_MANY_PORTS};
+use crate::jobs::{Request, TOO_MANY_PORTS, full_queue};
 use crate::oracle::property;
 use crate::run::run_case;
 use crate::sizes::Sizing;
@@ -81,6 +81,7 @@ pub fn all() -> Vec<Mutant> {
         ("SkipCanaries", "has an unpromoted version"),
         ("RollBackEarly", "was accepted, but"),
         ("KeepSurplus", "the instances are"),
+        ("ForgetPlaces", "room that it had"),
         ("KeepAgents", "the runner keeps agent"),
         ("IgnoreRefusedClaims", "its claim was refused"),
         ("ChargeWholeAgents", "a job that fits"),
@@ -129,6 +130,7 @@ fn may_expose(fault: &str, case: &Case) -> bool {
         | Request::CancelTasks(..)
         | Request::Retry(..)
         | Request::Promote(_)
+        | Request::Move(_)
         | Request::Act(..)
         | Request::SetPolicy(_)
         | Request::Trespass(_)
@@ -195,6 +197,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     for seed in (0..seeds).map(|offset| (likely_seed(mutant) + offset) % seeds) {
         let case = match mutant.fault {
             "OverlapWriters" | "ShutDownAtOnce" => Case::of_maintenance(seed),
+            "ForgetPlaces" => Case::of(full_queue::FIRST_SEED + seed),
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             _ => Case::of(seed),

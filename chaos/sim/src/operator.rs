@@ -394,6 +394,10 @@ impl World {
     fn healing_operation(&mut self, which: usize, attempt: u32) {
         let agents = self.agents.len();
         let what = match which {
+            // An instance that crashes during its move has never had quota in the new team.
+            0 if self.case.has_full_queue() => Operation::RemoveQuota {
+                role: crate::jobs::full_queue::TEAM,
+            },
             0 => Operation::RemoveQuota { role: "a" },
             1 => Operation::RemoveQuota { role: "b" },
             2 => Operation::RemoveQuota { role: "*" },

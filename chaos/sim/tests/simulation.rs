@@ -64,6 +64,12 @@ fn seeds_of_block_3() {
 }
 
 #[test]
+fn instances_keep_their_places_in_a_full_queue() {
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 2);
+    (0..seeds).for_each(|seed| run(caprock_sim::jobs::full_queue::FIRST_SEED + seed));
+}
+
+#[test]
 fn default_schedulers_survive_long_outages_of_masters() {
     let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 4);
     caprock_sim::outages::seeds()

@@ -12,6 +12,11 @@ impl World {
         let may_be_missing = self.case.seed % 2 == 1 && !self.quiet;
         let host = &mut self.agents[agent];
         let is_missing = may_be_missing && host.pressure_until.is_some_and(|it| self.now < it);
+        if let Some(former) = work.former.as_ref().filter(|_| !is_missing)
+            && host.volumes.remove(former)
+        {
+            host.volumes.insert(work.volume.clone());
+        }
         let (exists, is_marked) = (
             host.volumes.contains(&work.volume),
             host.markers.contains(&work.token),

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use caprock_model::marks;
+use caprock_sim::jobs::full_queue;
 use caprock_sim::run::{Plan, Summary, replay_command, run_many};
 use caprock_sim::{Cut, Violation};
 use clap::Args;
@@ -20,6 +21,9 @@ pub struct Run {
     /// First seed
     #[arg(long, default_value_t = 0)]
     from: u64,
+    /// Run the seeds with services on a cluster whose queue is always full
+    #[arg(long)]
+    full_queue: bool,
     /// Number of threads; by default one per CPU
     #[arg(long)]
     jobs: Option<usize>,
@@ -57,7 +61,10 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
     let reported = Mutex::new(Instant::now());
     let unwritten = Mutex::new(None);
     let plan = Plan {
-        from: args.from,
+        from: match args.full_queue {
+            true => full_queue::FIRST_SEED + args.from % full_queue::FIRST_SEED,
+            false => args.from,
+        },
         seeds: if limit.is_some() {
             u64::MAX
         } else {

@@ -3,6 +3,7 @@
 
 mod arrays;
 mod contention;
+pub mod full_queue;
 mod gangs;
 mod maintenance;
 mod planning;

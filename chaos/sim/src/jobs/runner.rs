@@ -103,6 +103,7 @@ impl World {
             has_stepped: false,
             wake_at: None,
         }));
+        self.create_team(member, now);
         self.observe_job_versions(member, true);
         self.wake_runner(member, self.now);
     }

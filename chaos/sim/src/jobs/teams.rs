@@ -130,6 +130,7 @@ impl Request {
     pub(super) fn sender(&self) -> Option<&'static str> {
         let team = match self {
             Self::Trespass(trespass) => return Some(trespass.member),
+            Self::Move(_) => return Some(ADMINISTRATOR),
             Self::Submit(specs) if specs[0].priority > 0 => {
                 return specs[0].team().map(|_| ADMINISTRATOR);
             }

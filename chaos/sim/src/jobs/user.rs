@@ -32,7 +32,9 @@ pub enum Request {
     CancelTasks(String, IndexSet),
     Retry(String, Option<IndexSet>),
     Promote(String),
-    /// Holds, releases or updates a batch job.
+    /// Moves a service to a team.
+    Move(String),
+    /// Holds, releases or updates a batch job, or restarts or rolls back a service.
     Act(String, Action),
     SetPolicy(Rules),
     Trespass(Trespass),
@@ -218,6 +220,12 @@ impl Planned<Request> {
             Request::Promote(name) => {
                 let id = jobs.find_to_change(name)?;
                 Ok(vec![jobs.act(now, id, Action::Promote, edit)?.id])
+            }
+            Request::Move(name) => {
+                let to = (jobs.find_to_change(name)?, super::full_queue::TEAM);
+                Ok(vec![
+                    jobs.move_to(now, to, &edit.precondition, &|_| true)?.id,
+                ])
             }
             Request::Act(name, action) => {
                 let id = jobs.find_to_change(name)?;

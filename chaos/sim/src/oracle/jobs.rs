@@ -8,6 +8,7 @@
 
 mod arrays;
 mod gangs;
+mod places;
 mod planning;
 mod rollbacks;
 mod services;
@@ -76,6 +77,7 @@ pub struct JobHistory {
     /// The killed tasks whose agent has been silent for so long that their gang need not wait.
     given_up: BTreeSet<String>,
     stops: stops::Stops,
+    places: places::Places,
     updates: rollbacks::Updates,
     tasks: arrays::Tasks,
     retries: arrays::Retries,
@@ -129,6 +131,7 @@ impl World {
             | Request::CancelTasks(..)
             | Request::Retry(..)
             | Request::Promote(_)
+            | Request::Move(_)
             | Request::Act(..)
             | Request::SetPolicy(_)
             | Request::Trespass(_)
@@ -151,7 +154,7 @@ impl World {
                     format!("{request:?} is answered with the jobs {ids:?}"),
                 );
             }
-            (Request::Promote(_), _) => {}
+            (Request::Promote(_) | Request::Move(_), _) => {}
             (Request::Act(name, action), Ok(_)) => history.note_action(name, *action),
             (Request::Trespass(it), Ok(_)) => {
                 self.fail(
@@ -377,7 +380,7 @@ impl World {
         }
         if stops::is_single_writer(&job.spec) {
             self.judge_stop_in_place(member, task, slot, &job.spec);
-        } else if !is_replaced {
+        } else if !is_replaced && !job.spec.every_agent {
             self.fail(
                 JOBS,
                 format!("{task} is killed before its replacement runs"),
@@ -405,6 +408,7 @@ impl World {
             }
         }
         self.user.needs_offers = false;
+        self.oracles.jobs.places.is_closed = true;
         let (number, at, what) = (usize::MAX, 0, Request::CancelAll);
         self.request_jobs(vec![Planned { number, at, what }]);
     }
@@ -435,6 +439,10 @@ impl World {
             .any(|it| it.outline.framework_id.value == jobs.framework_id())
         {
             return Err("the runner has an offer".to_owned());
+        }
+        // Only the instances that had room are certain to run there.
+        if self.case.has_full_queue() {
+            return self.check_places();
         }
         // Reservations and drained agents can leave the jobs without capacity.
         let usable = leader.registry.agents().filter(|agent| {

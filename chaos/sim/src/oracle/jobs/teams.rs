@@ -9,7 +9,7 @@ use caprock_leader::JobCall;
 use caprock_model::task::label_of;
 
 use super::{JOBS, parse};
-use crate::jobs::{TEAMS, as_principal};
+use crate::jobs::{Request, TEAMS, as_principal};
 use crate::world::World;
 
 impl World {
@@ -19,8 +19,13 @@ impl World {
         };
         let violation = call.tasks().find_map(|task| {
             let job = self.planned_job(parse(&task.task_id.value)?.0)?;
-            let is_right = label_of(task, "caprock_team") == job.team()
-                && job.team().is_none_or(|team| claim.role.as_str() == team);
+            let (team, moving) = (
+                label_of(task, "caprock_team"),
+                Request::Move(job.name.clone()),
+            );
+            let is_moved = self.case.job_requests.iter().any(|it| it.what == moving);
+            let is_right = (team == job.team() || is_moved)
+                && team.is_none_or(|team| claim.role.as_str() == team);
             (!is_right).then(|| format!("{} starts outside of its team", task.task_id.value))
         });
         if let Some(text) = violation {

@@ -1,0 +1,96 @@
+//! Property: no instance on a healthy agent waits for room that it had. After every log entry, the
+//! resources of its last task are unused until it has another, and in the end it runs again.
+//!
+//! Only the scenario with a full queue is judged, in which no service is scaled or cancelled.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::task::is_terminal;
+use caprock_model::{AgentId, Resources, TaskId};
+use caprock_proto::mesos::v1::TaskState;
+
+use super::{JOBS, Slot, parse};
+use crate::world::World;
+
+/// The number of failures after which the manual lets an instance lose its place.
+const FAILURES: usize = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    /// The last task of each instance that has run, with its agent and its resources.
+    had: BTreeMap<Slot, (TaskId, AgentId, Resources)>,
+    failed: BTreeMap<Slot, BTreeSet<TaskId>>,
+    /// Whether the user has begun to cancel all jobs.
+    pub is_closed: bool,
+}
+
+impl World {
+    pub(in crate::oracle) fn judge_places(&mut self, member: usize) {
+        let (places, registry) = (
+            &mut self.oracles.jobs.places,
+            &self.members[member].registry,
+        );
+        let runner = registry.framework(&caprock_model::job_runner::id(1).into());
+        let Some(runner) = runner.filter(|_| self.case.has_full_queue() && !places.is_closed)
+        else {
+            return;
+        };
+        let mut present = BTreeSet::new();
+        for task in runner.tasks.values() {
+            let instance = parse(&task.id).filter(|it| !["long", "short"].contains(&it.0));
+            let Some((_, slot)) = instance else { continue };
+            if task.latest_state == TaskState::TaskFailed {
+                (places.failed.entry(slot).or_default()).insert(task.id.clone());
+            }
+            if is_terminal(task.latest_state) {
+                continue;
+            }
+            present.insert(slot);
+            let has_run = task.state == TaskState::TaskRunning;
+            let is_new = (places.had.get(&slot)).map_or(has_run, |it| it.0 != task.id);
+            if is_new && task.kill.is_none() {
+                let resources = task.resources.filter(|it| !it.is_persistent_volume());
+                let place = (
+                    task.id.clone(),
+                    task.agent_id.clone(),
+                    resources.unallocated(),
+                );
+                places.had.insert(slot, place);
+            }
+        }
+        places.had.retain(|slot, (_, agent, _)| {
+            let is_healthy = registry.agent(agent).is_some_and(|it| it.may_be_offered())
+                && !self.oracles.harm.may_lose(agent, true)
+                && !self.oracles.jobs.stops.had_maintenance(agent);
+            is_healthy && places.failed.get(slot).is_none_or(|it| it.len() < FAILURES)
+        });
+        let mut needed: BTreeMap<&AgentId, Resources> = BTreeMap::new();
+        let mut down = places.had.iter().filter(|it| !present.contains(it.0));
+        let violation = down.find_map(|(_, (task, id, resources))| {
+            let (agent, needed) = (registry.agent(id)?, needed.entry(id).or_default());
+            *needed += resources;
+            let free = &agent.total - &agent.used.unallocated();
+            let text =
+                || format!("the successor of {task} waits for room that it had: {free} is free");
+            (!free.contains(needed)).then(text)
+        });
+        if let Some(text) = violation {
+            self.fail(JOBS, text);
+        }
+    }
+
+    /// Checks that each of these instances runs a version that works.
+    pub(super) fn check_places(&self) -> Result<(), String> {
+        let containers = self.agents.iter().flat_map(|host| host.containers.values());
+        let serving = containers.filter(|it| it.is_alive() && it.command.starts_with("serve"));
+        let serving = serving.filter_map(|it| Some(parse(it.task.as_deref()?)?.1));
+        let (serving, mut had) = (
+            BTreeSet::from_iter(serving),
+            self.oracles.jobs.places.had.iter(),
+        );
+        match had.find(|(slot, _)| !serving.contains(slot)) {
+            Some((_, (task, ..))) => Err(format!("{task} has no successor, although it had room")),
+            None => Ok(()),
+        }
+    }
+}
