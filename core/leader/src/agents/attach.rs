@@ -505,6 +505,10 @@ fn unknown_tasks(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<T
     // If the agent is switching over from a Mesos master, none of its updates can have been
     // acknowledged through this log.
     let is_switching = is_mesos(attach) && registry.agent(agent).is_none_or(|it| it.is_imported());
+    // After a restore, a task that has exited without masters may be all that shows the job runner
+    // a newer version of a service, or the result of a job.
+    let is_first_report = registry.awaits_report(agent)
+        || (registry.quarantine().is_some() && registry.agent(agent).is_none());
     let is_unknown = |reported: &&ReportedTask| {
         let Some(info) = &reported.info else {
             return false;
@@ -520,6 +524,9 @@ fn unknown_tasks(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<T
                 None => {
                     framework.unreachable_tasks.contains_key(&task)
                         || !caprock_model::task::is_terminal(latest_state(reported))
+                        || (is_first_report
+                            && registry.is_job_runner(&framework.id)
+                            && framework.completed_tasks.iter().all(|it| it.id != task))
                 }
             },
             None => registry.completed_framework(&framework).is_none(),
