@@ -142,6 +142,7 @@ const RULES: &[(&str, &str, &str, Rule)] = &[
     ("login", "", "browser", Excludes("join-token join-token-file data-dir name device")),
     ("login", "", "device", Excludes("join-token join-token-file data-dir name")),
     ("quorum add", "a", "deadline", Excludes("learner")),
+    ("restore resolve", "a", "done", Excludes("discard")),
     ("snapshot save", "a", "key-file", Excludes("no-key")),
     ("usage", "", "now", Excludes("from to by")),
     ("token create", "", "new-cluster", Excludes("role name uses")),

@@ -11,10 +11,10 @@ pub enum RestoreCommand {
     Status(QueryFlags),
     /// Carry out held actions, or discard them
     ///
-    /// Runs the held jobs, and kills the tasks that the restored state does not know. With
-    /// --discard, nothing is run or killed: jobs are cancelled once none of their tasks runs, and
-    /// unknown tasks keep running. Items that are no longer held are skipped, so the command can be
-    /// repeated.
+    /// Runs the held jobs, kills the jobs that the restored state does not know, and returns
+    /// updated services to their restored version. With --discard, nothing is run or killed: jobs
+    /// are cancelled once none of their tasks runs, and unknown tasks keep running. Items that are
+    /// no longer held are skipped, so the command can be repeated.
     ///
     /// For example: caprock restore resolve job/12 job/13 --discard
     Resolve(ResolveFlags),
@@ -31,6 +31,9 @@ pub struct ResolveFlags {
     /// Drop the held actions instead of carrying them out
     #[arg(long)]
     pub discard: bool,
+    /// Record that held jobs have already succeeded, so that the jobs after them can run
+    #[arg(long, conflicts_with_all = ["discard", "all"])]
+    pub done: bool,
     #[command(flatten)]
     pub confirmation: Confirmation,
     #[command(flatten)]

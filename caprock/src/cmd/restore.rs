@@ -15,6 +15,10 @@ use crate::cli::{QueryFlags, ResolveFlags, RestoreCommand};
 use crate::output::{self, Format, Row, visible};
 
 const PATH: &str = "/restore";
+/// Nothing but the lost entries knows who has lost access, so the operator has to be told.
+pub const REVOCATIONS: &str = "access that was withdrawn since then is valid again: repeat any \
+                               later\n`caprock user revoke`, `cert revoke`, `token revoke` and \
+                               `team remove`";
 
 #[derive(Serialize)]
 struct Line<'a>(&'a Item);
@@ -56,7 +60,7 @@ async fn status(query: &QueryFlags) -> anyhow::Result<()> {
     }
     let lines = Vec::from_iter(status.held.iter().map(Line));
     output::print(Format::Table, &lines, "items")?;
-    eprintln!("decide with `caprock restore resolve (ITEM... | --all) [--discard]`");
+    eprintln!("decide with `caprock restore resolve (ITEM... | --all) [--discard | --done]`");
     Ok(())
 }
 
@@ -76,6 +80,12 @@ fn select(flags: &ResolveFlags, mut held: Vec<Item>) -> anyhow::Result<Vec<Item>
                 visible(argument)
             );
         }
+        if flags.done && kind != "job" {
+            bail!(
+                "'{}' is not a batch job: --done applies to items such as job/12",
+                visible(argument)
+            );
+        }
         if !held.iter().any(|item| selects(argument, item)) {
             eprintln!("warning: {} is not held", visible(argument));
         }
@@ -87,7 +97,9 @@ fn select(flags: &ResolveFlags, mut held: Vec<Item>) -> anyhow::Result<Vec<Item>
 async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
     let (query, discard) = (&flags.query, flags.discard);
     let describe = |item: &Item| {
-        let action = if discard {
+        let action = if flags.done {
+            "done"
+        } else if discard {
             &item.alternative
         } else {
             &item.action
@@ -101,7 +113,11 @@ async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
     }
     // Only the items that were shown are sent, also if more have appeared since.
     let items = chosen.into_iter().map(|it| it.item).collect();
-    let body = serde_json::to_string(&Resolution { items, discard })?;
+    let body = serde_json::to_string(&Resolution {
+        items,
+        discard,
+        done: flags.done,
+    })?;
     let client = Client::for_cluster(&query.target);
     let status: Status = client.send(Method::POST, PATH, body).await?;
     if query.output == Format::Json {

@@ -21,7 +21,7 @@ use crate::job::{Job, Phase, Run};
 
 /// How many task numbers a service skips. The lost entries have used some of them, and an agent
 /// that returns late could not report a task whose ID is in use again.
-const SKIPPED_NUMBERS: u32 = 1_000;
+pub(crate) const SKIPPED_NUMBERS: u32 = 1_000;
 
 /// Turns a restored or recovered state into the first state of its epoch.
 pub fn begin(registry: &mut Registry, restart: Restart) {
@@ -54,7 +54,7 @@ pub fn begin(registry: &mut Registry, restart: Restart) {
     for job in jobs.iter().filter(is_open) {
         let subject = match (job.is_service(), job.is_scheduled()) {
             (true, _) => Subject::Service,
-            _ if restart != Restart::Restore => continue,
+            _ if restart != Restart::Restore || job.spec.is_stand_in() => continue,
             (_, true) => Subject::Schedule,
             _ => Subject::Job,
         };
@@ -64,7 +64,11 @@ pub fn begin(registry: &mut Registry, restart: Restart) {
             let used = numbers.get(&job.id).copied().unwrap_or(0);
             let used = used.max(job.number_floor).max(record.lowest_task_number);
             record.lowest_task_number = used.saturating_add(SKIPPED_NUMBERS + 1);
-            (record.versions, record.decision) = (job.versions.max(job.version), Decision::Open);
+            record.decision = Decision::Open;
+            // The tasks of a stand-in still have the numbers that an earlier restore has lost.
+            if job.stand_in_version().is_none() {
+                record.versions = job.versions.max(job.version);
+            }
         }
     }
     let record =
@@ -76,6 +80,18 @@ pub fn begin(registry: &mut Registry, restart: Restart) {
         restart,
         &Vec::from_iter(quarantined.into_iter().map(record)),
     );
+}
+
+/// Returns the IDs and names of the batch jobs and schedules that this state would continue,
+/// although later entries may have run or cancelled them.
+pub fn repeatable(registry: &Registry) -> Vec<(JobId, String)> {
+    let records = registry.job_records_under("job/");
+    let jobs = records.filter_map(|(_, value)| Job::decode(value).ok());
+    let open = jobs.filter(|job| matches!(job.phase, Phase::Active | Phase::Blocked));
+    let open = open.filter(|job| !job.is_service() && !job.spec.is_stand_in());
+    let mut all = Vec::from_iter(open.map(|job| (job.id, job.spec.qualified_name())));
+    all.sort();
+    all
 }
 
 /// Returns everything that waits for an operator.
@@ -135,7 +151,8 @@ fn of_jobs(registry: &Registry) -> Vec<Item> {
             Subject::Schedule => (Kind::Schedule, missed_run(Millis(quarantined.missed_at?))),
             Subject::Tasks if quarantined.is_job_known => {
                 let tasks = tasks(quarantined.tasks);
-                let detail = format!("{tasks} from a later change of the job");
+                let detail =
+                    format!("{tasks} of a lost update; resolving starts the older version");
                 (Kind::Tasks, detail)
             }
             Subject::Tasks => {

@@ -211,8 +211,6 @@ impl Jobs {
             let has_moved = volumes.rename_moved(&self.hosts, &mut self.outbox, &mut self.changed);
             self.queue.wake_if(has_moved);
             self.place_queue(now);
-            self.quarantine
-                .replace_strays(&self.jobs, &self.queue, &mut self.changed);
         }
     }
 
@@ -261,6 +259,9 @@ impl Jobs {
     pub fn take_effects(&mut self) -> Effects {
         self.announce_places();
         self.services.publish_routes(&self.jobs, &mut self.changed);
+        if self.hosts.are_known {
+            (self.quarantine).list_held_jobs(&self.jobs, &mut self.changed);
+        }
         self.sizes.end_step();
         let changes = self.changes.take(&self.jobs, &self.changed, &self.mode);
         self.limit_history();

@@ -305,7 +305,7 @@ impl Session {
         let framework = FrameworkId::from(self.jobs.framework_id());
         let updates = events.iter().filter_map(|event| event.update.as_ref());
         let ids = updates.map(|update| &update.status.task_id);
-        ids.filter(|id| !self.jobs.quarantine.knows_task(&self.jobs.jobs, &id.value))
+        ids.filter(|id| !self.jobs.jobs.knows_task(&id.value))
             .filter_map(|id| registry.task(&framework, &TaskId::from(id)))
             .any(|task| quarantine.has_lost_launch(task) && task.kill.is_none())
     }

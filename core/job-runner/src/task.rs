@@ -5,6 +5,7 @@ mod command;
 mod container;
 pub(crate) mod group;
 mod resources;
+mod stand_in;
 mod templates;
 pub(crate) mod volumes;
 mod warning;
@@ -24,6 +25,7 @@ use crate::job::{Job, Live};
 use checks::health_check;
 use command::command;
 pub(crate) use resources::{demand, divisible, fixed_ports, take, without_ports};
+pub(crate) use stand_in::{add_routes, stand_in};
 pub(crate) use warning::Warning;
 
 /// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
-use caprock_core_testing::ClusterRig;
+use caprock_core_testing::cluster::{ClusterRig, Process};
 use caprock_job_runner::Action;
 use caprock_jobs::view::State;
 use caprock_jobs::view::quarantine::Restart;
@@ -12,6 +12,7 @@ use caprock_proto::MesosMessage;
 use caprock_proto::caprock::registry::DiscardHeld;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::mesos::v1::master;
+use caprock_registry::Registry;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -367,6 +368,307 @@ fn missed_run_of_a_schedule_is_held_and_later_runs_start() {
     assert_eq!(starts(&rig, "report"), 2);
     resolve(&mut rig, "report", false);
     assert_eq!((starts(&rig, "report"), held(&rig).len()), (3, 0));
+}
+
+/// Deploys a release of a store with three replicas. The duration of a task tells its release.
+fn store(rig: &mut ClusterRig, release: i64, more: &Value) -> JobId {
+    let mut fields = database(&[]);
+    (fields["count"], fields["cpus"]) = (3.into(), 1.5.into());
+    for (name, value) in more.as_object().unwrap() {
+        fields[name] = value.clone();
+    }
+    submit(rig, "store", &format!("{release}000000"), fields)
+}
+
+fn release_of(process: &Process) -> i64 {
+    (process.ends_at - process.started_at).0 / 1_000_000_000
+}
+
+fn releases(rig: &ClusterRig) -> Vec<i64> {
+    let replicas = rig.running().filter(|it| it.task.starts_with("store"));
+    replicas.map(release_of).collect()
+}
+
+/// Returns a cluster that runs release 2 of the store, and a snapshot with release 1.
+fn updated_store() -> (ClusterRig, Registry, JobId) {
+    let mut rig = cluster();
+    let id = store(&mut rig, 1, &json!({}));
+    rig.run(30.0);
+    let snapshot = rig.snapshot();
+    store(&mut rig, 2, &json!({}));
+    rig.run(60.0);
+    (rig, snapshot, id)
+}
+
+/// Lets an update finish in which release 1 never runs, and at most one replica is down.
+fn roll(rig: &mut ClusterRig) {
+    for _ in 0..200 {
+        assert!(
+            !releases(rig).contains(&1) && running(rig).len() >= 2,
+            "{:?}",
+            running(rig)
+        );
+        rig.run(0.5);
+    }
+}
+
+#[test]
+fn exit_of_a_lost_version_starts_the_restored_one_only_on_request() {
+    for exits_unseen in [false, true] {
+        let mut rig = cluster();
+        let id = submit(&mut rig, "db", FOREVER, database(&[]));
+        rig.run(30.0);
+        let snapshot = rig.snapshot();
+        submit(&mut rig, "db", "100", database(&[]));
+        rig.run(30.0);
+        rig.late.extend((0..2).filter(|_| exits_unseen));
+        rig.restore(&snapshot, Restart::Restore);
+        rig.run(100.0);
+        rig.late.clear();
+        rig.fail_over();
+        rig.run(100.0);
+        rig.restore(&rig.snapshot(), Restart::Recovery);
+        rig.run(100.0);
+        assert!(
+            rig.request(|jobs, now| jobs.act(now, id, Action::Restart, ""))
+                .is_err()
+        );
+        assert_eq!(
+            (starts(&rig, "db"), held(&rig)),
+            (2, vec!["kill db".to_owned()])
+        );
+        resolve(&mut rig, "db", false);
+        assert_eq!(Vec::from_iter(rig.running().map(release_of)), [9]);
+        assert_eq!((volumes(&rig), held(&rig).len()), (1, 0));
+    }
+}
+
+#[test]
+fn lost_version_serves_until_its_update_applies_and_is_replaced_one_by_one() {
+    for (is_early, waits) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut rig, snapshot, _) = updated_store();
+        rig.late.extend((0..2).filter(|_| is_early));
+        rig.restore(&snapshot, Restart::Restore);
+        submit(&mut rig, "migrate", "20", json!({}));
+        let after = Vec::from_iter(waits.then_some("migrate"));
+        store(&mut rig, 3, &json!({ "after": after }));
+        for agent in rig.late.clone() {
+            rig.rejoin(agent);
+            rig.run(2.0);
+        }
+        rig.fail_over();
+        roll(&mut rig);
+        assert_eq!((releases(&rig), held(&rig).len()), (vec![3; 3], 0));
+    }
+}
+
+#[test]
+fn lost_service_is_replaced_one_by_one() {
+    for (is_early, had_namesake) in [(false, false), (false, true), (true, false)] {
+        let mut rig = cluster();
+        let old = had_namesake.then(|| store(&mut rig, 1, &json!({})));
+        let snapshot = rig.snapshot();
+        if let Some(old) = old {
+            rig.request(|jobs, now| jobs.cancel_id(now, old, false));
+            rig.run(30.0);
+        }
+        store(&mut rig, 2, &json!({}));
+        rig.late.extend((0..2).filter(|_| is_early));
+        rig.restore(&snapshot, Restart::Restore);
+        roll(&mut rig);
+        store(&mut rig, 3, &json!({}));
+        rig.late.clear();
+        rig.fail_over();
+        roll(&mut rig);
+        assert_eq!(
+            (releases(&rig), volumes(&rig), held(&rig).len()),
+            (vec![3; 3], 3, 0)
+        );
+    }
+}
+
+#[test]
+fn failed_update_returns_to_the_hold_and_a_rollback_ends_it() {
+    let (mut rig, snapshot, id) = updated_store();
+    rig.restore(&snapshot, Restart::Restore);
+    store(&mut rig, 0, &json!({}));
+    roll(&mut rig);
+    assert_eq!((releases(&rig), held(&rig).len()), (vec![2; 2], 1));
+    rig.request(|jobs, now| jobs.act(now, id, Action::Rollback(Some(1)), "").unwrap());
+    rig.fail_over();
+    rig.run(100.0);
+    assert_eq!((releases(&rig), held(&rig).len()), (vec![1; 3], 0));
+}
+
+#[test]
+fn update_that_has_completed_since_the_snapshot_is_not_undone() {
+    let stateful = json!({"service": {"progress_deadline": "1m"}});
+    let canary = json!({"volumes": [], "cpus": 1, "service": {"canaries": 1}});
+    for (fields, has_canary) in [(stateful, false), (canary, true)] {
+        let mut rig = cluster();
+        let id = store(&mut rig, 1, &fields);
+        rig.run(20.0);
+        store(&mut rig, 2, &fields);
+        let snapshot = rig.snapshot();
+        rig.run(20.0);
+        if has_canary {
+            rig.request(|jobs, now| jobs.act(now, id, Action::Promote, "").unwrap());
+        }
+        rig.run(60.0);
+        rig.late.extend(0..2);
+        rig.restore(&snapshot, Restart::Restore);
+        // Instances without volumes would count as lost after a minute.
+        rig.run(if has_canary { 20.0 } else { 90.0 });
+        (0..2).for_each(|agent| rig.rejoin(agent));
+        roll(&mut rig);
+        assert_eq!((releases(&rig), held(&rig).len()), (vec![2; 3], 0));
+    }
+}
+
+#[test]
+fn restored_version_does_not_start_while_agents_are_still_reporting() {
+    let mut rig = cluster();
+    let on = |host: &str| json!({"volumes": [], "count": 2, "constraints": [host]});
+    store(&mut rig, 1, &on("hostname == host1"));
+    let snapshot = rig.snapshot();
+    store(&mut rig, 2, &on("hostname == host2"));
+    rig.run(60.0);
+    rig.late.insert(1);
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(10.0);
+    rig.rejoin(1);
+    roll(&mut rig);
+}
+
+#[test]
+fn instances_on_every_agent_are_held_and_updated() {
+    let fields = json!({"volumes": [], "count": 1, "every_agent": true});
+    for is_known in [true, false] {
+        let mut rig = cluster();
+        if is_known {
+            store(&mut rig, 1, &fields);
+        }
+        let snapshot = rig.snapshot();
+        store(&mut rig, 2, &fields);
+        rig.run(60.0);
+        rig.late.insert(0);
+        rig.restore(&snapshot, Restart::Restore);
+        rig.run(5.0);
+        rig.rejoin(0);
+        roll(&mut rig);
+        store(&mut rig, 3, &fields);
+        rig.run(60.0);
+        assert_eq!((releases(&rig), held(&rig).len()), (vec![3; 2], 0));
+    }
+}
+
+#[test]
+fn scaling_since_the_snapshot_is_kept_until_a_user_scales_again() {
+    let mut rig = cluster();
+    let id = store(&mut rig, 2, &json!({"count": 1}));
+    let snapshot = rig.snapshot();
+    store(&mut rig, 2, &json!({}));
+    let before = running(&rig);
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(100.0);
+    assert_eq!((running(&rig), held(&rig).len()), (before, 0));
+    rig.request(|jobs, now| jobs.act(now, id, Action::Scale(1), "").unwrap());
+    rig.fail_over();
+    rig.run(100.0);
+    assert_eq!(releases(&rig), [2]);
+}
+
+#[test]
+fn lost_run_keeps_its_successor_from_overlapping() {
+    for fields in [json!({"overlap": false}), json!({"schedule": "* * * * *"})] {
+        for is_early in [false, true] {
+            let mut rig = cluster();
+            let snapshot = rig.snapshot();
+            submit(&mut rig, "migrate", "300", fields.clone());
+            rig.run(60.0);
+            let agent = rig.processes[0].agent;
+            rig.late.extend(is_early.then_some(agent));
+            rig.restore(&snapshot, Restart::Restore);
+            submit(&mut rig, "migrate", "300", fields.clone());
+            rig.late.clear();
+            rig.fail_over();
+            rig.run(400.0);
+            assert!(!rig.processes[0].is_stopped);
+            assert!(rig.processes[0].ends_at <= rig.processes[1].started_at);
+        }
+    }
+}
+
+#[test]
+fn lost_array_collects_its_tasks_from_all_agents() {
+    for late in 0..2 {
+        let mut rig = cluster();
+        let snapshot = rig.snapshot();
+        let id = submit(
+            &mut rig,
+            "sweep",
+            "100",
+            json!({"array": "7,900", "cpus": 3}),
+        );
+        rig.late.insert(late);
+        rig.restore(&snapshot, Restart::Restore);
+        rig.run(20.0);
+        rig.rejoin(late);
+        rig.run(20.0);
+        assert_eq!(rig.runner.jobs.list(false)[0].tasks.running, 2);
+        rig.run(100.0);
+        assert_eq!(
+            (state(&rig, id), starts(&rig, "sweep")),
+            (State::Succeeded, 2)
+        );
+        assert_eq!(held(&rig), [""; 0]);
+    }
+}
+
+#[test]
+fn job_that_has_succeeded_without_masters_is_not_held() {
+    let mut rig = cluster();
+    submit(&mut rig, "first", "10", json!({}));
+    submit(&mut rig, "second", "1", json!({"after": "first"}));
+    let third = submit(&mut rig, "third", "50", json!({"after": "second"}));
+    let snapshot = rig.snapshot();
+    rig.run(30.0);
+    rig.late.extend(0..2);
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(50.0);
+    rig.late.clear();
+    rig.fail_over();
+    rig.run(30.0);
+    assert_eq!(state(&rig, third), State::Succeeded);
+    assert_eq!(held(&rig), ["run second"]);
+}
+
+#[test]
+fn job_that_is_declared_done_lets_its_successor_run() {
+    let mut rig = cluster();
+    submit(&mut rig, "gate", "10", json!({}));
+    let charge = submit(
+        &mut rig,
+        "charge",
+        "1",
+        json!({"after": "gate", "count": 3}),
+    );
+    let ship = submit(&mut rig, "ship", "1", json!({"after": "charge"}));
+    let snapshot = rig.snapshot();
+    rig.request(|jobs, now| jobs.cancel_id(now, ship, false));
+    rig.run(30.0);
+    rig.restore(&snapshot, Restart::Restore);
+    let mut items = rig.held();
+    items.retain(|it| it.name == "charge");
+    rig.request(|jobs, now| jobs.declare_done(now, &items).unwrap());
+    rig.run(30.0);
+    assert_eq!(held(&rig), ["run ship"]);
+    resolve(&mut rig, "ship", false);
+    assert_eq!(
+        [charge, ship].map(|id| state(&rig, id)),
+        [State::Succeeded; 2]
+    );
+    assert_eq!(["charge", "ship"].map(|it| starts(&rig, it)), [3, 1]);
 }
 
 /// Submits or cancels one of a few jobs, and lets some time pass.

@@ -468,6 +468,11 @@ async fn check_not_displaced(
 
 /// Checks that a new team could not read what a deleted team of its name has left.
 async fn check_nothing_left(master: &JobContext, call: &Approved<ChangeTeam>) -> Answered<()> {
+    // A team with unfinished jobs was not deleted, but lost in a restore.
+    let unfinished = master.jobs.job_of_team(call).await;
+    if unfinished.ok_or_else(not_ready)?.is_some() {
+        return Ok(());
+    }
     let has_jobs = master
         .jobs
         .remembers_team(call)

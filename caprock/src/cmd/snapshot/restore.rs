@@ -11,7 +11,7 @@ use caprock_pki::UnlockKey;
 
 use crate::cli::{KeyFlags, RestoreFlags};
 use crate::cmd::recovery;
-use crate::cmd::restore::describe_quarantine;
+use crate::cmd::restore::{REVOCATIONS, describe_quarantine};
 use crate::output::{self, Format};
 
 /// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
@@ -56,12 +56,14 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
         epoch: new_epoch,
     };
     let (cluster_id, snapshot_index) = (file.info.cluster_id.clone(), file.info.index.0);
+    let saved_at = output::utc(file.info.saved_at_ms);
     let restart = match flags.no_hold {
         true => Restart::RestoreWithoutQuarantine,
         false => Restart::Restore,
     };
     let (index, ca, held) = offline::restore(file, &target, &keys, restart)
         .with_context(|| format!("cannot restore {}", flags.file.display()))?;
+    eprintln!("warning: the snapshot is from {saved_at};\n{REVOCATIONS}");
     let (ca, advice) = describe_ca(ca);
     let (dir, id) = (flags.data_dir.display(), flags.id);
     if matches!(flags.output, Format::Json) {

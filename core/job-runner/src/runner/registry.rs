@@ -102,7 +102,15 @@ pub(crate) fn known_task(
         },
         exit: terminal.map(ExitReport::read).unwrap_or_default(),
         cause: terminal.map(cause).unwrap_or_default(),
-        launched_at: task.launched_at,
+        // An agent does not report when a task was launched that the log has lost.
+        launched_at: match task.launched_at {
+            Millis(0) => since
+                .or(last.and_then(|it| it.timestamp))
+                .map(Millis::from_seconds_f64)
+                .or(agent.map(|it| it.reregistered_at.unwrap_or(it.registered_at)))
+                .unwrap_or_default(),
+            known => known,
+        },
         ended_at: terminal
             .and_then(|it| it.timestamp)
             .map(Millis::from_seconds_f64),

@@ -39,7 +39,7 @@ impl Roles {
         }
     }
 
-    pub(crate) fn allows(&self, role: &str) -> bool {
+    pub fn allows(&self, role: &str) -> bool {
         role == "*" || self.allowed.as_ref().is_none_or(|all| all.contains(role))
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct JobTable {
     keys: BTreeSet<(String, JobId)>,
     /// The last service or schedule of each name.
     updatable: BTreeMap<String, JobId>,
+    /// The tasks of lost services whose name another service has taken, each with that service.
+    inherited: BTreeMap<String, JobId>,
 }
 
 impl JobTable {
@@ -124,11 +126,33 @@ impl JobTable {
         Index::first(width)
     }
 
+    /// Makes a task of a lost service an instance of its successor, which then replaces it.
+    pub fn inherit(&mut self, task: &str, heir: Option<JobId>) {
+        self.inherited
+            .extend(heir.map(|heir| (task.to_owned(), heir)));
+    }
+
+    pub fn is_inherited(&self, task: &str) -> bool {
+        self.inherited.contains_key(task)
+    }
+
+    /// Returns whether a task is in a run, or is no main task of the runner.
+    pub fn knows_task(&self, task: &str) -> bool {
+        self.place(task).is_none_or(|place| {
+            let run = self.run(place.job, place.index);
+            run.is_some_and(|run| run.tasks().any(|it| it.task == task))
+        })
+    }
+
     /// Returns the run that a task ID names, which may not exist. Returns `None` if the runner did
     /// not create the ID.
     pub fn place(&self, task: &str) -> Option<Place> {
         let id = JobTaskId::parse_main(task)?;
-        let (job, index, number) = (JobId(id.job), id.index, id.attempt);
+        let (job, index, number) = match self.inherited.get(task) {
+            // It precedes all of the heir's own tasks.
+            Some(heir) => (*heir, id.index, 0),
+            None => (JobId(id.job), id.index, id.attempt),
+        };
         let run = self
             .get(&job)
             .map_or(Some(Index(index)), |it| it.spec.run_of(index));

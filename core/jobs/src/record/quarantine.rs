@@ -15,7 +15,7 @@ pub enum Subject {
     Schedule,
     /// A service is older than the restore, so agents may have tasks that are newer than it.
     Service,
-    /// Agents run tasks of this job that the runner cannot adopt.
+    /// The definition from which the tasks of this job were started is lost.
     Tasks,
 }
 
@@ -64,7 +64,7 @@ pub struct Quarantined {
     /// The lowest number of a service's new tasks.
     #[serde(skip_serializing_if = "is_default", rename = "first_number")]
     pub lowest_task_number: u32,
-    /// The number of tasks that are not adopted, and whether the runner has their job.
+    /// The number of such tasks, and whether the runner has an earlier definition of their job.
     #[serde(skip_serializing_if = "is_default")]
     pub tasks: usize,
     #[serde(skip_serializing_if = "is_default")]

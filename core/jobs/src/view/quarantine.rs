@@ -20,7 +20,7 @@ pub enum Kind {
     Job,
     /// A run that a schedule has missed.
     Schedule,
-    /// The tasks of a job, or of a version of a service, that the restored state does not have.
+    /// A job, or a version of a service, that is known only from its tasks.
     Tasks,
     /// A framework whose scheduler has not subscribed again.
     Framework,
@@ -127,4 +127,7 @@ pub struct Resolution {
     /// Whether their actions are dropped instead of carried out.
     #[serde(default)]
     pub discard: bool,
+    /// Whether the items, which have to be batch jobs, are recorded as succeeded instead of run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub done: bool,
 }

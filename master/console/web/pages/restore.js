@@ -32,7 +32,7 @@ const COLUMNS = [
 /** @param {{held: HeldItem[]}} status */
 function content({ held }) {
   if (held.length === 0) return empty("Nothing is held", link("Go to the overview", []));
-  const command = code("caprock restore resolve (ITEM... | --all) [--discard]");
+  const command = code("caprock restore resolve (ITEM... | --all) [--discard | --done]");
   return [
     h("p", null, "Decide with ", command, "."),
     h("section.card", null, table(COLUMNS, held)),

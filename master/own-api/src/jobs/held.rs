@@ -47,7 +47,14 @@ pub(crate) async fn carry_out(
     caller: Caller,
     body: Body<Resolution>,
 ) -> api::Answer<Json<Status>> {
-    let resolving = resolve(&master, &caller, body.expecting(EXAMPLE)?);
+    let resolution = body.expecting(EXAMPLE)?;
+    let is_job = |item: &String| item.starts_with("job/");
+    if resolution.done && (resolution.discard || !resolution.items.iter().all(is_job)) {
+        let text =
+            "Only items such as job/12 can be declared done, and not together with 'discard'";
+        return Err(reply::text(StatusCode::BAD_REQUEST, text).into());
+    }
+    let resolving = resolve(&master, &caller, resolution);
     // A receipt for one of the entries would hide that a later one has failed.
     let requester = Requester::current().with_claim(None);
     let resolved = requester.scope(resolving).await.map_err(|it| match it {
@@ -65,7 +72,11 @@ fn status(master: &JobContext, resolved: Vec<Item>) -> Json<Status> {
 async fn resolve(
     master: &JobContext,
     caller: &Caller,
-    Resolution { items, discard }: Resolution,
+    Resolution {
+        items,
+        discard,
+        done,
+    }: Resolution,
 ) -> Result<Vec<Item>, Failure> {
     let chosen = BTreeSet::from_iter(items);
     let mut items = quarantine::list(&master.published.registry_to_keep());
@@ -91,7 +102,7 @@ async fn resolve(
         drop_actions(master, caller.principal(), dropped).await?;
     }
     if !of_jobs.is_empty() {
-        resolve_jobs(master, caller, of_jobs, discard).await?;
+        resolve_jobs(master, caller, of_jobs, (discard, done)).await?;
     }
     match refusals.is_empty() {
         true => Ok(items),
@@ -102,9 +113,8 @@ async fn resolve(
     }
 }
 
-fn audit_record(principal: Option<&str>, items: &[Item], discard: bool) -> AuditRecord {
+fn audit_record(principal: Option<&str>, items: &[Item], verb: &str) -> AuditRecord {
     let names = Vec::from_iter(items.iter().map(|it| it.item.as_str())).join(", ");
-    let verb = if discard { "discarded" } else { "released" };
     Requester::current().record(principal, audit::Kind::Restore, &format!("{verb} {names}"))
 }
 
@@ -125,7 +135,7 @@ async fn call_leader(
     let denied = |denied: Denied| Failure::Refused(denied.to_string());
     let change = match (action, item.item.strip_prefix(FRAMEWORK_ITEM)) {
         (Some(Action::Kill(kill)), _) => {
-            let record = audit_record(caller.principal(), std::slice::from_ref(item), discard);
+            let record = audit_record(caller.principal(), std::slice::from_ref(item), "released");
             let kill = caller.approve_held(kill).map_err(denied)?;
             return outcome(master.driver.kill_task(kill, record).await);
         }
@@ -204,15 +214,23 @@ async fn resolve_jobs(
     master: &JobContext,
     caller: &Caller,
     items: Vec<Item>,
-    discard: bool,
+    (discard, done): (bool, bool),
 ) -> Result<(), Failure> {
+    let verb = match (discard, done) {
+        (true, _) => "discarded",
+        (_, true) => "declared done",
+        _ => "released",
+    };
     let groups = items.chunks(ITEMS_PER_RECORD);
     let audit = groups
-        .map(|it| audit_record(caller.principal(), it, discard))
+        .map(|it| audit_record(caller.principal(), it, verb))
         .collect();
     let resolved = master.jobs.ask_as(
         caller,
-        move |jobs, now| jobs.resolve_quarantined(now, &items, discard),
+        move |jobs, now| match done {
+            true => jobs.declare_done(now, &items),
+            false => jobs.resolve_quarantined(now, &items, discard),
+        },
         |result| {
             let receipt = None;
             result.is_ok().then_some(Trace { audit, receipt })

@@ -259,6 +259,12 @@ impl Guarded<'_> {
         Ok(jobs.set_rules(rules)?)
     }
 
+    /// Records that held batch jobs have succeeded since the snapshot.
+    pub fn declare_done(&mut self, now: Millis, items: &[Item]) -> Result<(), Rejection> {
+        let mut jobs = self.permit(Request::Administer(AclAction::ManageMembers))?;
+        Ok(jobs.declare_done(now, items)?)
+    }
+
     /// Carries out or discards what a restore holds back.
     pub fn resolve_quarantined(
         &mut self,

@@ -305,6 +305,7 @@ impl Jobs {
             TaskState::TaskFinished if !is_service => Some(Outcome::Succeeded),
             _ if phase == Phase::Cancelling || run.is_cancelled => Some(Outcome::Cancelled),
             _ if is_service => None,
+            _ if spec.is_stand_in() => Some(Outcome::Failed),
             // The task is invalid, so a retry would fail in the same way.
             TaskState::TaskError => Some(Outcome::Failed),
             TaskState::TaskFailed if faults::is(Fault::HideFailures) => Some(Outcome::Succeeded),

@@ -166,7 +166,7 @@ impl Jobs {
         self.queue.open();
         self.hosts.are_known = true;
         self.outbox.kill_stray_sidecars(&tasks);
-        self.quarantine.clear_strays();
+        self.prepare_adoption(now, &tasks);
         let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
         let missed = self.jobs.missed_attempts(now, &tasks);
         let mut seen = BTreeSet::new();
@@ -194,15 +194,12 @@ impl Jobs {
             } else {
                 seen.insert(task.info.task_id.value.clone());
                 let sidecars = sidecars.get(&task.info.task_id.value).cloned();
-                if !self.keep_as_stray(&place, &task) {
-                    let running = self.clock.running_time(now);
-                    let live = task.live(&place, &sidecars.unwrap_or_default(), running);
-                    self.adopt(&place, live, task.has_lost_launch);
-                }
+                let running = self.clock.running_time(now);
+                let live = task.live(&place, &sidecars.unwrap_or_default(), running);
+                self.adopt(&place, live, task.has_lost_launch);
             }
         }
         prepared.for_each(|next| self.adopt_prepared(next));
-        self.quarantine.record_strays(&self.jobs, &mut self.changed);
         for task in checked {
             self.note_check(&task.info.task_id.value, task.healthy, &task.message);
         }
@@ -247,7 +244,9 @@ impl Jobs {
         }
         let (id, index, task_id) = (place.job, place.index, &live.task);
         self.add_surplus_run(id, index);
-        let is_lost_version = has_lost_launch && self.quarantine.is_lost_version(id, live.version);
+        if has_lost_launch {
+            live.version = self.adopted_version(id, &live);
+        }
         let Some(job) = self
             .jobs
             .get_mut(&id)
@@ -268,10 +267,6 @@ impl Jobs {
             }
             return;
         }
-        if is_lost_version {
-            // No version has this number, so the instance is replaced.
-            live.version = 0;
-        }
         self.evictions.note_task(id, &live);
         let binding = self.services.volumes.get(&spec.qualified_name(), index);
         let is_detached = live.has_volumes && binding.is_none_or(|it| it.agent != live.agent.id);
@@ -287,7 +282,7 @@ impl Jobs {
             self.outbox.kill(task_id, &live.agent.id);
         } else if run.outcome.is_some()
             || is_misplaced
-            || is_detached
+            || (is_detached && !self.quarantine.is_contested(task_id))
             || (live.killed.is_some() && !stops_first)
         {
             self.stop(id, index, live);

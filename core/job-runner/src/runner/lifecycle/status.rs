@@ -59,12 +59,8 @@ impl Jobs {
         let Some(live) = run.and_then(|run| run.tasks_mut().find(|task| task.task == id)) else {
             // The task was replaced while its agent was unreachable, or its job was deleted.
             if has_ended {
-                let was_stray =
-                    self.quarantine
-                        .stray_ended((job, id), &self.jobs, &mut self.changed);
-                self.queue.wake_if(was_stray);
                 self.accept_late_success(now, &place, &End::of_status(status));
-            } else if state != TaskState::TaskUnreachable && !self.quarantine.is_stray(job, id) {
+            } else if state != TaskState::TaskUnreachable {
                 let agent = status.agent_id.as_ref();
                 self.outbox
                     .kill(id, agent.map_or("", |agent| agent.value.as_str()));

@@ -10,6 +10,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
 use caprock_model::{AgentId, DurationMs, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
+use caprock_registry::Feature;
 
 use super::need::Allotment;
 use super::pace::Cause;
@@ -214,6 +215,9 @@ impl Jobs {
         } = allotment;
         let mut info = task::info(job, &place, agent, &resources, self.secrets.stamps(&spec));
         task::add_variables(&mut info, variables);
+        if self.mode.supports(Feature::HeldJobs) {
+            task::add_routes(&mut info, &spec);
+        }
         if spec.slurm.is_some() {
             task::add_variables(&mut info, &[node_name(host.hostname())]);
         }

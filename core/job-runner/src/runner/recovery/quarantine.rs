@@ -1,7 +1,10 @@
 //! Holds back the work that a restore would repeat, and applies the operator's decisions.
-//! `strays` handles the tasks that it would kill, and `volumes` the volumes that it has lost.
+//! `lost_tasks` and `lost_versions` give newer tasks their jobs, `held_jobs` keeps those until
+//! somebody decides, and `volumes` handles the volumes that the restore has lost.
 
-mod strays;
+mod held_jobs;
+mod lost_tasks;
+mod lost_versions;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,13 +18,15 @@ use caprock_registry::Registry;
 
 use crate::cluster::Hosts;
 use crate::faults::{self, Fault};
-use crate::job::Job;
+use crate::job::{Job, Outcome};
 use crate::quarantine;
 use crate::runner::services::Services;
 use crate::runner::{Changed, Jobs, Refusal};
 
 /// How long an instance that has volumes waits for agents to which it may have moved.
 const MOVE_GRACE: DurationMs = DurationMs::from_secs(60);
+/// How long other tasks wait for agents that may run a newer version, or their predecessor.
+const REPORT_GRACE: DurationMs = DurationMs::from_secs(15);
 const ADVICE: &str = "see 'caprock restore status'";
 
 /// The runner's part of the quarantine.
@@ -35,12 +40,19 @@ pub(crate) struct Quarantine {
     /// The records that need attention in each tick: those of discarded jobs, and of schedules
     /// that have not been compared with the clock.
     due: BTreeSet<(Subject, JobId)>,
-    strays: BTreeMap<JobId, strays::Strays>,
-    /// The host name of an agent that may have volumes without a binding.
+    /// The jobs that may have become held, or have ceased to be, without a change of their records.
+    unlisted: BTreeSet<JobId>,
+    /// See [`Quarantine::is_contested`].
+    contested: BTreeSet<String>,
+    /// The batch jobs that are known only from their tasks, by qualified name.
+    lost_batch_jobs: BTreeSet<(String, JobId)>,
+    /// The host name of an agent that may have unknown tasks, or volumes without a binding.
     awaited_agent: Option<String>,
-    /// When this leader first looked, and whether [`MOVE_GRACE`] has passed since.
-    began_at: Option<Millis>,
-    is_late: bool,
+    /// The number of such agents. The last one is awaited until its tasks are adopted.
+    awaited_count: usize,
+    /// When this leader last saw that number change, and how long ago that is.
+    reported_at: Option<Millis>,
+    waited: DurationMs,
     needs_reconciliation: bool,
 }
 
@@ -71,16 +83,56 @@ impl Quarantine {
 
     /// Returns whether a batch job may start no task, because of a user or a restore.
     pub(crate) fn blocks(&self, job: &Job) -> bool {
-        (job.is_on_hold && !faults::is(Fault::IgnoreHolds)) || self.is_quarantined(job.id)
+        (job.is_on_hold && !faults::is(Fault::IgnoreHolds))
+            || self.is_quarantined(job.id)
+            || (job.spec.is_stand_in() && !job.is_service())
     }
 
     pub(crate) fn is_quarantined(&self, id: JobId) -> bool {
         self.records.contains_key(&(Subject::Job, id))
     }
 
-    /// Returns whether a batch job is held, and has not been discarded.
+    /// Returns whether a job is held, and has not been discarded.
     pub(crate) fn awaits_operator(&self, id: JobId) -> bool {
-        self.decision(Subject::Job, id) == Some(Decision::Open)
+        let mut subjects = [Subject::Job, Subject::Tasks].into_iter();
+        subjects.any(|subject| self.decision(subject, id) == Some(Decision::Open))
+    }
+
+    /// Returns whether a service was submitted after the restore.
+    fn is_confirmed(&self, id: JobId) -> bool {
+        self.decision(Subject::Service, id) != Some(Decision::Open)
+    }
+
+    /// Returns whether a version is newer than those that the restored state has of a service.
+    fn is_newer_version(&self, id: JobId, version: u32) -> bool {
+        let quarantined = self.records.get(&(Subject::Service, id));
+        quarantined.is_some_and(|quarantined| version > quarantined.versions)
+    }
+
+    /// Forgets what the next reconciliation finds again.
+    fn begin_adoption(&mut self) {
+        self.contested.clear();
+        self.lost_batch_jobs.clear();
+        self.awaited_agent.take_if(|_| self.awaited_count == 0);
+        let listed = (Subject::Tasks, JobId::MIN)..=(Subject::Tasks, JobId::MAX);
+        self.unlisted
+            .extend(self.records.range(listed).map(|((_, id), _)| *id));
+    }
+
+    /// Returns whether an update of the restored state may have completed on agents that have not
+    /// reported. Its deadline would start the older version on their volumes.
+    pub(crate) fn suspends_deadline(&self, job: &Job) -> bool {
+        let is_waiting = self.is_enabled && self.awaited_agent.is_some();
+        is_waiting && job.fallback.is_some() && job.spec.is_stateful() && !self.is_confirmed(job.id)
+    }
+
+    /// Says which agent a task waits for, because that may run what the task must not follow.
+    fn why_report_is_awaited(&self) -> Option<String> {
+        let is_early = self.is_enabled && self.waited < REPORT_GRACE;
+        let host = self.awaited_agent.as_ref().filter(|_| is_early)?;
+        Some(format!(
+            "waiting briefly for {host} to report its tasks after the restore"
+        ))
     }
 
     /// Returns the lowest number of a job's next task.
@@ -89,8 +141,23 @@ impl Quarantine {
         quarantined.map_or(0, |quarantined| quarantined.lowest_task_number)
     }
 
-    /// Describes what the quarantine keeps a batch job or a schedule from doing.
-    pub(crate) fn why_job_is_quarantined(&self, id: JobId) -> Option<String> {
+    /// Describes what the quarantine keeps a job from doing.
+    pub(crate) fn why_job_is_quarantined(&self, job: &Job) -> Option<String> {
+        let id = job.id;
+        if self.has_contested_task(job) {
+            return Some(format!(
+                "held after a restore: a task runs on other volumes than those of its instance; \
+                 {ADVICE}"
+            ));
+        }
+        if job.spec.is_stand_in() && job.pending.is_none() && !self.is_released(id) {
+            let failure = Some(&job.update_failed).filter(|it| !it.is_empty());
+            return Some(format!(
+                "{}a restore has lost the definition of its tasks, so none is started: submit it \
+                 again, or {ADVICE}",
+                failure.map(|it| format!("{it}; ")).unwrap_or_default()
+            ));
+        }
         let schedule = self.records.get(&(Subject::Schedule, id));
         if let Some(at) = schedule.and_then(|quarantined| quarantined.missed_at) {
             let missed = quarantine::missed_run(Millis(at));
@@ -144,11 +211,9 @@ impl Quarantine {
         self.decide(Subject::Service, id, Decision::Proceed, changed);
     }
 
-    /// Kills the strays of a service that a user has cancelled.
-    pub(crate) fn cancel_strays(&mut self, id: JobId, changed: &mut Changed) {
-        if self.records.contains_key(&(Subject::Service, id)) {
-            self.decide(Subject::Tasks, id, Decision::Proceed, changed);
-        }
+    /// Extends the cancellation of a held job to its tasks on agents that report later.
+    pub(crate) fn note_cancellation(&mut self, id: JobId, changed: &mut Changed) {
+        self.decide(Subject::Tasks, id, Decision::Proceed, changed);
     }
 
     /// Deletes the records of a job that has finished.
@@ -168,16 +233,23 @@ impl Quarantine {
         if !job.is_service() {
             return None;
         }
-        if let Some(task) = self.stray_in_the_way(job, index) {
+        let spec = job.target(index).0;
+        if spec.is_stand_in() || self.has_contested_task(job) {
             return Some(format!(
-                "task {task} from before the restore runs in the place of instance {index}: \
-                 submit the service again to replace it, or {ADVICE}"
+                "instance {index} is held after a restore: {ADVICE}"
             ));
         }
-        let (spec, host) = (job.target(index).0, self.awaited_agent.as_ref()?);
-        let may_have_moved = !self.is_late && !self.is_confirmed(job.id);
-        let is_unsure = may_have_moved || services.volumes.binding(hosts, spec, index).is_none();
-        (spec.is_stateful() && is_unsure).then(|| {
+        let host = self.awaited_agent.as_ref()?;
+        // Until its update is complete, a submitted service still starts the restored version.
+        let is_restored = self.records.contains_key(&(Subject::Service, job.id))
+            && !self.is_newer_version(job.id, job.target(index).1);
+        let may_be_outdated = is_restored || !self.is_confirmed(job.id);
+        if !spec.is_stateful() {
+            return self.why_report_is_awaited().filter(|_| may_be_outdated);
+        }
+        let is_unsure = (may_be_outdated && self.waited < MOVE_GRACE)
+            || services.volumes.binding(hosts, spec, index).is_none();
+        is_unsure.then(|| {
             format!(
                 "instance {index} may have volumes on {host}, which has not reported since the \
                  restore: start that agent, or {ADVICE}"
@@ -187,6 +259,64 @@ impl Quarantine {
 }
 
 impl Jobs {
+    /// Returns why a batch job that must not overlap with its predecessor may not start, if that
+    /// predecessor was unknown when the job was added.
+    pub(crate) fn why_overlap_is_held(&self, job: &Job) -> Option<String> {
+        let (quarantine, spec) = (&self.quarantine, &job.spec);
+        if quarantine.awaited_agent.is_none() && quarantine.lost_batch_jobs.is_empty() {
+            return None;
+        }
+        let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
+        let is_exclusive = schedule.is_some_and(|it| it.spec.overlap != Some(true))
+            || spec.overlap == Some(false)
+            || spec.slurm.as_ref().is_some_and(|it| it.singleton);
+        if !is_exclusive || job.is_service() {
+            return None;
+        }
+        let name = spec.qualified_name();
+        let lost = quarantine
+            .lost_batch_jobs
+            .range((name.clone(), JobId::MIN)..=(name, JobId::MAX));
+        let mut lost = lost.filter_map(|(_, id)| self.jobs.get(id));
+        let is_own = |other: &Job| spec.team().is_some() || other.spec.user == spec.user;
+        match lost.find(|it| !it.phase.is_finished() && is_own(it)) {
+            Some(other) => Some(format!("waiting for job {}", other.id)),
+            None => quarantine.why_report_is_awaited(),
+        }
+    }
+
+    /// Records that held batch jobs have succeeded since the snapshot. Their running tasks
+    /// continue, and other items are ignored.
+    ///
+    /// # Errors
+    /// The runner is disabled, or does not know its tasks yet.
+    pub fn declare_done(&mut self, now: Millis, items: &[Item]) -> Result<(), Refusal> {
+        self.mode.require_enabled()?;
+        if !self.hosts.are_known {
+            let text = "the leader does not know the running tasks yet: try again";
+            return Err(Refusal::Conflict(text.to_owned()));
+        }
+        let jobs = items
+            .iter()
+            .filter(|it| it.kind.subject() == Some(Subject::Job));
+        for id in jobs.filter_map(Item::job) {
+            if self.quarantine.decision(Subject::Job, id) != Some(Decision::Open) {
+                continue;
+            }
+            self.skip_dependencies(now, id);
+            for index in self.jobs.indexes(id) {
+                let run = &self.jobs[(id, index)];
+                if run.outcome.is_none() && run.live.is_none() {
+                    self.close_run(id, index, Outcome::Succeeded);
+                }
+            }
+            "declared done after a restore".clone_into(&mut self.jobs[&id].reason);
+            self.changed.insert(Key::Job(id));
+            self.settle(now, id);
+        }
+        Ok(())
+    }
+
     /// Reads the registry's part of the quarantine. The supply must not be newer than the registry.
     pub(crate) fn follow_quarantine(&mut self, registry: &Registry) {
         if let Some(quarantine) = registry.quarantine().filter(|_| self.mode.is_enabled()) {
@@ -235,10 +365,7 @@ impl Jobs {
                     // A gang of which only a part runs has to start again.
                     self.quarantine.needs_reconciliation = true;
                 }
-                (_, false) => {
-                    self.quarantine
-                        .decide(subject, id, Decision::Proceed, &mut self.changed);
-                }
+                (_, false) => self.give_up_lost_tasks(now, id),
                 (_, true) => {
                     self.quarantine
                         .decide(subject, id, Decision::Discard, &mut self.changed);
@@ -251,7 +378,12 @@ impl Jobs {
 
     /// Cancels the discarded jobs that have no task, and holds the runs that schedules have missed.
     pub(crate) fn review_quarantine(&mut self, now: Millis) {
-        self.quarantine.is_late = now >= *self.quarantine.began_at.get_or_insert(now) + MOVE_GRACE;
+        self.quarantine.waited = now.since(*self.quarantine.reported_at.get_or_insert(now));
+        if !self.quarantine.is_enabled {
+            for id in std::mem::take(&mut self.quarantine.unlisted) {
+                self.give_up_lost_tasks(now, id);
+            }
+        }
         // A job that depends on another is cancelled first, because it would otherwise fail.
         for (subject, id) in self.quarantine.due.clone().into_iter().rev() {
             let is_idle = |job: &Job| job.live().next().is_none();

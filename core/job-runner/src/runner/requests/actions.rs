@@ -122,6 +122,7 @@ impl Jobs {
                 )));
             }
             Action::Restart => {
+                job.require_definition(&spec)?;
                 self.sizes.take_to_change(
                     &self.jobs[&id],
                     &self.live,
@@ -244,7 +245,7 @@ impl Jobs {
             job.phase = Phase::Cancelling;
             self.changed.insert(Key::Job(id));
             self.schedules.update_next_start(job);
-            self.quarantine.cancel_strays(id, &mut self.changed);
+            self.quarantine.note_cancellation(id, &mut self.changed);
             self.cancel_runs(now, id);
         }
     }

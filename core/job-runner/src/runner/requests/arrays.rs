@@ -122,6 +122,7 @@ impl Jobs {
         if job.repeats_action(key) {
             return Ok(None);
         }
+        job.require_definition(&job.spec)?;
         let runs = job.runs_to_retry(indexes)?;
         let retried = job.indexes_of(&runs);
         if job.phase.is_finished() {
@@ -195,7 +196,7 @@ impl Jobs {
     }
 
     /// Makes a finished job unfinished.
-    fn reopen(&mut self, id: JobId, phase: Phase) {
+    pub(crate) fn reopen(&mut self, id: JobId, phase: Phase) {
         let mut job = self.jobs.remove(id);
         self.history.remove(&job);
         (job.phase, job.ended_at) = (phase, None);

@@ -179,8 +179,6 @@ impl Jobs {
             .of(&name)
             .filter(|_| spec.is_stateful());
         let users = bindings.map(|(_, binding)| &binding.user).chain(job);
-        let strays = self.quarantine.users_of_strays(&name).into_iter();
-        let users = users.chain(strays.filter(|_| spec.service.is_some()));
         users.map(String::as_str).collect()
     }
 

@@ -201,6 +201,7 @@ impl Jobs {
         if job.spec.team() == spec.team() {
             return Ok(());
         }
+        job.require_definition(&job.spec)?;
         let (volumes, role) = (&self.services.volumes, self.roles.role_of(&spec));
         let obstacle = self.services.obstacle_to_move(&self.jobs, job, &spec);
         let obstacle = obstacle

@@ -42,6 +42,7 @@ impl Jobs {
         // A rollback to the version that is being rolled out must not promote it.
         let changes_version = !job.spec.has_same_tasks(&spec);
         if changes_version && !ends_update {
+            job.require_definition(&spec)?;
             self.sizes.take_to_change(
                 &self.jobs[&id],
                 &self.live,
@@ -65,6 +66,7 @@ impl Jobs {
             self.jobs[&id].before_routes = None;
         }
         if changes_version || ends_update {
+            self.quarantine.confirm_service(id, &mut self.changed);
             self.change_service(id, |versions| versions.skip_canaries());
         }
         Ok(())

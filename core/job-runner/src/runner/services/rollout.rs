@@ -113,6 +113,10 @@ impl Jobs {
             }
             return;
         }
+        if self.quarantine.suspends_deadline(job) {
+            job.progress.since = None;
+            return;
+        }
         let progress = &mut job.progress;
         if progress.since.is_none() || ready > progress.ready {
             (progress.since, progress.ready) = (Some(now - self.clock.paused()), ready);

@@ -195,7 +195,7 @@ impl Jobs {
     }
 
     /// Clears the backoffs and failure counts of the version that no longer applies.
-    pub(super) fn restart_progress(&mut self, id: JobId) {
+    pub(crate) fn restart_progress(&mut self, id: JobId) {
         for index in self.jobs.indexes(id) {
             self.dequeue(id, index);
             let run = &mut self.jobs[(id, index)];

@@ -101,9 +101,9 @@ impl<'a> Explainer<'a> {
         Some(self.jobs.mode.trouble.clone()).filter(|trouble| !trouble.is_empty())
     }
 
-    /// Explains what a restore keeps a batch job or a schedule from doing.
+    /// Explains what a restore keeps a job from doing.
     pub fn why_quarantined(&self, job: &Job) -> Option<String> {
-        self.jobs.quarantine.why_job_is_quarantined(job.id)
+        self.jobs.quarantine.why_job_is_quarantined(job)
     }
 
     /// Explains why the successor of a running instance could not start.
@@ -128,6 +128,9 @@ impl<'a> Explainer<'a> {
             &self.jobs.services,
             &self.jobs.hosts,
         ) {
+            return Some(reason);
+        }
+        if let Some(reason) = self.jobs.why_overlap_is_held(job) {
             return Some(reason);
         }
         if let Some((index, _)) = job.uncounted_failure() {

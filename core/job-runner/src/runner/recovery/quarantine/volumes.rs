@@ -47,10 +47,17 @@ impl Recovery<'_> {
             self.quarantine.bound_volumes += 1;
             self.changed.insert(Key::BoundVolumes);
         }
-        let awaited = awaited.map(|agent| &agent.info.hostname);
-        if self.quarantine.awaited_agent.as_ref() != awaited {
-            self.quarantine.awaited_agent = awaited.cloned();
+        let count = registry
+            .awaited_agents()
+            .count()
+            .max(awaited.is_some().into());
+        if std::mem::replace(&mut self.quarantine.awaited_count, count) != count {
+            self.quarantine.reported_at = None;
+            self.quarantine.needs_reconciliation |= count == 0;
             has_changed = true;
+        }
+        if let Some(agent) = awaited {
+            self.quarantine.awaited_agent = Some(agent.info.hostname.clone());
         }
         has_changed
     }

@@ -87,13 +87,16 @@ impl<'a> Lineup<'a> {
     /// Returns whether the run has to start the version that it should have. An instance of an
     /// interrupted update keeps serving until its turn comes.
     pub fn needs_goal(&self) -> bool {
-        self.goal.is_none() && !(self.waits_to_join() && self.is_served())
+        self.goal.is_none()
+            && !self.job.goal(self.index).0.is_stand_in()
+            && !(self.waits_to_join() && self.is_served())
     }
 
     /// Returns whether a run of the new set has to start the proven version too.
     pub fn needs_cover(&self) -> bool {
         self.job.has_joined(self.index)
             && self.cover.is_none()
+            && !self.job.proven().0.is_stand_in()
             && (self.job.awaits_promotion() || !self.is_served())
     }
 

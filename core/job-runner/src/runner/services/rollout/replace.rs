@@ -40,6 +40,9 @@ impl Step {
 
 impl Jobs {
     pub(super) fn replace_instances(&mut self, now: Millis, id: JobId, parallel: usize) {
+        if self.keep_held_instances(id) {
+            return;
+        }
         let job = &self.jobs[&id];
         if is_steady(job) {
             return;
