@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_proto::caprock::admin::SaveSnapshotRequest;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_tests::cluster::{free_ports, test_dir};
-use caprock_tests::{Cluster, eventually};
+use caprock_tests::{Cluster, eventually, wire};
 use serde_json::{Value, json};
 
 use crate::command::output;
@@ -89,6 +89,86 @@ async fn jobs_after_a_restore_get_new_ids_and_lost_ones_are_killed_on_request() 
         Ok(())
     })
     .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn restore_keeps_the_team_the_volume_and_the_routes_of_newer_services() -> Result<()> {
+    let mut cluster = Cluster::start(1, 1).await?;
+    let (file, starts) = (path(&cluster, "nightly"), path(&cluster, "starts"));
+    let service = |name: &str| {
+        let command = format!("echo >> data/log; wc -l < data/log >> {starts}-{name}; sleep 900");
+        json!({
+            "name": name, "command": command, "ports": 1,
+            "volumes": [{"name": "data", "path": "data", "size": "1MB"}],
+            "service": {"min_healthy_time": "1s", "routes": [format!("{name}.example.com")]},
+        })
+    };
+    let has_started = async |expected: &str| {
+        eventually("the starts of the database", async || {
+            let found = fs::read_to_string(format!("{starts}-db"))?;
+            ensure!(found == expected, "{found}");
+            Ok(())
+        })
+        .await;
+    };
+    let id = submit(&cluster, service("db")).await?;
+    succeeds(&cluster, "job wait db").await;
+    has_started("1\n").await;
+    succeeds(&cluster, &format!("snapshot save {file}")).await;
+    let status: Value = serde_json::from_str(&succeeds(&cluster, "job status db -o json").await)?;
+    let create = format!(
+        "team create shop --users {}",
+        status["user"].as_str().context("no user")?
+    );
+    succeeds(&cluster, &create).await;
+    succeeds(&cluster, "job move db shop --wait").await;
+    has_started("1\n2\n").await;
+    submit(&cluster, service("web")).await?;
+    succeeds(&cluster, "job wait web").await;
+
+    restore(&mut cluster, &file).await?;
+    shows(&cluster, "restore status", "db@shop").await;
+    eventually("both routes", async || {
+        let address = cluster.masters[0].address();
+        let routes = wire::get(&address, "/services?format=traefik")
+            .await?
+            .text();
+        ensure!(routes.matches("\"url\"").count() == 2, "{routes}");
+        Ok(())
+    })
+    .await;
+    succeeds(&cluster, &create).await;
+    succeeds(&cluster, &format!("restore resolve tasks/{id} --yes")).await;
+    has_started("1\n2\n3\n").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn recovery_names_its_risks_and_holds_jobs_on_request() -> Result<()> {
+    let mut cluster = Cluster::start(1, 1).await?;
+    let unplaceable = json!({"name": "charge", "command": "false", "constraints": ["rack == a"]});
+    let charge = submit(&cluster, unplaceable).await?;
+    submit(
+        &cluster,
+        json!({"name": "ship", "command": "true", "after": "charge"}),
+    )
+    .await?;
+    cluster.masters[0].kill();
+    let data = path(&cluster, "master-1");
+    let words = ["quorum", "recover", "--data-dir", &data, "--yes", "--hold"];
+    let plan = output(&words[..4]).await?;
+    for expected in [" ago, at ", "(charge)", "(ship)", "--hold", "user revoke"] {
+        ensure!(plan.contains(expected), "{plan}");
+    }
+    output(&words).await?;
+    cluster.masters[0].start_again()?;
+    shows(&cluster, "restore status", "ship").await;
+    let done = format!("restore resolve job/{charge} --done --yes");
+    shows(&cluster, &done, "still held").await;
+    shows(&cluster, "audit", &format!("declared done job/{charge}")).await;
+    succeeds(&cluster, "restore resolve job --yes").await;
+    succeeds(&cluster, "job wait ship").await;
     Ok(())
 }
 

@@ -130,6 +130,9 @@ pub struct RecoverFlags {
     /// Perform the recovery instead of a dry run
     #[arg(short, long, alias = "force")]
     pub yes: bool,
+    /// Hold unfinished jobs and missed scheduled runs until `caprock restore resolve`
+    #[arg(long)]
+    pub hold: bool,
     /// Recover although the other members still have a leader, and make them stop
     #[arg(long)]
     pub take_over: bool,

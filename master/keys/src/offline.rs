@@ -5,10 +5,12 @@ mod holding;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use caprock_explain::ClusterView;
 use caprock_job_runner::quarantine;
+use caprock_jobs::JobId;
 use caprock_jobs::view::quarantine::{Item, Restart};
 use caprock_leader::cluster_view_of;
 use caprock_master_state::machine::RegistryMachine;
@@ -196,24 +198,42 @@ pub fn cluster_view(file: &SnapshotFile) -> anyhow::Result<ClusterView> {
     ))
 }
 
+/// What a recovery from a member that was behind puts at risk.
+#[derive(Debug, Clone)]
+pub struct Risks {
+    /// The time of the last change that the member has, if it is known.
+    pub last_change: Option<Millis>,
+    /// The batch jobs and schedules that may run again, with their names.
+    pub jobs: Vec<(JobId, String)>,
+}
+
 /// Inspects the data directory of a stopped member, and replays its log.
 ///
 /// # Errors
 /// Fails if the directory is in use, does not belong to a member, or is corrupted.
-pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents)> {
-    let (machine, published) = machine();
+pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents, Risks)> {
+    let machine = holding::Holding::new(Restart::Recovery);
+    let (published, last_entry_ms) = (
+        Arc::clone(&machine.published),
+        Arc::clone(&machine.last_entry_ms),
+    );
     let survey = caprock_raft_store::offline::recover_dry(data_dir, machine)?;
-    let contents = count(&published.registry());
-    Ok((survey, contents))
+    let registry = published.registry();
+    let of_log = Some(last_entry_ms.load(Ordering::Relaxed)).filter(|it| *it > 0);
+    let of_snapshot = || registry.audit_records().map(|it| it.time_ms).max();
+    let risks = Risks {
+        last_change: of_log.or_else(of_snapshot).map(Millis),
+        jobs: quarantine::repeatable(&registry),
+    };
+    Ok((survey, count(&registry), risks))
 }
 
 /// Makes the member of this directory the only one of its cluster, in a new epoch.
 ///
 /// # Errors
 /// Fails like [`examine`], and then leaves the directory unchanged.
-pub fn recover(data_dir: &Path, epoch: NewEpoch) -> anyhow::Result<Recovered> {
-    let (machine, published) = machine();
-    let machine = holding::Holding(machine, published);
+pub fn recover(data_dir: &Path, epoch: NewEpoch, restart: Restart) -> anyhow::Result<Recovered> {
+    let machine = holding::Holding::new(restart);
     Ok(caprock_raft_store::offline::recover(
         data_dir, epoch, machine,
     )?)

@@ -2,15 +2,18 @@
 
 use std::process::ExitCode;
 
+use caprock_jobs::JobId;
+use caprock_jobs::view::quarantine::Restart;
 use caprock_master::epochs::probe::OldMembers;
-use caprock_master::offline::{self, Contents, Survey, TailEntry};
+use caprock_master::offline::{self, Contents, Risks, Survey, TailEntry};
 use serde::Serialize;
 
 use crate::cli::RecoverFlags;
 use crate::cmd::recovery;
+use crate::cmd::restore::REVOCATIONS;
 use crate::output::{self, Fact, Format};
 
-/// The maximum number of uncertain entries that are listed. The rest are only counted.
+/// The maximum number of uncertain entries or of jobs that are listed. The rest are only counted.
 const LISTED: usize = 20;
 
 /// What a recovery would do, or did.
@@ -39,6 +42,17 @@ struct Plan {
     leaderless_members: Vec<String>,
     new_epoch: u64,
     carried_out: bool,
+    /// The time of the last change in this member's data.
+    last_change_ms: Option<i64>,
+    /// The batch jobs and schedules that lost entries may have run or cancelled.
+    unfinished_jobs: Vec<Unfinished>,
+    hold: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Unfinished {
+    id: JobId,
+    name: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -56,7 +70,7 @@ struct Dropped {
 
 pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
     recovery::act_as_owner(&flags.data_dir)?;
-    let (survey, contents) = offline::examine(&flags.data_dir)?;
+    let (survey, contents, risks) = offline::examine(&flags.data_dir)?;
     // This member's own address is asked too, because the directory may be a copy.
     let members = survey.members.iter().map(|(_, address, _)| address);
     let addresses = members.chain(survey.previous_members.values()).cloned();
@@ -66,7 +80,7 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
     }
     let previous = survey.epoch.max(survey.gave_way_to);
     let new_epoch = recovery::new_epoch(previous, &old, flags.take_over);
-    let mut plan = plan(flags, &survey, contents, old, new_epoch.number);
+    let mut plan = plan(flags, &survey, (contents, risks), old, new_epoch.number);
     if flags.output == Format::Table {
         show(&plan)?;
     }
@@ -87,7 +101,11 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let recovered = offline::recover(&flags.data_dir, new_epoch)?;
+    let restart = match flags.hold {
+        true => Restart::Restore,
+        false => Restart::Recovery,
+    };
+    let recovered = offline::recover(&flags.data_dir, new_epoch, restart)?;
     plan.carried_out = true;
     if flags.output == Format::Json {
         output::print_one(&plan)?;
@@ -109,7 +127,7 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
 fn plan(
     flags: &RecoverFlags,
     survey: &Survey,
-    contents: Contents,
+    (contents, risks): (Contents, Risks),
     old: OldMembers,
     new_epoch: u64,
 ) -> Plan {
@@ -144,6 +162,14 @@ fn plan(
         leaderless_members: old.leaderless,
         new_epoch,
         carried_out: false,
+        last_change_ms: risks.last_change.map(|it| it.0),
+        unfinished_jobs: Vec::from_iter(
+            risks
+                .jobs
+                .into_iter()
+                .map(|(id, name)| Unfinished { id, name }),
+        ),
+        hold: flags.hold,
     }
 }
 
@@ -166,7 +192,12 @@ fn show(plan: &Plan) -> anyhow::Result<()> {
         .iter()
         .map(|member| format!("{}={}", member.member_id, member.address))
         .collect();
+    let age = plan.last_change_ms.map(|at| {
+        let age = output::ago(at.saturating_mul(1_000_000), output::now_ms());
+        format!("{age} ago, at {}", output::utc(at))
+    });
     let mut facts = vec![
+        Fact::new("last change", age.as_deref().unwrap_or("unknown")),
         Fact::new("directory", &plan.data_dir.display()),
         Fact::new("cluster", &plan.cluster_id),
         Fact::new("member", &format!("{} at {}", plan.member_id, plan.address)),
@@ -200,7 +231,30 @@ fn show(plan: &Plan) -> anyhow::Result<()> {
     facts.push(Fact::new("new epoch", &plan.new_epoch));
     output::print(Format::Table, &facts, "facts")?;
     show_uncertain(plan);
+    println!("\nIf the cluster kept working after this member's last change,\n{REVOCATIONS}.");
+    show_jobs(plan);
     Ok(())
+}
+
+fn show_jobs(plan: &Plan) {
+    let count = plan.unfinished_jobs.len();
+    if count == 0 {
+        return;
+    }
+    println!("\nThese jobs and schedules may have run or been cancelled since:");
+    for job in plan.unfinished_jobs.iter().take(LISTED) {
+        println!("  {} ({})", job.id, job.name);
+    }
+    if count > LISTED {
+        println!("  and {} more, which -o json lists", count - LISTED);
+    }
+    match plan.hold {
+        true => println!("They are held until you decide: see `caprock restore status`."),
+        false => println!(
+            "They may run again. To decide about each one first, recover with --yes --hold before \
+             you\nstart this member."
+        ),
+    }
 }
 
 fn show_uncertain(plan: &Plan) {
