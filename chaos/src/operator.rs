@@ -1,7 +1,7 @@
 //! The operator profile: a careless operator performs the manual's procedures with the CLI, while
 //! a user sets secrets and submits jobs.
 //!
-//! Reading order: [`event`], [`cli`], [`site`]; [`load`] and [`tasks`] (the workload);
+//! Reading order: [`event`], [`cli`], [`site`]; [`load`], [`store`] and [`tasks`] (the workload);
 //! [`members`], [`disasters`] and [`keys`] (the procedures); [`audit`]; [`check`].
 
 mod audit;
@@ -13,6 +13,7 @@ mod keys;
 mod load;
 mod members;
 mod site;
+mod store;
 mod tasks;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use crate::settings::Settings;
 use cli::Cli;
 use event::{Event, Journal};
 use site::Site;
+use store::Store;
 use tasks::Tasks;
 
 /// The time within which a step succeeds on a healthy cluster, even on a busy machine.
@@ -43,6 +45,7 @@ enum Procedure {
     Move,
     Recover,
     Restore,
+    RestoreRecentBackup,
     RotateCa,
     ChangeUnlockKey,
     Rehearse,
@@ -51,7 +54,7 @@ enum Procedure {
 }
 
 impl Procedure {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Replace,
         Self::ReplaceOnlyMaster,
         Self::Grow,
@@ -59,6 +62,7 @@ impl Procedure {
         Self::Move,
         Self::Recover,
         Self::Restore,
+        Self::RestoreRecentBackup,
         Self::RotateCa,
         Self::ChangeUnlockKey,
         Self::Rehearse,
@@ -75,6 +79,7 @@ impl Procedure {
             Self::Move => "move",
             Self::Recover => "recover",
             Self::Restore => "restore",
+            Self::RestoreRecentBackup => "restore a recent backup",
             Self::RotateCa => "rotate the CA",
             Self::ChangeUnlockKey => "change the unlock key",
             Self::Rehearse => "rehearse a restore",
@@ -101,6 +106,7 @@ struct Operator {
     backup: Backup,
     /// The services that should run, each with whether it is known to have started.
     services: BTreeMap<u64, bool>,
+    store: Store,
     serial: u64,
 }
 
@@ -117,6 +123,7 @@ pub async fn run(settings: &Settings, history: History) -> Result<()> {
         random: StdRng::seed_from_u64(settings.seed),
         backup: Backup::default(),
         services: BTreeMap::new(),
+        store: Store::FIRST,
         serial: 0,
     };
     let work = async {
@@ -178,6 +185,10 @@ impl Operator {
             Procedure::Move => Box::pin(self.move_master()).await,
             Procedure::Recover => Box::pin(self.recover()).await,
             Procedure::Restore => Box::pin(self.restore()).await,
+            Procedure::RestoreRecentBackup => {
+                Box::pin(self.save_backup()).await?;
+                Box::pin(self.restore()).await
+            }
             Procedure::RotateCa => Box::pin(self.rotate_ca()).await,
             Procedure::ChangeUnlockKey => Box::pin(self.change_unlock_key()).await,
             Procedure::Rehearse => Box::pin(self.rehearse()).await,

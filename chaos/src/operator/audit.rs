@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::cli::eventually;
 use super::event::{Event, Item};
-use super::tasks::{LASTING_SECRET, SERVICE, value_of};
+use super::tasks::{LASTING_SECRET, SERVICE, STORE, value_of};
 use super::{Backup, Operator, load};
 use crate::clock;
 
@@ -40,6 +40,7 @@ impl Operator {
         .await?;
         self.deploy().await?;
         self.restart_service().await?;
+        Box::pin(self.install_store()).await?;
         self.save_backup().await
     }
 
@@ -101,7 +102,10 @@ impl Operator {
     pub(super) async fn apply_services(&mut self) -> Result<()> {
         let jobs = self.cli.rows(&["job", "list"]).await?;
         let wanted: Vec<String> = self.services.keys().copied().map(service_name).collect();
-        for job in jobs.iter().filter(|job| job["kind"] == "service") {
+        for job in jobs
+            .iter()
+            .filter(|job| job["kind"] == "service" && job["name"] != STORE)
+        {
             let name = job["name"].as_str().context("a job without a name")?;
             if !wanted.iter().any(|it| it == name) && job["state"] != "cancelling" {
                 self.journal.note(Event::Agreed {
@@ -118,7 +122,10 @@ impl Operator {
             load::submit(&self.cli, &self.journal, name, &job).await?;
         }
         let instances = self.tasks.instances();
-        let is_listed = |id: u64| jobs.iter().any(|job| job["id"] == id);
+        let is_listed = |id: u64| {
+            jobs.iter()
+                .any(|job| job["id"] == id && job["state"] != "cancelling")
+        };
         let mut running: Vec<&String> = instances.iter().map(|it| &it.name).collect();
         running.sort_by_key(|name| wanted.iter().position(|it| it == *name));
         ensure!(

@@ -41,7 +41,7 @@ pub fn counts(events: &[Timed<'_>]) -> String {
 /// Checks all promises. Every run exercises each of them, so one that is unchecked is broken.
 pub fn check(events: &[Timed<'_>]) -> Verdict {
     let checkers = [
-        changes, secrets, volumes, quorum, services, jobs, procedures,
+        changes, secrets, volumes, releases, quorum, services, jobs, procedures,
     ];
     let finding = |checker: fn(&[Timed<'_>]) -> Finding| match checker(events) {
         found if found.checked > 0 || found.count > 0 => found,
@@ -113,6 +113,30 @@ fn volumes(events: &[Timed<'_>]) -> Finding {
         }
     }
     Finding::new("volumes keep their data", checked, violations)
+}
+
+fn releases(events: &[Timed<'_>]) -> Finding {
+    let mut newest = BTreeMap::new();
+    let (mut checked, mut violations) = (0, Vec::new());
+    for (_, event) in events {
+        if let Event::Converted {
+            index,
+            release,
+            found,
+        } = event
+            && let Some(before) = newest.insert(index, release)
+        {
+            checked += 1;
+            if release < found || found < before {
+                violations.push(format!(
+                    "replica {index} ran release {before}, and then release {release} started on \
+                     the data of release {found}"
+                ));
+            }
+        }
+    }
+    let promise = "a replica never returns to an older release or to older data";
+    Finding::new(promise, checked, violations)
 }
 
 fn quorum(events: &[Timed<'_>]) -> Finding {

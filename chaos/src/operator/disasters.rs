@@ -13,7 +13,7 @@ use super::cli::{eventually, flag};
 use super::event::Event;
 use super::members::overlook;
 use super::site::{Master, free_address};
-use super::tasks::SERVICE;
+use super::tasks::{SERVICE, STORE};
 use crate::clock;
 
 /// How long the operator takes to look at what is held after a recovery or restore.
@@ -46,6 +46,7 @@ impl Operator {
             let process = self.site.members[at].process.as_mut();
             process.context("the master is not running")?.kill()?;
             self.deploy().await?;
+            Box::pin(self.change_store()).await?;
         }
         let mut dropped = self.lose_all_masters().await?;
         let mut survivor = dropped.remove(at);
@@ -112,9 +113,10 @@ impl Operator {
             .collect()
     }
 
-    /// Loses all members, and restores a backup that lacks a service.
+    /// Loses all members, and restores a backup that lacks a service and changes of the store.
     pub(super) async fn restore(&mut self) -> Result<()> {
         self.deploy().await?;
+        Box::pin(self.change_store()).await?;
         let mut dropped = self.lose_all_masters().await?;
         let mut new = self.site.new_machine()?;
         let keeps_address = self.random.random_bool(0.5);
@@ -144,6 +146,7 @@ impl Operator {
 
     /// Does what follows a recovery or restore.
     async fn resume(&mut self, dropped: Vec<Master>) -> Result<()> {
+        self.may_crash_replica()?;
         self.site.log_in().await?;
         self.site.settle().await?;
         self.journal.note(Event::Available);
@@ -163,6 +166,7 @@ impl Operator {
             let chosen = self.any_member();
             self.lead(chosen).await?;
         }
+        Box::pin(self.submit_store()).await?;
         eventually("the services", async || {
             self.resolve().await?;
             self.apply_services().await
@@ -178,6 +182,10 @@ impl Operator {
         for entry in held {
             let (item, name) = (entry["item"].as_str(), entry["name"].as_str());
             let (item, name) = item.zip(name).context("a held item has no name")?;
+            ensure!(
+                !name.starts_with(STORE),
+                "{item} is held after its submission"
+            );
             // The choice must not use the seed, because the list depends on timing.
             if !name.contains(SERVICE) && name.ends_with(['0', '2', '4', '6', '8']) {
                 discarded.push(item);

@@ -75,6 +75,13 @@ pub enum Event {
         id: u64,
         data: Option<String>,
     },
+    /// A replica of the store has started on a volume that the release `found` has used last, or
+    /// on an empty one if that is 0.
+    Converted {
+        index: u64,
+        release: u64,
+        found: u64,
+    },
     /// The task of a service has exited.
     Exited {
         name: String,

@@ -11,10 +11,13 @@ use anyhow::{Result, bail};
 use serde_json::json;
 
 use super::event::{Event, Journal};
+use super::store::Store;
 
 const POLL: Duration = Duration::from_millis(100);
 /// The prefix of the names of services.
 pub const SERVICE: &str = "db-";
+/// The name of the [`Store`].
+pub const STORE: &str = "store";
 /// The secret that all services use.
 pub const LASTING_SECRET: &str = "lasting";
 
@@ -100,6 +103,39 @@ impl Tasks {
         .to_string()
     }
 
+    /// Returns the file of the store. A replica reports which release has used its volume last.
+    pub fn store(
+        &self,
+        Store {
+            release,
+            count,
+            team,
+        }: Store,
+    ) -> String {
+        let convert = format!(
+            "found=$(cat data/release || echo 0); echo {release} > data/new; mv data/new \
+             data/release"
+        );
+        let report = self.report(STORE, &format!("$CAPROCK_JOB_INDEX,{release},$found"));
+        let crash = format!("'{}'.crash-$CAPROCK_JOB_INDEX", self.path.display());
+        let serve = format!("until [ -e {crash} ]; do sleep 1; done; rm {crash}; exit 1");
+        json!({
+            "name": STORE, "team": team, "count": count, "cpus": 0.1, "mem": 32,
+            "command": format!("{convert}; {report}; {serve}"),
+            "service": {"min_healthy_time": "1s"},
+            "volumes": [{"name": "data", "path": "data", "size": "1MB"}],
+        })
+        .to_string()
+    }
+
+    /// Makes a replica of the store exit within a second.
+    pub fn crash_replica(&self, index: u32) -> Result<()> {
+        Ok(std::fs::write(
+            format!("{}.crash-{index}", self.path.display()),
+            "",
+        )?)
+    }
+
     pub fn instances(&self) -> Vec<Instance> {
         self.seen().instances.clone()
     }
@@ -128,6 +164,10 @@ impl Tasks {
             else {
                 bail!("a task has written the malformed line '{line}'");
             };
+            if kind == STORE {
+                self.journal.note(conversion(data)?);
+                continue;
+            }
             let (name, id, pid) = (name.to_owned(), id.parse()?, pid.parse()?);
             let data = data.to_owned();
             match kind {
@@ -151,6 +191,18 @@ impl Tasks {
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn conversion(data: &str) -> Result<Event> {
+    let numbers: Result<Vec<u64>, _> = data.split(',').map(str::parse).collect();
+    let Ok(&[index, release, found]) = numbers.as_deref() else {
+        bail!("a replica has reported the malformed data '{data}'");
+    };
+    Ok(Event::Converted {
+        index,
+        release,
+        found,
+    })
 }
 
 fn runs(pid: i32) -> bool {

@@ -120,6 +120,21 @@ fn agreement_allows_one_repetition_of_a_job() {
 }
 
 #[test]
+fn replica_keeps_its_data_and_never_gets_an_older_release() {
+    let start = |index, release, found| Event::Converted {
+        index,
+        release,
+        found,
+    };
+    let then = |next| violations(releases, &[start(0, 2, 0), next]);
+    assert_eq!(
+        [start(0, 2, 2), start(0, 3, 2), start(1, 1, 0)].map(then),
+        [0; 3]
+    );
+    assert_eq!([start(0, 1, 2), start(0, 2, 0)].map(then), [1; 2]);
+}
+
+#[test]
 fn run_that_is_stuck_or_has_checked_nothing_fails() {
     let stuck = Event::Stuck {
         error: String::new(),
