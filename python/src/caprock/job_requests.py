@@ -8,8 +8,8 @@ import logging
 import math
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
 from graphlib import TopologicalSorter
+from pathlib import Path
 from typing import Any, Literal, TypedDict, Union
 from urllib.parse import quote, urlencode
 
