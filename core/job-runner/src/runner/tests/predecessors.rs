@@ -128,7 +128,7 @@ fn unchanged_service_blocks_its_dependents_only_if_all_instances_are_down() {
 
 #[test]
 fn return_to_the_previous_definition_waits_for_the_instance_that_the_update_has_stopped() {
-    let mut world = World::new(&[8]);
+    let mut world = World::new(&[8, 8, 8]);
     let id = deploy(&mut world, stateful(OLD, 3));
     deploy(&mut world, stateful("sick 90002", 3));
     world.submit_all(vec![stateful(OLD, 3)]).unwrap();
