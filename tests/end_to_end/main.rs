@@ -103,6 +103,7 @@ mod third_party;
 mod tutorial;
 mod two_teams;
 mod unoptimized;
+mod upgrades;
 mod usage;
 mod volume_recovery;
 mod volumes;

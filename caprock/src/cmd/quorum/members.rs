@@ -76,6 +76,19 @@ pub async fn identify(
             mismatch.describe(address)
         );
     }
+    // The leader checks this too, but a replacement may remove the old member before it asks.
+    if let Some(needed) = leader.log_revision.filter(|it| it.committed)
+        && status
+            .log_revision
+            .is_none_or(|it| it.supported < needed.current)
+    {
+        bail!(
+            "the master at {address} runs version {}, which is too old for the cluster's log \
+             revision {}: upgrade it first",
+            status.version,
+            needed.current
+        );
+    }
     Ok(status.member.map_or(0, |member| member.member_id))
 }
 

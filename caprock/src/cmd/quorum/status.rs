@@ -1,5 +1,7 @@
 //! `caprock quorum status`: asks each member for its own status, and the leader for the others'.
 
+mod upgrade;
+
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -47,6 +49,8 @@ struct MemberRow {
     last_contact_ms: Option<u64>,
     cluster_id: Option<String>,
     version: Option<String>,
+    /// Unknown for members that are down, and up to 0.6.0.
+    log_revision: Option<upgrade::Revisions>,
     serving: bool,
     /// The result of `/ready`; unknown for members that are down or of an older version.
     ready: Option<bool>,
@@ -179,6 +183,9 @@ pub fn run(query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let tolerance = rows.iter().find_map(|row| row.failure_tolerance);
     if let (Format::Table, Some(tolerance)) = (query.output, tolerance) {
         output::write_out(tolerance_summary(tolerance).as_bytes())?;
+    }
+    if let (Format::Table, Some(summary)) = (query.output, upgrade::summary(&rows)) {
+        output::write_out(summary.as_bytes())?;
     }
     if !has_leader {
         eprintln!("caprock: {}", without_leader(&rows));
@@ -337,6 +344,7 @@ fn row(address: String, answer: Result<QuorumStatusResponse, ClientError>) -> Me
             applied_index: Some(status.applied_index),
             cluster_id: Some(status.cluster_id),
             version: Some(status.version),
+            log_revision: status.log_revision.map(Into::into),
             serving: status.serving,
             ready: status.not_ready.as_ref().map(String::is_empty),
             not_ready_reason: status.not_ready.filter(|reason| !reason.is_empty()),
