@@ -138,6 +138,10 @@ struct RunFlags {
     /// Upgrade all processes to this binary instead of injecting faults
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["minutes", "nemesis"])]
     upgrade_to: Option<PathBuf>,
+    /// Upgrade with this log revision pinned, return the masters to the old binary, and then
+    /// upgrade them again without the pin
+    #[arg(long, value_name = "REVISION", requires = "upgrade_to")]
+    pin_revision: Option<u32>,
     /// Python interpreter with pymesos, for a third-party scheduler (not with --tls require)
     #[arg(long, env = "CAPROCK_TEST_PYTHON")]
     python: Option<PathBuf>,
@@ -225,6 +229,7 @@ impl RunFlags {
             evictions,
             caprock,
             upgrade_to,
+            pin_revision: self.pin_revision,
             // pymesos does not support TLS.
             python: self.python.filter(|_| self.tls != TlsMode::Require),
             own_disks: !self.shared_disk,

@@ -93,6 +93,15 @@ impl Nodes {
         }
     }
 
+    /// Sets or removes an environment variable of a process, from its next start on.
+    pub fn set_variable(&self, name: &str, variable: &str, value: Option<String>) {
+        if let Some(node) = self.lock().get_mut(name) {
+            let environment = &mut node.spec.environment;
+            environment.retain(|(known, _)| known != variable);
+            environment.extend(value.map(|value| (variable.to_owned(), value)));
+        }
+    }
+
     fn start_node(&self, name: &str, node: &mut Node) -> Result<()> {
         let process = node.spec.clone().start()?;
         let pid = process.pid().unwrap_or_default();

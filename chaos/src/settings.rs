@@ -34,6 +34,8 @@ pub struct Settings {
     pub caprock: PathBuf,
     /// The binary that replaces it, if the run is an upgrade.
     pub upgrade_to: Option<PathBuf>,
+    /// The log revision of the old binary, if the upgrade is pinned and undone first.
+    pub pin_revision: Option<u32>,
     /// A Python interpreter that has pymesos installed.
     pub python: Option<PathBuf>,
     /// Each master has a file system of its own, where root allows it.

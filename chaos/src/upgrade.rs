@@ -1,6 +1,9 @@
 //! A rolling upgrade under load, as described in `docs/operating/upgrading.md`: every process is
 //! restarted as another version. While the versions are mixed, leaders of both are killed.
 
+mod round_trip;
+mod tenant;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -48,13 +51,29 @@ pub fn can_evict(program: &Path) -> Result<bool> {
     Ok(String::from_utf8_lossy(&schema.stdout).contains("\"preemptible\""))
 }
 
-/// Replaces all processes with this binary, masters first.
+/// Upgrades the cluster to this binary.
 pub async fn run(world: &World, new: &Path) -> Result<()> {
     await_eviction(world).await?;
+    match world.settings.pin_revision {
+        Some(revision) => Box::pin(round_trip::run(world, new, revision)).await?,
+        None => Box::pin(replace_all(world, new)).await?,
+    }
+    old_tools_work(world).await;
+    kill_leader(world).await?;
+    tokio::time::sleep(WORK).await;
+    release_gang(world)
+}
+
+fn leader_last(world: &World) -> Vec<Slot> {
     let leader = world.leader();
     let mut masters = world.slots();
     masters.sort_by_key(|slot| Some(&slot.name) == leader.as_ref());
-    for (place, slot) in masters.iter().enumerate() {
+    masters
+}
+
+/// Replaces all processes with this binary, masters first.
+async fn replace_all(world: &World, new: &Path) -> Result<()> {
+    for (place, slot) in leader_last(world).iter().enumerate() {
         replace(world, &slot.name, new).await?;
         let whole = world.is_whole(CATCH_UP).await;
         whole.with_context(|| format!("after the upgrade of {}", slot.name))?;
@@ -72,18 +91,22 @@ pub async fn run(world: &World, new: &Path) -> Result<()> {
         replace(world, &name, new).await?;
         tokio::time::sleep(WORK).await;
     }
-    old_tools_work(world).await;
-    kill_leader(world).await?;
-    tokio::time::sleep(WORK).await;
-    release_gang(world)
+    Ok(())
 }
 
 async fn replace(world: &World, name: &str, new: &Path) -> Result<()> {
     const KIND: &str = "upgrade";
-    eprintln!("upgrading {name}");
+    eprintln!("restarting {name} as {}", new.display());
     let fault = world.begin(KIND, name);
     world.nodes.stop(name, STOP).await;
-    world.nodes.set_program(name, &world.settings.caprock, new);
+    for old in world
+        .settings
+        .upgrade_to
+        .iter()
+        .chain([&world.settings.caprock])
+    {
+        world.nodes.set_program(name, old, new);
+    }
     world.nodes.start(name)?;
     // Wait, so that the observed status is newer than the restart.
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -91,10 +114,8 @@ async fn replace(world: &World, name: &str, new: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Makes the only upgraded member the leader, and then kills it so that an old member takes over.
-async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
+async fn make_leader(world: &World, new: &Slot) -> Result<()> {
     let name = &new.name;
-    kill_leader(world).await?;
     let started = Instant::now();
     while world.leader().as_ref() != Some(name) {
         ensure!(
@@ -105,6 +126,13 @@ async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
         drop(world.admin()?.transfer_leader(Some(new.member)).await);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+    Ok(())
+}
+
+/// Makes the only upgraded member the leader, and then kills it so that an old member takes over.
+async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
+    kill_leader(world).await?;
+    make_leader(world, new).await?;
     tokio::time::sleep(WORK).await;
     release_victims(world)?;
     tokio::time::sleep(WORK).await;
@@ -188,20 +216,34 @@ async fn old_tools_work(world: &World) {
     let file = world.settings.dir.join("old-tool.snapshot");
     let save: &[&str] = &["snapshot", "save", &file.to_string_lossy()];
     for arguments in OLD_TOOLS.into_iter().chain([save]) {
-        let mut tool = Command::new(&world.settings.caprock);
-        tool.args(arguments)
-            .env("CAPROCK_MASTERS", world.fronts().join(","))
-            .kill_on_drop(true);
-        let problem = match tokio::time::timeout(TOOL, tool.output()).await {
-            Ok(Ok(output)) if output.status.success() && !output.stdout.is_empty() => continue,
-            Ok(Ok(output)) => String::from_utf8_lossy(&output.stderr).into_owned(),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "timed out".to_owned(),
+        let problem = match tool(world, &world.settings.caprock, arguments).await {
+            Ok(printed) if !printed.is_empty() => continue,
+            Ok(_) => format!("`caprock {}` prints nothing", arguments.join(" ")),
+            Err(error) => format!("{error:#}"),
         };
-        let what = arguments.join(" ");
-        complain(
-            world,
-            &format!("the old version's `caprock {what}`: {problem}"),
-        );
+        complain(world, &format!("the old version's {problem}"));
     }
+}
+
+/// Runs a command in the directory of the run, and returns what it prints.
+async fn tool(world: &World, program: &Path, arguments: &[&str]) -> Result<String> {
+    let what = format!("`caprock {}`", arguments.join(" "));
+    let mut tool = Command::new(program);
+    tool.args(arguments)
+        .current_dir(&world.settings.dir)
+        .env("CAPROCK_MASTERS", world.fronts().join(","))
+        .kill_on_drop(true);
+    let ended = tokio::time::timeout(TOOL, tool.output()).await;
+    let output = ended
+        .with_context(|| what.clone())?
+        .with_context(|| what.clone())?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{what}: {errors}");
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Runs a command line whose arguments have no spaces.
+async fn line(world: &World, program: &Path, line: &str) -> Result<String> {
+    let arguments: Vec<&str> = line.split(' ').collect();
+    Box::pin(tool(world, program, &arguments)).await
 }
