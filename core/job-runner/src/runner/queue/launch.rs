@@ -98,9 +98,16 @@ impl Jobs {
             false => Cause::Time,
         };
         pace.request(now, cause);
+        pace.tasks = self.live.len();
+        let waiting = self.queue.ready.len().saturating_sub(round::PLAN_DEPTH);
+        pace.estimate_first_round(waiting, self.hosts.supply.agents.size());
         let is_paused = |jobs: &Self| jobs.queue.pace.next_round().is_some_and(|at| at > now);
-        if !is_paused(self) && self.queue.ready.len() <= round::PLAN_DEPTH {
+        if !is_paused(self) && waiting == 0 {
             return false;
+        }
+        if self.queue.pace.answers_first(now) {
+            self.queue.wake();
+            return true;
         }
         let has_started = self.start_arrivals(now);
         self.queue.set_due(false);
@@ -110,7 +117,7 @@ impl Jobs {
 
     /// Starts the new jobs that compete with no waiting one. Returns whether there are any.
     fn start_arrivals(&mut self, now: Millis) -> bool {
-        let Some(arrivals) = self.queue.pace.take_arrivals(now) else {
+        let Some(arrivals) = self.queue.pace.take_arrivals() else {
             self.queue.pace.request(now, Cause::Work);
             return false;
         };

@@ -12,6 +12,8 @@ use super::round::Uncontested;
 
 /// Bounds the pause, unless only time has passed.
 const PAUSE_MAX: DurationMs = DurationMs::from_secs(2);
+/// The number of agents for which a first round is assumed to take a millisecond.
+const AGENTS_PER_MS: i64 = 20;
 /// With more new jobs than this, all of them wait for the next round.
 const ARRIVALS_MAX: usize = 64;
 
@@ -36,6 +38,10 @@ pub(super) struct Pace {
     pub tasks: usize,
     /// The jobs that no round has seen.
     arrivals: BTreeSet<JobId>,
+    /// Whether the submissions of those jobs have been answered.
+    are_answered: bool,
+    /// For how long a new leader puts off its first round, unless there is work.
+    head_start: DurationMs,
     pub uncontested: Option<Uncontested>,
 }
 
@@ -46,12 +52,27 @@ impl Pace {
         }
     }
 
-    /// Returns the new jobs, or `None` if they are left to the round: because there are too many,
-    /// or because it is overdue, and a stream of new jobs must not put it off for ever.
-    pub fn take_arrivals(&mut self, now: Millis) -> Option<BTreeSet<JobId>> {
+    /// Returns whether the new jobs are left to the next step, so that this one answers quickly.
+    pub fn answers_first(&mut self, now: Millis) -> bool {
+        // A stream of new jobs must not put off the round for ever.
         let is_overdue = self.next_round().is_some_and(|at| at < now);
-        let are_few = self.arrivals.len() <= ARRIVALS_MAX;
-        (are_few && !is_overdue).then(|| std::mem::take(&mut self.arrivals))
+        let waits = !self.are_answered && !self.arrivals.is_empty() && !is_overdue;
+        self.are_answered |= waits;
+        waits
+    }
+
+    /// Returns the new jobs, or `None` if they are left to the round.
+    pub fn take_arrivals(&mut self) -> Option<BTreeSet<JobId>> {
+        let is_ready = self.are_answered || self.arrivals.is_empty();
+        (is_ready && self.arrivals.len() <= ARRIVALS_MAX).then(|| {
+            self.are_answered = false;
+            std::mem::take(&mut self.arrivals)
+        })
+    }
+
+    /// Lets the requests that have waited for an election go before a first round that is costly.
+    pub fn estimate_first_round(&mut self, waiting: usize, agents: usize) {
+        self.head_start = DurationMs(waiting.min(agents) as i64 / AGENTS_PER_MS);
     }
 
     pub fn note_round(&mut self, now: Millis, cost: DurationMs) {
@@ -72,7 +93,12 @@ impl Pace {
     pub fn next_round(&self) -> Option<Millis> {
         let (since, cause) = self.due?;
         let Some((last, cost)) = self.last.filter(|(_, cost)| cost.0 > 0) else {
-            return Some(since);
+            let is_first = self.last.is_none() && cause < Cause::Work;
+            return Some(if is_first {
+                since + self.head_start
+            } else {
+                since
+            });
         };
         let pause = match cause {
             Cause::Time => DurationMs(50 * cost.0),

@@ -294,3 +294,19 @@ fn pause_after_a_costly_round_delays_only_jobs_that_compete_with_the_queue() {
     site.now = site.queue.jobs.next_tick(site.now).unwrap();
     assert_eq!(ids(&site.place()), [2]);
 }
+
+#[test]
+fn small_job_gets_only_the_remainder_that_no_waiting_job_can_use() {
+    for is_paused in [false, true] {
+        let mut site = Site::new(&["cpus:4.5;mem:4500"]);
+        let sized = |count, cpus: f64, hours| Spec {
+            mem: Megabytes(1000.0 * cpus),
+            ..job("a", (count, cpus), hours)
+        };
+        site.submit([sized(1, 3.0, 1), sized(300, 4.0, 2), sized(300, 1.0, 2)]);
+        if is_paused {
+            site.queue.jobs.pace_rounds();
+        }
+        assert_eq!(site.submit([sized(9, 0.2, 0)]).len(), 2);
+    }
+}

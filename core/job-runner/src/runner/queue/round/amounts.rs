@@ -76,6 +76,23 @@ impl Amounts {
         (0..NAMES.len()).all(|at| demand.0[at] <= self.0[at].max(0))
     }
 
+    /// Returns the greatest common divisor for each resource.
+    pub fn gcd(self, other: Self) -> Self {
+        self.zip(other, |mut one, mut other| {
+            while other != 0 {
+                (one, other) = (other, one % other);
+            }
+            one
+        })
+    }
+
+    /// Returns what tasks have to leave of these amounts if their sizes are multiples of `grain`.
+    pub fn remainder(self, grain: Self) -> Self {
+        (self.positive()).zip(grain, |amount, grain| {
+            amount.checked_rem(grain).unwrap_or(amount)
+        })
+    }
+
     /// Returns an upper bound of what any number of tasks of these sizes use of these amounts.
     pub fn most_used_by(self, sizes: &[Self]) -> Self {
         let each = sizes.iter().map(|size| size.times(self.slots(*size)));
@@ -89,7 +106,9 @@ impl Amounts {
             let bound = filled.fold(Self::default(), |most, it| most.zip(it, i64::max));
             most = most.zip(bound, i64::min);
         }
-        most
+        let grain = sizes.iter().copied().fold(Self::default(), Self::gcd);
+        let most = most.zip(self, i64::min).positive();
+        most - most.remainder(grain)
     }
 
     /// Returns the resources that do not cover a demand, each with its amount here.

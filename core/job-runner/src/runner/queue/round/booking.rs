@@ -38,7 +38,7 @@ pub(super) struct Shape<'a> {
     pub demand: Amounts,
     /// The resources that it takes whole.
     pub whole: Amounts,
-    constraints: &'a [String],
+    pub constraints: &'a [String],
     /// The job if it is unlike any other, and the run if that is tied to an agent.
     special: Option<(JobId, Option<Index>)>,
 }

@@ -175,6 +175,8 @@ pub(super) struct Nodes<'a> {
     misses: Option<usize>,
     /// For constraints and a demand, the position before which no agent has room.
     first_fits: BTreeMap<(&'a [String], Amounts), usize>,
+    /// Searches see only the remainders of this size.
+    grain: Option<Amounts>,
     effort: Effort,
     /// The agents that have not been read.
     rest: Box<dyn Iterator<Item = Host<'a>> + 'a>,
@@ -202,6 +204,7 @@ impl<'a> Nodes<'a> {
             slots: Vec::new(),
             partitions: Partitions::new(&jobs.hosts, effort.clone()),
             misses: Some(0),
+            grain: None,
             first_fits: BTreeMap::new(),
             effort: effort.clone(),
             filled: 0,
@@ -212,7 +215,8 @@ impl<'a> Nodes<'a> {
     }
 
     /// Lets searches see only these agents. Call it before the first one.
-    pub fn restrict_to(&mut self, agents: &'a [AgentId]) {
+    pub fn restrict_to(&mut self, agents: &'a [AgentId], grain: Option<Amounts>) {
+        self.grain = grain;
         let hosts = &self.jobs.hosts;
         let hosts = agents.iter().filter_map(|id| hosts.get(id));
         (self.rest, self.misses) = (Box::new(hosts.filter(|it| it.is_usable())), None);
@@ -316,7 +320,11 @@ impl<'a> Nodes<'a> {
             self.effort.add_each(1, 100);
             let slot = &self.slots[at];
             let most = slot.node.map_or(slot.at_most, |it| self.nodes[it].most);
-            if most.covers(demand) {
+            if self
+                .grain
+                .map_or(most, |it| most.remainder(it))
+                .covers(demand)
+            {
                 self.effort.add_each(1, 4);
                 if suits(slot.host) {
                     return Some(at);

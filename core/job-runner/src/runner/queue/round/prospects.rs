@@ -3,6 +3,7 @@
 //! Starts and bookings only make an agent's openings later. What was found earlier in the round is
 //! therefore a lower bound, and only the agents with the best bounds are examined again.
 
+use std::cell::OnceCell;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -10,12 +11,14 @@ use caprock_model::{Millis, Resource};
 
 use super::Round;
 use super::amounts::Amounts;
+use super::backfill::UNKNOWN;
 use super::booking::{Choice, Shape};
 use super::profile::{Ask, Profile};
 use crate::cluster::Host;
+use crate::runner::queue::backfill_memory::Weight;
 use crate::runner::queue::need::Form;
 
-/// Runs with equal values here see the same profiles, whatever their sizes.
+/// Runs with equal values here see the same profiles, whatever their sizes and constraints.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Viewpoint<'a> {
     shape: Shape<'a>,
@@ -28,9 +31,13 @@ struct Viewpoint<'a> {
 /// position of its profile.
 type Bound = Reverse<(Millis, bool, usize)>;
 
+/// An agent, whether it has GPUs, and its profile when it was last examined.
+type Sketch<'a> = (Host<'a>, bool, Profile);
+
 struct Survey<'a> {
-    profiles: Vec<(Host<'a>, bool, Profile)>,
-    by_demand: BTreeMap<Amounts, BinaryHeap<Bound>>,
+    /// An entry for each usable agent, which is filled when a run first needs it.
+    sketches: Vec<OnceCell<Option<Box<Sketch<'a>>>>>,
+    bounds: BTreeMap<(&'a [String], Amounts), BinaryHeap<Bound>>,
 }
 
 #[derive(Default)]
@@ -54,8 +61,12 @@ impl<'a> Round<'a> {
 
     fn viewpoint(&self, ask: &Ask<'_, 'a>) -> Viewpoint<'a> {
         let mut shape = self.shape(ask.need.job, ask.need.index);
-        shape.demand = ask.demand.among(shape.whole);
-        if self.has_rival_roles && ask.offers.is_none() && self.treats_roles_alike() {
+        (shape.demand, shape.constraints) = (ask.demand.among(shape.whole), &[]);
+        // Such bookings bind only their own role.
+        let sees_more = self.backfill.bookings.iter().any(|it| {
+            it.weight == Weight::Follows && it.from >= UNKNOWN && it.party.role == ask.need.role
+        });
+        if self.has_rival_roles && !sees_more && ask.offers.is_none() && self.treats_roles_alike() {
             shape.role = "";
         }
         Viewpoint {
@@ -66,47 +77,57 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn survey(&self, ask: &Ask<'_, 'a>) -> Survey<'a> {
+    fn sketch(&self, ask: &Ask<'_, 'a>, host: Host<'a>) -> Option<Box<Sketch<'a>>> {
         let demand = Amounts::default();
-        let any_size = Ask { demand, ..*ask };
-        let hosts = self.nodes.partitions.hosts(&ask.need.spec.constraints);
-        let profiles = hosts.filter_map(|host| {
-            let has_gpus = !host.stock.total.gpus().is_zero();
-            Some((host, has_gpus, self.profile(&any_size, host)?))
-        });
-        Survey {
-            profiles: profiles.collect(),
-            by_demand: BTreeMap::new(),
-        }
+        let profile = self.profile(&Ask { demand, ..*ask }, host)?;
+        Some(Box::new((
+            host,
+            !host.stock.total.gpus().is_zero(),
+            profile,
+        )))
     }
 
     /// Returns the agent that has room for a single task first.
     pub(super) fn earliest_agent(&mut self, ask: &Ask<'_, 'a>) -> Option<Choice<'a>> {
         let viewpoint = self.viewpoint(ask);
         let known = self.prospects.0.remove(&viewpoint);
-        let mut survey = known.unwrap_or_else(|| self.survey(ask));
-        let bound = |at: usize, (_, has_gpus, profile): &(Host<'a>, bool, Profile)| {
+        let (usable, constraints) = (
+            self.nodes.partitions.usable(),
+            &ask.need.spec.constraints[..],
+        );
+        let mut survey = known.unwrap_or_else(|| {
+            self.effort.add_each(usable.len(), 100);
+            Survey {
+                sketches: vec![OnceCell::new(); usable.len()],
+                bounds: BTreeMap::new(),
+            }
+        });
+        let bound = |at: usize, (_, has_gpus, profile): &Sketch<'a>| {
             let strands_gpus = *has_gpus && ask.need.spec.gpus == 0;
             Some(Reverse((profile.first_fit(ask.demand)?, strands_gpus, at)))
         };
-        let bounds = survey.by_demand.entry(ask.demand).or_insert_with(|| {
-            self.effort.add_each(survey.profiles.len(), 16);
-            let all = survey.profiles.iter().enumerate();
-            all.filter_map(|(at, it)| bound(at, it)).collect()
+        let bounds = survey.bounds.entry((constraints, ask.demand));
+        let bounds = bounds.or_insert_with(|| {
+            let positions = self.nodes.partitions.positions(constraints);
+            self.effort.add_each(positions.len(), 16);
+            let each = positions.iter().filter_map(|at| {
+                let sketch = survey.sketches[*at].get_or_init(|| self.sketch(ask, usable[*at]));
+                bound(*at, sketch.as_deref()?)
+            });
+            each.collect()
         });
         let (mut best, mut examined): (Option<Choice<'a>>, _) = (None, Vec::new());
         while let Some(Reverse((time, _, at))) = bounds.peek().copied()
             && (best.as_ref()).is_none_or(|best| time.max(ask.not_before) < best.at)
         {
             bounds.pop();
-            let known = &mut survey.profiles[at];
-            let Some(profile) = self.profile(ask, known.0) else {
+            let Some(sketch) = self.sketch(ask, usable[at]) else {
                 continue;
             };
-            let here = self.first_opening(ask, known.0, &profile);
+            let here = self.first_opening(ask, sketch.0, &sketch.2);
             best = best.into_iter().chain(here).min_by_key(|choice| choice.at);
-            known.2 = profile;
-            examined.extend(bound(at, known));
+            examined.extend(bound(at, &sketch));
+            survey.sketches[at] = Some(sketch).into();
         }
         bounds.extend(examined);
         self.prospects.0.insert(viewpoint, survey);
@@ -127,7 +148,7 @@ impl<'a> Round<'a> {
         Some(Choice {
             at,
             agents: vec![(host, 1)],
-            is_certain: profile.is_certain && at < super::UNKNOWN,
+            is_certain: profile.is_certain && at < UNKNOWN,
         })
     }
 }
