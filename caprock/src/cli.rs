@@ -85,7 +85,10 @@ Try it on this machine:
 
 Most flags can be set in the environment (--masters is CAPROCK_MASTERS) and, for master, agent
 and gateway, in a TOML file named with --config. A flag wins over the environment, which wins
-over the file. docs/reference/flags.md lists the flags that ignore the environment.";
+over the file. docs/reference/flags.md lists the flags that ignore the environment.
+
+Paths that begin with docs/ are pages of the manual. It is in /usr/share/doc/caprock, or in
+share/doc/caprock of a Python environment; open index.html there to browse and search it.";
 
 /// Returns all commands and flags, with their help arranged for reading.
 pub fn command() -> clap::Command {
