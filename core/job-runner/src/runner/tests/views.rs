@@ -80,7 +80,7 @@ fn explanation_examines_one_agent_of_each_kind_unless_their_number_matters() {
     let mut world = World::new(&[2, 2, 2, 4, 4]);
     let single = world.submit("single", "ok 1", |it| it.cpus = 9.0);
     let gang = world.submit("gang", "ok 1", |it| {
-        (it.cpus, it.count, it.gang) = (9.0, 2, true)
+        (it.cpus, it.count, it.gang) = (9.0, 2, true);
     });
     world.run(1);
     let examined = [single, gang].map(|id| {
