@@ -1,6 +1,6 @@
 //! Drains and maintenance of an agent whose service never leaves, because no job runner acts.
 
-use caprock_leader::{AgentSessionId, Reply};
+use caprock_leader::{AgentSessionId, AgentState, Reply};
 use caprock_proto::MesosMessage;
 use caprock_proto::caprock::session::from_master::Message;
 use caprock_proto::caprock::session::order::Order;
@@ -116,6 +116,7 @@ fn start_maintenance(harness: &mut Harness) {
     for call in [schedule, start] {
         let call = Call::from_json(call.as_bytes()).unwrap();
         assert_eq!(harness.operate(None, call), Reply::Ok);
+        harness.pass(2_000);
     }
 }
 
@@ -127,6 +128,9 @@ fn maintenance_waits_for_the_tasks_of_jobs_through_a_failover_but_not_forever() 
     };
     let (mut harness, agent) = with_service();
     start_maintenance(&mut harness);
+    let supply = harness.leader.view().supply;
+    let stock = &supply.agents[&harness.only_agent()];
+    assert_eq!((stock.state, stock.is_offerable), (AgentState::Down, false));
     harness.pass(30_000);
     assert!(!is_refused(&harness, agent));
     let agent = fail_over(&mut harness);

@@ -25,7 +25,7 @@ fn named(name: &str, spec: Spec) -> Spec {
 
 fn writer() -> Spec {
     changed(web("ok 90000", 1), |it| {
-        it.service.as_mut().unwrap().stop_first = true
+        it.service.as_mut().unwrap().stop_first = true;
     })
 }
 

@@ -74,7 +74,7 @@ impl Job {
                     explainer.why_no_place(self, index)
                 ),
             ),
-            None if stops_first => (Reason::Stopping, "is stopping".to_owned()),
+            None if stops_first => (Reason::Stopping, "has to stop".to_owned()),
             None => (
                 Reason::Replacement,
                 format!(
