@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use caprock_master_state::config::{BackupFlags, MasterConfig};
@@ -31,6 +31,8 @@ use crate::secrets::SecretStore;
 
 /// The longest time between two checks of the schedule, and before a retry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How long the first snapshot waits for the CA and its key. A cluster need not have a CA.
+const KEY_TIMEOUT: Duration = Duration::from_secs(10);
 const READY_POLL: Duration = Duration::from_millis(500);
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const EXTENSION: &str = ".snapshot";
@@ -199,16 +201,7 @@ pub(crate) async fn run(task: Arc<BackupTask>) {
     let interval = Duration::from_millis(flags.snapshot_interval_ms);
     let mut key_deadline = None;
     loop {
-        // A new master gets the CA's key a moment after the CA. If it does not, a snapshot without
-        // the key is better than none.
-        if lacks_ca_key(&task) {
-            let now = tokio::time::Instant::now();
-            if now < *key_deadline.get_or_insert(now + interval.min(CHECK_INTERVAL)) {
-                tokio::time::sleep(READY_POLL).await;
-                continue;
-            }
-        }
-        let pause = match save_if_due(&task, dir, interval).await {
+        let pause = match save_if_due(&task, dir, interval, &mut key_deadline).await {
             Ok(pause) => pause,
             Err(error) => {
                 task.backups.failures.fetch_add(1, Ordering::Relaxed);
@@ -223,7 +216,7 @@ pub(crate) async fn run(task: Arc<BackupTask>) {
 fn lacks_ca_key(task: &BackupTask) -> bool {
     let registry = task.published.registry_to_keep();
     let ca = registry.pki().authorities().last();
-    ca.is_some_and(|ca| task.pki.keystore.key_for_backup(&ca.sealed_key).is_err())
+    ca.is_none_or(|ca| task.pki.keystore.key_for_backup(&ca.sealed_key).is_err())
 }
 
 /// Returns how long to wait before the next call.
@@ -231,6 +224,7 @@ async fn save_if_due(
     task: &BackupTask,
     dir: &Path,
     interval: Duration,
+    key_deadline: &mut Option<Instant>,
 ) -> Result<Duration, BackupError> {
     let Some(cluster_id) = task.store.cluster_id() else {
         return Ok(READY_POLL);
@@ -250,6 +244,11 @@ async fn save_if_due(
     }
     // A partitioned member must not replace its older snapshots with copies of an outdated state.
     if task.store.readiness().is_err() {
+        return Ok(READY_POLL);
+    }
+    // A new cluster creates its CA a moment after it is ready.
+    let deadline = *key_deadline.get_or_insert(Instant::now() + interval.min(KEY_TIMEOUT));
+    if Instant::now() < deadline && lacks_ca_key(task) {
         return Ok(READY_POLL);
     }
     let version = CAPROCK_VERSION.to_owned();
