@@ -88,7 +88,8 @@ impl Site {
         let output = self.run("laptop", script).await?;
         ensure!(output.ends_with("shop\n"), "{output}");
         let rehearse = "sudo caprock snapshot rehearse /var/lib/caprock/snapshots/*.snapshot";
-        self.run("m1", rehearse).await?;
+        let report = self.run("m1", rehearse).await?;
+        ensure!(report.contains("CA: restored"), "{report}");
         Ok(())
     }
 }
