@@ -84,11 +84,12 @@ impl Work {
             true => (Unknown, "only the jobs that you may see: "),
             false => (Ok, ""),
         };
-        let (running, queued) = (count(State::Running), count(State::Queued));
-        let mut detail = format!("{scope}{running} running, {queued} queued");
-        if !failed.is_empty() {
-            detail += &format!(", {} failed in the last hour", failed.len());
-        }
+        let detail = format!(
+            "{scope}{} running, {} queued, {} failed in the last hour",
+            count(State::Running),
+            count(State::Queued),
+            failed.len()
+        );
         let mut check = Check::new("jobs", status, detail);
         check.is_partial = self.is_filtered;
         for (is_lacking, title) in [
