@@ -133,7 +133,7 @@ fn new_array_keeps_its_details_although_its_owner_is_the_largest() {
     let mut world = with_short_history(&[]);
     let mut finish = |user: &str, count| {
         let id = world.submit("a", "ok 1", |it| {
-            (it.user, it.count) = (user.to_owned(), count)
+            (it.user, it.count) = (user.to_owned(), count);
         });
         world.jobs.cancel_id(world.now, id, false);
         world.run(1);
