@@ -26,6 +26,14 @@ impl Net {
         Self { links, kernel }
     }
 
+    /// Creates proxies that follow no rules. They need not find the process behind a connection,
+    /// which on a busy machine takes longer than masters wait for each other.
+    pub fn without_faults() -> Self {
+        let net = Self::default();
+        net.links.postpone_identification(true);
+        net
+    }
+
     /// Returns the namespaces, if there are any.
     pub fn kernel(&self) -> Option<&Kernel> {
         self.kernel.as_ref()

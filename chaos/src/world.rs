@@ -80,6 +80,8 @@ impl World {
     pub async fn start(settings: Settings, history: History) -> Result<Arc<Self>> {
         let net = if settings.netns {
             Net::of_kernel(Kernel::create()?)
+        } else if settings.upgrade_to.is_some() {
+            Net::without_faults()
         } else {
             Net::default()
         };
