@@ -123,7 +123,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
 fn with_jobs(jobs: Vec<Summary>, is_filtered: bool) -> impl FnOnce(&mut Facts) {
     move |it| {
         it.work = Some(Work {
-            jobs: Some(jobs),
+            jobs: Some(jobs.into()),
             is_filtered,
             ..Work::default()
         });

@@ -1,5 +1,7 @@
 //! The check of jobs, tasks and frameworks.
 
+use std::sync::Arc;
+
 use caprock_jobs::view::{State, Summary};
 use caprock_model::team;
 
@@ -16,7 +18,7 @@ const NAMED_MAX: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub struct Work {
     /// The jobs, oldest first. They are absent if the job runner did not respond.
-    pub jobs: Option<Vec<Summary>>,
+    pub jobs: Option<Arc<[Summary]>>,
     /// Whether other jobs may exist.
     pub is_filtered: bool,
     /// The member whose job runner has crashed and is disabled.

@@ -32,6 +32,10 @@ use crate::leader_health;
 const DAMAGE_REPORTED: Duration = Duration::from_secs(3_600);
 /// The interval between samples of the facts that are too costly to collect for every check.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
+/// With more job records than this, a sample would delay the first jobs of a new leader, so it is
+/// taken after [`JOBS_DELAY`].
+const FEW_JOB_RECORDS: usize = 1_000;
+const JOBS_DELAY: Duration = Duration::from_secs(2);
 /// The interval at which the leader asks the other members about their settings.
 const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -56,7 +60,7 @@ pub struct HealthSources {
 #[derive(Debug, Default)]
 pub struct Sample {
     certificates: Option<Certificates>,
-    troubled_jobs: Option<Vec<Summary>>,
+    troubled_jobs: Option<Arc<[Summary]>>,
 }
 
 impl HealthSources {
@@ -166,6 +170,11 @@ impl HealthSources {
         }
     }
 
+    fn has_many_jobs(&self) -> bool {
+        let registry = self.published.registry();
+        registry.job_records().nth(FEW_JOB_RECORDS).is_some()
+    }
+
     /// Keeps the sample current until it is dropped. Only the leader runs it.
     pub(crate) async fn keep_sampling(&self) {
         let mut troubled_jobs = None;
@@ -178,12 +187,16 @@ impl HealthSources {
                     troubled_jobs,
                 }));
             };
+            let is_first = troubled_jobs.is_none();
             store(troubled_jobs);
+            if is_first && self.has_many_jobs() {
+                tokio::time::sleep(JOBS_DELAY).await;
+            }
             let listed = self.jobs.services_and_failures();
             let listed = tokio::time::timeout(SAMPLE_INTERVAL, listed).await;
             troubled_jobs = listed.ok().flatten().map(|mut jobs| {
                 jobs.retain(|job| is_troubled(job, clock::wall().0));
-                jobs
+                Arc::<[Summary]>::from(jobs)
             });
             store(troubled_jobs.clone());
             tokio::time::sleep(SAMPLE_INTERVAL).await;

@@ -5,6 +5,7 @@ use caprock_client::{Admin, ClientError, Operator};
 use caprock_health::{
     Backup, Capacity, Certificates, Check, Facts, Migration, Quorum, StateSize, Verdict, Work,
 };
+use caprock_jobs::view::Summary;
 use caprock_proto::caprock::identity::ListCertificatesRequest;
 use caprock_proto::mesos::v1::Resource;
 use caprock_proto::mesos::v1::master::{Call, call};
@@ -115,8 +116,9 @@ fn capacity(agents: &[AgentState]) -> Capacity {
 
 async fn jobs(operator: &Operator, facts: &mut Facts) -> anyhow::Result<()> {
     let listing = Listing::fetch(operator).await?;
+    let jobs: Vec<Summary> = serde_json::from_slice(&operator.get_path("/jobs?all").await?)?;
     facts.work = Some(Work {
-        jobs: serde_json::from_slice(&operator.get_path("/jobs?all").await?)?,
+        jobs: Some(jobs.into()),
         is_filtered: listing.is_some_and(|it| !it.sees_all_tasks),
         ..Work::default()
     });

@@ -48,7 +48,7 @@ fn add_costly_facts(reader: &Reader, jobs: Option<Vec<Summary>>, facts: &mut Fac
     facts.certificates = Some(console.health_sources.certificates());
 
     let work = facts.work.get_or_insert_default();
-    work.jobs = jobs;
+    work.jobs = jobs.map(Into::into);
     work.is_filtered = reader.selection.is_explicit() || !reader.allows_all(Action::ViewTasks);
     work.failed_tasks = tasks::failures_since(reader, snapshot, facts.now_ms - RECENT_MS);
     let listed = snapshot.frameworks();

@@ -22,7 +22,11 @@ impl View {
     /// Takes a copy of the runner. It may share the outlooks of an earlier view.
     pub fn new(now: Millis, mut jobs: Jobs, earlier: Option<&Self>) -> Self {
         if jobs.jobs.unfinished().nth(EXACT_JOBS_MAX).is_some() && jobs.queue.is_open() {
-            let shared = earlier.and_then(|it| it.0.shared_outlooks.clone());
+            let mut shared = earlier.and_then(|it| it.0.shared_outlooks.clone());
+            // A slow computation must not be started again while it is still running.
+            if let Some(pending) = shared.as_mut().filter(|it| it.all.get().is_none()) {
+                pending.since = now;
+            }
             let shared = shared.filter(|it| now.since(it.since) < OUTLOOK_LAG);
             let (since, all) = (now, Arc::default());
             jobs.shared_outlooks = shared.or(Some(SharedOutlooks { since, all }));
