@@ -429,10 +429,10 @@ fn exit_of_a_lost_version_starts_the_restored_one_only_on_request() {
         rig.run(100.0);
         rig.restore(&rig.snapshot(), Restart::Recovery);
         rig.run(100.0);
-        assert!(
-            rig.request(|jobs, now| jobs.act(now, id, Action::Restart, ""))
-                .is_err()
-        );
+        for action in [Action::Restart, Action::Rollback(None)] {
+            let result = rig.request(|jobs, now| jobs.act(now, id, action, ""));
+            assert!(result.is_err(), "{action:?}");
+        }
         assert_eq!(
             (starts(&rig, "db"), held(&rig)),
             (2, vec!["kill db".to_owned()])

@@ -92,6 +92,13 @@ impl JobTable {
         number: Option<u32>,
     ) -> Result<Rollback, Refusal> {
         let name = &job.spec.name;
+        if number.is_none() && job.spec.is_stand_in() && job.pending.is_none() {
+            return Err(Refusal::Conflict(format!(
+                "a restore has lost the last updates of '{name}', so its previous version is \
+                 unknown: submit it again, or choose a version from 'caprock job history {name}' \
+                 with --to"
+            )));
+        }
         if number.is_none()
             && let Some(last) = job.last_change()
             && let Some(previous) = last.keeping(job.version)

@@ -123,6 +123,10 @@ impl<'a> Explainer<'a> {
             return Some(trouble);
         }
         let spec = job.target(*index).0;
+        if spec.is_stand_in() && (job.fallback.is_some() || job.pending.is_some()) {
+            let turn = || format!("instance {index} starts when the update reaches it");
+            return Some(self.jobs.why_stop_waits(job).unwrap_or_else(turn));
+        }
         if let Some(reason) = self.jobs.quarantine.why_instance_is_quarantined(
             (job, *index),
             &self.jobs.services,
