@@ -444,6 +444,24 @@ fn exit_of_a_lost_version_starts_the_restored_one_only_on_request() {
 }
 
 #[test]
+fn instance_of_a_lost_version_keeps_its_place_until_it_is_submitted_again() {
+    let mut rig = ClusterRig::new(&["cpus:4;mem:512;disk:1000"], &Lending::default());
+    rig.leader.is_allocator_checked = false;
+    submit(&mut rig, "db", FOREVER, database(&[]));
+    rig.run(30.0);
+    let snapshot = rig.snapshot();
+    submit(&mut rig, "db", "100", database(&[]));
+    rig.run(30.0);
+    rig.restore(&snapshot, Restart::Restore);
+    submit(&mut rig, "batch", FOREVER, json!({"count": 6}));
+    rig.run(100.0);
+    assert_eq!((rig.running().count(), starts(&rig, "batch")), (3, 3));
+    submit(&mut rig, "db", "8000000", database(&[]));
+    rig.run(10.0);
+    assert_eq!((rig.running().count(), starts(&rig, "db")), (4, 3));
+}
+
+#[test]
 fn lost_version_serves_until_its_update_applies_and_is_replaced_one_by_one() {
     for (is_early, waits) in [(false, false), (false, true), (true, false), (true, true)] {
         let (mut rig, snapshot, _) = updated_store();

@@ -176,7 +176,7 @@ impl Jobs {
                 tenancy.was_down && (may_roll_back || job.is_obsolete(index, task))
             }
             (None, Some(_)) => true,
-            (None, None) => !keeps_crashing && !yields && !job.target(index).0.is_stand_in(),
+            (None, None) => !keeps_crashing && !yields,
         };
         if retains && run.live.is_none() && run.previous.is_empty() {
             for (agent, resources) in resources_of(job, &run.stopping) {
