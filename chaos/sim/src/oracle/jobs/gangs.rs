@@ -20,6 +20,10 @@ pub(super) const STOPPED_LOST_AFTER_MS: i64 = 15_000;
 impl World {
     /// Checks the claims of one step of a runner, and its gangs after that step.
     pub fn judge_gangs(&mut self, member: usize, claims: &[JobCall]) {
+        // That scenario has no gangs, and listing its jobs would take a quarter of its time.
+        if self.case.has_full_queue() {
+            return;
+        }
         let mut counts = BTreeMap::<&str, u32>::new();
         for (name, _) in claims
             .iter()
