@@ -63,6 +63,12 @@ impl Places {
         self.waiting.contains(&(id, index))
     }
 
+    /// Returns the agent on which the next task of a run has its room.
+    pub fn secured_on(&self, run: RunId) -> Option<&AgentId> {
+        let next = self.tenancies.get(&run)?.next.as_ref()?;
+        next.is_secured.then_some(&next.agent)
+    }
+
     /// Returns whether a task was killed, and its exit frees its resources for other jobs.
     pub fn is_leaving(&self, job: &Job, task: &Live) -> bool {
         let is_kept = || {

@@ -3,6 +3,7 @@
 use caprock_jobs::JobId;
 use caprock_jobs::spec::{Span, Spec};
 use caprock_leader::AgentState;
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::rollouts::{deploy, web};
 use super::volumes::stateful;
@@ -221,4 +222,21 @@ fn instance_on_every_agent_waits_for_its_silent_agent_until_that_is_lost() {
         world.run(5);
         assert_eq!(world.serving("web").len(), usize::from(is_kept));
     }
+}
+
+#[test]
+fn successor_does_not_blame_other_tasks_for_its_own_place() {
+    let (mut world, id) = full(sized(LONG, 1.0));
+    world.submit_all(vec![sized("ok 80000", 1.0)]).unwrap();
+    world.step();
+    let exit = TaskStatus {
+        task_id: "web.1.0.1".into(),
+        state: TaskState::TaskKilled as i32,
+        ..TaskStatus::default()
+    };
+    // The supply has yet to show this exit.
+    world.jobs.update(world.now, &exit);
+    world.step();
+    let reason = world.reason(id);
+    assert!(reason.ends_with("is about to start on a1"), "{reason}");
 }

@@ -169,6 +169,14 @@ impl<'a> Explainer<'a> {
         if let Some(problem) = self.jobs.roles.problem(spec) {
             return Some(problem);
         }
+        // The supply shows the instance's own place as taken.
+        let secured = self.jobs.places.secured_on((job.id, *index));
+        if let Some(host) = secured.and_then(|agent| self.jobs.hosts.get(agent))
+            && host.is_usable()
+        {
+            let hostname = host.hostname();
+            return Some(format!("instance {index} is about to start on {hostname}"));
+        }
         let need = Need::new(self.jobs, job, *index);
         if let Some(reason) = self.why_waiting_at_volumes(job, *index, &need) {
             return Some(reason);
