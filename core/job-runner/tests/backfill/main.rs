@@ -9,6 +9,7 @@ mod model;
 mod oracle;
 mod simulation;
 
+use caprock_jobs::{Order, Rules};
 use proptest::prelude::*;
 
 proptest! {
@@ -16,6 +17,42 @@ proptest! {
     fn queue_agrees_with_the_model_and_keeps_its_promises(case in case::any_case()) {
         simulation::run(&case, true)?;
     }
+}
+
+/// The third job was announced as the first while its role waited alone, but was not kept first.
+#[test]
+fn seniority_does_not_depend_on_whether_another_role_waits_yet() {
+    let work = |(gap, role, size, count, seconds, percent)| case::Work {
+        gap,
+        role,
+        user: 0,
+        priority: 0,
+        size,
+        count,
+        is_gang: false,
+        is_apart: false,
+        rack: None,
+        seconds,
+        has_limit: true,
+        percent,
+    };
+    let jobs = [
+        (0, 0, [1, 1, 1], 1, 8, 100),
+        (6, 0, [1, 1, 1], 4, 4, 83),
+        (4, 2, [2, 1, 0], 3, 2, 63),
+        (3, 0, [1, 1, 0], 2, 2, 5),
+    ];
+    let (size, rack, window) = ([4, 14, 2], 0, None);
+    let (order, backfill) = (Order::Fcfs, false);
+    let case = case::Case {
+        rules: Rules { order, backfill },
+        agents: vec![case::Agent { size, rack, window }; 2],
+        limit: None,
+        weights: [2, 1, 2],
+        framework: Vec::new(),
+        jobs: jobs.map(work).into(),
+    };
+    simulation::run(&case, true).unwrap();
 }
 
 #[cfg(debug_assertions)]

@@ -122,7 +122,7 @@ impl Round<'_> {
             return;
         }
         self.first = Some(need.job.id);
-        if !self.has_rival_roles || self.incumbent == self.first || !self.has_predecessor(need) {
+        if self.incumbent == self.first || !self.has_predecessor(need) {
             self.decisions.backfill_update.senior = self.first;
         }
     }
