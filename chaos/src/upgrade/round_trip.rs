@@ -110,7 +110,8 @@ async fn old_release_refuses(world: &World) -> Result<()> {
     world.nodes.stop(&slot.name, STOP).await;
     let id = format!("--id={}", slot.member);
     let dir = format!("--data-dir={}", slot.data_dir().display());
-    let listen = format!("--listen={}", slot.real);
+    // The member's own address may be in another network namespace.
+    let listen = format!("--listen=127.0.0.1:{}", slot.real.port());
     let started = Box::pin(tool(world, old, &["master", &id, &dir, &listen])).await;
     world.nodes.start(&slot.name)?;
     tokio::time::sleep(WORK).await;
