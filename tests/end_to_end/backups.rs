@@ -118,7 +118,7 @@ async fn restore_keeps_the_team_the_volume_and_the_routes_of_newer_services() ->
     succeeds(&cluster, &format!("snapshot save {file}")).await;
     let status: Value = serde_json::from_str(&succeeds(&cluster, "job status db -o json").await)?;
     let create = format!(
-        "team create shop --users {}",
+        "team create shop --relax all --users {}",
         status["user"].as_str().context("no user")?
     );
     succeeds(&cluster, &create).await;
