@@ -99,8 +99,12 @@ class _Deployment(TypedDict):
 class Deployment(_Deployment, total=False):
     """The result of one request that has changed a service or a schedule."""
 
+    author: str
+    """Who has made the request. It is absent without authentication."""
+    previous: Predecessor
+    """What an existing service ran before. It is absent until the deployment starts."""
     reason: str
-    """Why it has failed, or was replaced."""
+    """Why it has failed or was replaced, or which instances it has not waited for."""
     version: int
     """The version of a service that it deploys. It is absent until the deployment starts."""
 
@@ -363,6 +367,8 @@ class JobStatus(_JobStatus, total=False):
     rollout: Rollout
     schedule: Schedule
     """The state of this schedule, or of the schedule that started this job."""
+    skipped_runs: int
+    """How many runs in a row a schedule has skipped. It is present once that needs attention."""
     started_by: int
     """The ID of a job. IDs start at 1 and are never reused."""
     team: str
@@ -371,6 +377,8 @@ class JobStatus(_JobStatus, total=False):
     """Up to 100 finished attempts of all runs, oldest first. If there are more, the successes and then the oldest are left out."""
     unhealthy: int
     """The number of a service's instances that run but fail a health check, if there are any."""
+    unneeded: bool
+    """Whether it was cancelled because the failure that it has waited for did not happen."""
     unreachable: int
     """How many of the tasks that count as running are on agents without contact, if there are any."""
     volumes: list[VolumeSummary]
@@ -413,12 +421,16 @@ class JobSummary(_JobSummary, total=False):
     """Who has submitted its current definition. It is absent without authentication."""
     reason: str
     """Why it is waiting or has failed, or what else needs attention."""
+    skipped_runs: int
+    """How many runs in a row a schedule has skipped. It is present once that needs attention."""
     started_by: int
     """The ID of a job. IDs start at 1 and are never reused."""
     team: str
     """Absent for the default team."""
     unhealthy: int
     """The number of a service's instances that run but fail a health check, if there are any."""
+    unneeded: bool
+    """Whether it was cancelled because the failure that it has waited for did not happen."""
     unreachable: int
     """How many of the tasks that count as running are on agents without contact, if there are any."""
 
@@ -489,6 +501,19 @@ class Port(TypedDict):
     number: int
     protocol: str | None
     """The protocol, such as `tcp`, if the task declares one."""
+
+
+class _Predecessor(TypedDict):
+    count: int
+    """The number of instances."""
+    version: int
+
+
+class Predecessor(_Predecessor, total=False):
+    """What a service ran when a deployment started. An update that had not completed does not count."""
+
+    had_other_routes: bool
+    """Whether the deployment changes the routes."""
 
 
 class _QueueObstacle(TypedDict):
@@ -798,6 +823,8 @@ class _VersionSummary(TypedDict):
 class VersionSummary(_VersionSummary, total=False):
     """One version of a service."""
 
+    author: str
+    """Who has asked for it. It is absent without authentication."""
     failure: str
 
 
