@@ -418,6 +418,8 @@ fn job_runner_is_a_special_framework_only_in_the_listed_places() {
         "core/registry/src/quarantine",
         "master/driver/src/jobs/session.rs",
         "master/own-api/src/console/effects.rs",
+        // Reported tasks that are not in the log, so the registry has no JobTask for them.
+        "core/leader/src/agents/attach.rs",
         // Claims and allocation.
         "core/explain/",
         "core/leader/src/allocate/",
