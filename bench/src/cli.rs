@@ -127,6 +127,9 @@ impl TlsFlag {
     }
 }
 
+/// The flags of `bench scale` that have no effect with `--queued`.
+const OTHER_SCALE_MODES: [&str; 5] = ["svg", "json", "tasks_per_agent", "jobs", "baseline"];
+
 #[derive(Debug, Args)]
 pub struct ScaleFlags {
     /// Cluster sizes to measure, as numbers of agents
@@ -146,13 +149,15 @@ pub struct ScaleFlags {
     pub jobs: Option<usize>,
     /// Compare an empty cluster with a full one, in which each of these numbers of jobs waits
     #[arg(long, value_name = "JOBS", value_delimiter = ',', value_parser = positive())]
-    #[arg(conflicts_with_all = ["svg", "json", "tasks_per_agent", "jobs", "baseline"])]
+    #[arg(conflicts_with_all = OTHER_SCALE_MODES)]
     pub queued: Vec<usize>,
     /// Number of teams in the full cluster
     #[arg(long, default_value_t = 200, value_parser = positive(), requires = "queued")]
+    #[arg(conflicts_with_all = OTHER_SCALE_MODES)]
     pub teams: usize,
     /// Number of services in the full cluster, each with two instances and a route
     #[arg(long, default_value_t = 1000, requires = "queued")]
+    #[arg(conflicts_with_all = OTHER_SCALE_MODES)]
     pub services: usize,
     /// Number of finished jobs in the full cluster
     #[arg(
@@ -161,9 +166,11 @@ pub struct ScaleFlags {
         value_name = "JOBS",
         requires = "queued"
     )]
+    #[arg(conflicts_with_all = OTHER_SCALE_MODES)]
     pub history: usize,
     /// Number of open consoles in the empty and the full cluster
     #[arg(long, default_value_t = 10, requires = "queued")]
+    #[arg(conflicts_with_all = OTHER_SCALE_MODES)]
     pub consoles: usize,
     /// Another caprock binary, such as an earlier release, whose masters are measured in turn
     #[arg(long, value_name = "FILE")]

@@ -126,6 +126,11 @@ enum Rule {
 #[rustfmt::skip]
 const RULES: &[(&str, &str, &str, Rule)] = &[
     ("agent drain", "a", "deadline", Needs("wait")),
+    ("bench scale", "", "queued", Excludes("svg json tasks-per-agent jobs baseline")),
+    ("bench scale", "", "teams", Needs("queued")),
+    ("bench scale", "", "services", Needs("queued")),
+    ("bench scale", "", "history", Needs("queued")),
+    ("bench scale", "", "consoles", Needs("queued")),
     ("bench scale", "", "svg", Excludes("jobs")),
     ("bench scale", "", "tasks-per-agent", Excludes("jobs")),
     ("cluster events", "", "until", Excludes("follow")),
