@@ -1,6 +1,6 @@
 //! Holds back the work that a restore would repeat, and applies the operator's decisions.
 //! `lost_tasks` and `lost_versions` give newer tasks their jobs, `held_jobs` keeps those until
-//! somebody decides, and `volumes` handles the volumes that the restore has lost.
+//! an operator decides, and `volumes` handles the volumes that the restore has lost.
 
 mod held_jobs;
 mod lost_tasks;
