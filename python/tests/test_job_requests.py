@@ -7,7 +7,7 @@ import json
 import pytest
 from play import Play
 
-from caprock import CaprockError, Unreachable, WaitTimeout
+from caprock import CaprockError, JobFailed, Unreachable, WaitTimeout
 from caprock.job_requests import POLL_SECONDS, JobRequests
 from caprock.masters import Masters
 from caprock.steps import Answer, Lost
@@ -16,6 +16,11 @@ from caprock.steps import Answer, Lost
 def job(state: str, tag: str | None = None) -> Answer:
     body = json.dumps({"id": 7, "name": "step", "kind": "batch", "state": state}).encode()
     return Answer(200, {"etag": tag} if tag else {}, body)
+
+
+def array(state: str, runs: int) -> Answer:
+    status = json.loads(job(state).body) | {"runs": [{"state": state}] * runs}
+    return Answer(200, {"etag": f'"{state}-{runs}"'}, json.dumps(status).encode())
 
 
 def requests(play: Play) -> JobRequests:
@@ -35,6 +40,44 @@ def test_wait_polls_an_older_leader() -> None:
     play = Play([job("queued"), job("running"), job("succeeded")])
     play.run(requests(play).wait(7, None))
     assert play.pauses == [POLL_SECONDS] * 2
+
+
+def test_wait_polls_a_large_array_without_its_tasks_and_returns_all() -> None:
+    polls = [array("running", 0), Answer(304, {"etag": '"running-0"'}), array("succeeded", 0)]
+    result = array("succeeded", 99)
+    play = Play([array("queued", 99), *polls, result])
+    assert play.run(requests(play).wait("step", None)) == json.loads(result.body)
+    assert play.urls[1:] == ["http://m:1/jobs/7?wait=9&runs=0"] * 3 + ["http://m:1/jobs/7"]
+    tags = [step.request.headers.get("If-None-Match") for step in play.requests]
+    assert tags[2:] == ['"running-0"', '"running-0"', None]
+
+
+@pytest.mark.parametrize("state", ["failed", "cancelled"])
+def test_failure_of_a_large_array_has_all_tasks(state: str) -> None:
+    play = Play([array("queued", 99), array(state, 0), array(state, 99)])
+    with pytest.raises(JobFailed) as failure:
+        play.run(requests(play).wait(7, None))
+    assert failure.value.status == json.loads(array(state, 99).body)
+
+
+def test_timeout_of_a_large_array_has_all_tasks() -> None:
+    start = [array("queued", 99), array("running", 0)]
+    play = Play([*start, array("running", 99)])
+    with pytest.raises(WaitTimeout, match="still running") as timeout:
+        play.run(requests(play).wait(7, POLL_SECONDS))
+    assert timeout.value.status == json.loads(array("running", 99).body)
+
+    play = Play([*start, *[Lost("connection refused", sent=False)] * 600])
+    with pytest.raises(WaitTimeout, match="last seen running") as timeout:
+        play.run(requests(play).wait(7, 10))
+    assert len(timeout.value.status["runs"]) == 99
+
+
+def test_wait_polls_the_whole_array_once_an_older_leader_has_refused() -> None:
+    running, refusal = array("running", 99), Answer(400, {}, b"unknown parameter 'runs'")
+    play = Play([running, refusal, running, running, array("succeeded", 99)])
+    assert len(play.run(requests(play).wait(7, None))["runs"]) == 99
+    assert play.urls[3:] == ["http://m:1/jobs/7?wait=9"] * 2
 
 
 def test_filter_that_an_older_leader_ignores_is_an_error() -> None:

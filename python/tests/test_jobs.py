@@ -62,6 +62,15 @@ def test_batch_jobs_succeed_fail_and_time_out(cluster: Cluster) -> None:
             jobs.status("")
 
 
+def test_wait_for_a_large_array_reports_all_tasks(cluster: Cluster) -> None:
+    with Jobs(cluster.masters) as jobs:
+        (sweep,) = jobs.submit({"name": "wide", "command": "true", "count": 300, "cpus": 9999})
+        with pytest.raises(WaitTimeout, match="large enough") as timeout:
+            jobs.wait(sweep, 1)
+        assert len(timeout.value.status["runs"]) == 300
+        jobs.cancel(sweep)
+
+
 def test_program_reads_the_exit_code_and_the_whole_output(cluster: Cluster) -> None:
     command = "yes größe | head -n 100000; echo bad >&2; exit 75"
     with Jobs(cluster.masters) as jobs:

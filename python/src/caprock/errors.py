@@ -67,7 +67,10 @@ class WaitTimeout(CaprockError, TimeoutError):
     """A job has not finished or become ready in time. It keeps running."""
 
     def __init__(self, status: JobStatus, seconds: float, is_current: bool = True) -> None:
-        """Unless `is_current`, no master has answered, and `status` is the last known one."""
+        """Unless `is_current`, no master has answered, and `status` is the last known one.
+
+        The `runs` and the `timeline` of a large array are then those from the start of the wait.
+        """
         if is_current:
             super().__init__(_describe(status, f"is still {status['state']} after {seconds:g} s"))
         else:

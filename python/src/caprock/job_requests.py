@@ -10,14 +10,21 @@ import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from graphlib import TopologicalSorter
 from pathlib import Path
-from typing import Any, Literal, TypedDict, Union
+from typing import Any, Literal, TypedDict, Union, cast
 from urllib.parse import quote, urlencode
 
 from .delivery import PROBLEM, Call, Clock, authorization, deliver, new_key
 from .errors import BadAnswer, CaprockError, JobFailed, Refused, Unreachable, WaitTimeout
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
 from .masters import Masters
-from .results import awaits_promotion, has_succeeded, is_waiting, open_deployment, standing
+from .results import (
+    awaits_promotion,
+    has_succeeded,
+    is_finished,
+    is_waiting,
+    open_deployment,
+    standing,
+)
 from .routing import AnyMaster
 from .steps import Answer, Lane, Message, Pause, Steps, Turn
 from .waiting import Waits
@@ -32,6 +39,8 @@ BLOCK_SECONDS = 9
 OUTAGE_SECONDS = 600
 # How long a lookup searches for a master with a current answer.
 CURRENT_SECONDS = 1
+# A wait polls a batch job without its tasks if it has more than this many.
+POLLED_RUNS_MAX = 50
 DEFAULT_TEAM = "default"
 KEY_HEADER = "Caprock-Idempotency-Key"
 
@@ -213,9 +222,8 @@ class JobRequests:
         status: JobStatus = _decode(answer)
         if deployment is None and status["kind"] == "service":
             deployment = self._deployments.get(status["id"], open_deployment(status))
+        omits_runs = status["kind"] == "batch" and len(status.get("runs", [])) > POLLED_RUNS_MAX
         while True:
-            if answer.status != 304:
-                status = _decode(answer)
             has_result = True
             try:
                 has_result = has_succeeded(status, deployment)
@@ -227,27 +235,63 @@ class JobRequests:
             read_at = self._clock()
             if timeout_seconds is not None and read_at >= deadline:
                 raise WaitTimeout(status, timeout_seconds)
-            yield Pause(max(0, asked + POLL_SECONDS - read_at))
-            # A newer job may take the name. An older leader sends no tag, and responds immediately.
-            path, tag = _path("jobs", status["id"]), answer.headers.get("etag")
-            headers = {} if tag is None else {"If-None-Match": tag}
-            is_held = yield from self._waits.until_due(status["id"], read_at, deadline)
-            asked = self._clock()
-            if is_held:
-                path += f"?wait={max(0, int(min(BLOCK_SECONDS, deadline - asked)))}"
-            lane: Lane | None = None if is_held else "wait"
-            patience = self._wait_patience(deadline)
             try:
-                answer = yield from self._deliver(
-                    "GET", path, b"", headers, lane, patience, is_held
-                )
+                if omits_runs:
+                    omits_runs = yield from self._watch_array(status, answer, deadline)
+                    # The caller gets all tasks, also with a failure or a timeout.
+                    path, patience = _path("jobs", status["id"]), self._wait_patience(deadline)
+                    answer = yield from self._deliver("GET", path, lane="wait", patience=patience)
+                else:
+                    answer, asked = yield from self._poll(status["id"], answer, asked, deadline)
             except Unreachable as error:
                 if timeout_seconds is None:
                     raise
                 raise WaitTimeout(status, timeout_seconds, is_current=False) from error
-            finally:
-                if is_held:
-                    self._waits.held.release()
+            if answer.status != 304:
+                status = _decode(answer)
+
+    def _watch_array(self, status: JobStatus, answer: Answer, deadline: float) -> Steps[bool]:
+        """Updates a status, except for its tasks, until the job finishes or the deadline passes.
+
+        Returns False if the leader runs an older release, which cannot omit the tasks.
+        """
+        asked = self._clock()
+        while True:
+            try:
+                answer, asked = yield from self._poll(status["id"], answer, asked, deadline, runs=0)
+            except Refused as error:
+                if error.status == 400:
+                    return False
+                raise
+            if answer.status != 304:
+                _update_except_tasks(cast("dict[str, object]", status), _decode(answer))
+            if is_finished(status) or self._clock() >= deadline:
+                return True
+
+    def _poll(
+        self, job: int, last: Answer, asked: float, deadline: float, runs: int | None = None
+    ) -> Steps[tuple[Answer, float]]:
+        """Reads a job when it may have changed. Returns the response and the time of the request.
+
+        It takes an ID, because a newer job may take the name.
+        """
+        read_at = self._clock()
+        yield Pause(max(0, asked + POLL_SECONDS - read_at))
+        # An older leader sends no tag, and responds immediately.
+        tag = last.headers.get("etag")
+        headers = {} if tag is None else {"If-None-Match": tag}
+        is_held = yield from self._waits.until_due(job, read_at, deadline)
+        asked = self._clock()
+        seconds = max(0, int(min(BLOCK_SECONDS, deadline - asked))) if is_held else None
+        path = f"{_path('jobs', job)}?{_query(wait=seconds, runs=runs)}".rstrip("?")
+        lane: Lane | None = None if is_held else "wait"
+        patience = self._wait_patience(deadline)
+        try:
+            answer = yield from self._deliver("GET", path, b"", headers, lane, patience, is_held)
+        finally:
+            if is_held:
+                self._waits.held.release()
+        return answer, asked
 
     def _wait_patience(self, deadline: float) -> float:
         """The job continues while the masters are away, so a wait does too."""
@@ -432,6 +476,12 @@ class JobRequests:
                 end_turn()
         self._answered_at = self._clock()
         return answer
+
+
+def _update_except_tasks(status: dict[str, object], excerpt: Mapping[str, object]) -> None:
+    tasks = {key: status[key] for key in ("runs", "timeline") if key in status}
+    status.clear()
+    status.update(excerpt, **tasks)
 
 
 def _needs_no_leader(path: str) -> bool:

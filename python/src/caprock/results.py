@@ -25,6 +25,10 @@ def is_waiting(status: JobStatus, deployment: int | None) -> bool:
     return status["state"] == "blocked" or any(each["state"] == "waiting" for each in own)
 
 
+def is_finished(status: JobStatus) -> bool:
+    return status["state"] in ("succeeded", "failed", "cancelled") or bool(status.get("unneeded"))
+
+
 def has_succeeded(status: JobStatus, deployment: int | None) -> bool:
     """Raises an error if the deployment, or without one the job, can no longer succeed."""
     if status.get("unneeded"):
