@@ -167,7 +167,7 @@ def running(cluster: C, agents: int) -> Iterator[C]:
 
 
 class Quorum(Cluster):
-    """Three members with default timers, each of which syncs its log."""
+    """Three members, each of which syncs its log."""
 
     write: Call
     read: Call

@@ -2,7 +2,9 @@
 
 import argparse
 import os
+import re
 import shutil
+import subprocess
 import sys
 from collections.abc import Callable
 from functools import partial
@@ -13,20 +15,29 @@ import overload
 import preemption
 import quorum
 import secured
-from report import BASELINE, Results, Row, chart, table
+from etcd import Etcd, TunedEtcd
+from report import BASELINE, Results, Row, chart, table, two_digits
 from secured import LimitedCaprock, SecuredCaprock
-from systems import Caprock, Etcd, Mesos, Nomad
+from systems import Caprock, Mesos, Nomad, TunedNomad
 
 Systems = dict[str, Callable[[], dict[Row, float]]]
 
+DEFAULT_TABLES = ["quorum", "secured", "preemption", "mesos"]
 CHARTED = [
-    launches.ONE_AGENT,
-    quorum.JOB,
+    quorum.SILENT,
+    quorum.KILLED,
     quorum.LEADER_WRITES,
     quorum.FOLLOWER_WRITES,
-    quorum.KILLED,
-    quorum.SILENT,
+    quorum.JOB,
+    launches.ONE_AGENT,
 ]
+
+
+def version(binary: str) -> str:
+    output = subprocess.check_output([binary, "--version"], text=True)
+    if found := re.search(r"\d+\.\d+\.\d+", output):
+        return found[0]
+    raise RuntimeError(f"{binary} printed no version: {output}")
 
 
 def alternate(systems: Systems, rounds: int) -> Results:
@@ -45,14 +56,15 @@ def alternate(systems: Systems, rounds: int) -> Results:
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="script/compare", description=__doc__)
-    parser.add_argument("--rounds", type=int, default=3, help="Number of rounds (default: 3)")
+    parser.add_argument("--rounds", type=int, default=5, help="Number of rounds (default: 5)")
     parser.add_argument(
         "--scale", type=float, default=1, help="Factor for the amount of work; 0.1 for a quick try"
     )
     parser.add_argument(
         "--only",
+        action="append",
         choices=["confinement", "mesos", "overload", "preemption", "quorum", "secured"],
-        help="Print only one table; those for confinement and overload need this flag",
+        help="Print only this table; may be repeated. Confinement and overload need this flag",
     )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
     parser.add_argument("--baseline", metavar="FILE", help="Also measure this other caprock binary")
@@ -63,28 +75,41 @@ def main() -> None:
         parser.error("--rounds and --scale must be positive")
     if flags.baseline and not shutil.which(flags.baseline):
         parser.error(f"--baseline {flags.baseline} is not an executable file; use an absolute path")
-    if flags.svg and flags.only in ("confinement", "overload", "preemption", "secured"):
-        parser.error(f"the chart does not include {flags.only}; omit --svg")
+    tables = flags.only or DEFAULT_TABLES
+    if flags.svg and not {"mesos", "quorum"}.intersection(tables):
+        parser.error(f"the chart does not include {' or '.join(tables)}; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
+    notes = [f"Medians of {flags.rounds} rounds on one machine with {os.cpu_count()} cores."]
     results: Results = {}
-    nomad = f"{flags.peers}/bin/nomad"
+    nomad, etcd = f"{flags.peers}/bin/nomad", f"{flags.peers}/bin/etcd"
     binaries = {"Caprock": flags.caprock} | ({BASELINE: flags.baseline} if flags.baseline else {})
 
     def of_each(measure: Callable[[str], dict[Row, float]]) -> Systems:
         return {name: partial(measure, binary) for name, binary in binaries.items()}
 
-    if flags.only in (None, "quorum"):
+    if "quorum" in tables:
+        peers = [
+            f"Nomad {version(nomad)}. Tuned: no task logs, and raft_multiplier = 1, which is"
+            " both its minimum and its default.",
+            f"etcd {version(etcd)}, with rates over gRPC. Tuned: {' '.join(TunedEtcd.timers)}.",
+        ]
+        print(*peers, "Each ratio is against the best other column.", sep="\n", flush=True)
+        notes += peers
+        # The tuning makes no request faster, and short timers risk elections under load.
+        measure_tuned = partial(quorum.measure, scale=flags.scale, with_rates=False)
         results |= alternate(
             {
                 **of_each(lambda binary: quorum.measure(Caprock(binary), flags.scale)),
                 "Nomad": lambda: quorum.measure(Nomad(nomad), flags.scale),
-                "etcd": lambda: quorum.measure(Etcd(f"{flags.peers}/bin/etcd"), flags.scale),
+                "Nomad, tuned": lambda: measure_tuned(TunedNomad(nomad)),
+                "etcd": lambda: quorum.measure(Etcd(etcd), flags.scale),
+                "etcd, tuned": lambda: measure_tuned(TunedEtcd(etcd)),
             },
             flags.rounds,
         )
-        print(f"\nBare `sh -c true`: {quorum.bare_process_rate():,.0f} /s")
-    if flags.only in (None, "secured"):
+        print(f"\nBare `sh -c true`: {two_digits(quorum.bare_process_rate())} /s")
+    if "secured" in tables:
         print("\nWith --tls require, ACLs and a team:")
         unsecured = partial(LimitedCaprock, flags.caprock)
         alternate(
@@ -94,14 +119,14 @@ def main() -> None:
             },
             flags.rounds,
         )
-    if flags.only == "confinement":
+    if "confinement" in tables:
 
         def team_job(binary: str, is_confined: bool = True) -> dict[Row, float]:
             return secured.job_rate(SecuredCaprock(binary), flags.scale, is_confined=is_confined)
 
         unconfined = partial(team_job, flags.caprock, is_confined=False)
         alternate({**of_each(team_job), "Unconfined": unconfined}, flags.rounds)
-    if flags.only in (None, "preemption"):
+    if "preemption" in tables:
         results |= alternate(
             {
                 "Caprock": lambda: preemption.measure(Caprock(flags.caprock), flags.scale),
@@ -109,7 +134,7 @@ def main() -> None:
             },
             flags.rounds,
         )
-    if flags.only in (None, "mesos"):
+    if "mesos" in tables:
         # Mesos' agent cannot use cgroups in this setup, so neither does Caprock's.
         def measure(binary: str) -> dict[Row, float]:
             return launches.measure(partial(Caprock, binary, "--launcher=posix"), flags.scale)
@@ -121,13 +146,13 @@ def main() -> None:
             },
             flags.rounds,
         )
-    if flags.only == "overload":
+    if "overload" in tables:
         alternate(of_each(lambda it: overload.measure(flags.load, it, flags.scale)), flags.rounds)
     if flags.svg:
         charted = {row: results[row] for row in CHARTED if row in results}
         for values in charted.values():
             values.pop(BASELINE, None)
-        flags.svg.write_text("\n".join(chart(charted)) + "\n")
+        flags.svg.write_text("\n".join(chart(charted, notes)) + "\n")
 
 
 if __name__ == "__main__":

@@ -11,7 +11,8 @@ from http.client import HTTPException
 from pathlib import Path
 from statistics import median
 
-from clusters import WAIT_TIMEOUT, Call, Login, Quorum, request, running, url, wait_until
+from clusters import WAIT_TIMEOUT, Call, Quorum, request, running, url, wait_until
+from etcd import Etcd
 from launches import master_megabytes
 from report import Row
 
@@ -25,6 +26,7 @@ UNCONFINED_JOB = Row("the same without the namespaces that confine a team", "tas
 SILENT = Row("silent leader (SIGSTOP) to the next write", "ms", False)
 KILLED = Row("`kill -9` of the leader to the next write", "ms", False)
 
+CLIENTS = 64
 PAUSES = 3
 RETRY_INTERVAL = 0.01
 ATTEMPT_TIMEOUT = 0.5
@@ -36,9 +38,12 @@ WARM_UP_SECONDS = 2
 VALUES = itertools.count(20_000_000)
 
 
-def rate(call: Call, address: str, seconds: int, login: Login | None) -> float:
-    script = Path(__file__).with_name("writes.lua")
-    command = ["wrk", "--threads=1", "--connections=64", f"--duration={WARM_UP_SECONDS + seconds}s"]
+def rate(cluster: Quorum, call: Call, address: str, seconds: int) -> float:
+    if isinstance(cluster, Etcd):
+        return cluster.grpc_rate(call, address, CLIENTS, WARM_UP_SECONDS, seconds)
+    script, login = Path(__file__).with_name("writes.lua"), cluster.login
+    command = ["wrk", "--threads=1", f"--connections={CLIENTS}"]
+    command += [f"--duration={WARM_UP_SECONDS + seconds}s"]
     command += [f"--script={script}", url(address, login), "--", str(WARM_UP_SECONDS)]
     command += [call.method, call.path, call.body]
     command += [login.authorization] if login else []
@@ -102,7 +107,20 @@ def job_rate(cluster: Quorum, name: str, tasks: int) -> float:
     return tasks / seconds
 
 
-def measure(cluster: Quorum, scale: float) -> dict[Row, float]:
+def request_rates(cluster: Quorum, seconds: int) -> dict[Row, float]:
+    wait_until("a write", partial(try_write, cluster, cluster.leader()))
+    return {
+        row: rate(cluster, call, find(), duration)
+        for row, call, find, duration in [
+            (LEADER_READS, cluster.read, cluster.leader, max(1, seconds // 2)),
+            (FOLLOWER_READS, cluster.read, cluster.follower, max(1, seconds // 2)),
+            (LEADER_WRITES, cluster.write, cluster.leader, seconds),
+            (FOLLOWER_WRITES, cluster.write, cluster.follower, seconds),
+        ]
+    }
+
+
+def measure(cluster: Quorum, scale: float, *, with_rates: bool = True) -> dict[Row, float]:
     found, seconds, tasks = {}, max(1, round(5 * scale)), max(10, round(100 * scale))
     with running(cluster, 1):
         leader = cluster.processes[cluster.masters.index(cluster.leader())]
@@ -111,14 +129,8 @@ def measure(cluster: Quorum, scale: float) -> dict[Row, float]:
             found[JOB] = job_rate(cluster, "measured", tasks)
             if cluster.relax_confinement():
                 found[UNCONFINED_JOB] = job_rate(cluster, "unconfined", tasks)
-        wait_until("a write", partial(try_write, cluster, cluster.leader()))
-        for row, call, find, duration in [
-            (LEADER_READS, cluster.read, cluster.leader, max(1, seconds // 2)),
-            (FOLLOWER_READS, cluster.read, cluster.follower, max(1, seconds // 2)),
-            (LEADER_WRITES, cluster.write, cluster.leader, seconds),
-            (FOLLOWER_WRITES, cluster.write, cluster.follower, seconds),
-        ]:
-            found[row] = rate(call, find(), duration, cluster.login)
+        if with_rates:
+            found |= request_rates(cluster, seconds)
         pauses = range(max(1, round(PAUSES * scale)))
         found[SILENT] = median(failover_ms(cluster, signal.SIGSTOP) for _ in pauses)
         found[KILLED] = failover_ms(cluster, signal.SIGKILL)

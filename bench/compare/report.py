@@ -2,11 +2,13 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from decimal import Decimal
 from html import escape
 from statistics import median
 
 # The name of another Caprock binary that is measured in the same run.
 BASELINE = "Baseline"
+BAR_SPACING = 21
 
 
 @dataclass(frozen=True)
@@ -20,9 +22,13 @@ class Row:
 Results = dict[Row, dict[str, list[float]]]
 
 
+def two_digits(value: float) -> str:
+    """Rounds to two significant digits, because rounds differ by more than the third."""
+    return f"{Decimal(f'{value:.1e}'):,f}"
+
+
 def figure(values: list[float], unit: str) -> str:
-    value = median(values)
-    return f"{value:,.{1 if value < 100 else 0}f} {unit}".strip()
+    return f"{two_digits(median(values))} {unit}".strip()
 
 
 def ratio(row: Row, values: dict[str, list[float]]) -> str:
@@ -37,8 +43,7 @@ def ratio(row: Row, values: dict[str, list[float]]) -> str:
         return ""
     pairs = zip(values["Caprock"], peer, strict=True)
     ratios = [ours / theirs if row.higher_is_better else theirs / ours for ours, theirs in pairs]
-    digits = 2 if max(ratios) < 1.5 else 1
-    return f"{median(ratios):.{digits}f} ({min(ratios):.{digits}f} to {max(ratios):.{digits}f})"
+    return f"{two_digits(median(ratios))} ({two_digits(min(ratios))} to {two_digits(max(ratios))})"
 
 
 def table(results: Results) -> Iterator[str]:
@@ -57,22 +62,29 @@ def panel(row: Row, values: dict[str, list[float]]) -> Iterator[str]:
     yield f'<text y="16" font-size="11" fill="#59636e">{better} is better</text>'
     longest = max(map(median, values.values()))
     for number, (system, own) in enumerate(values.items()):
-        top, width = 26 + 21 * number, max(1, round(230 * median(own) / longest))
+        top, width = 26 + BAR_SPACING * number, max(1, round(200 * median(own) / longest))
         colour = "#c2571a" if system == "Caprock" else "#9aa5b1"
         yield f'<text y="{top + 12}">{system}</text>'
-        yield f'<rect x="62" y="{top}" width="{width}" height="15" rx="2" fill="{colour}"/>'
-        yield f'<text x="{68 + width}" y="{top + 12}">{escape(figure(own, row.unit))}</text>'
+        yield f'<rect x="100" y="{top}" width="{width}" height="15" rx="2" fill="{colour}"/>'
+        yield f'<text x="{106 + width}" y="{top + 12}">{escape(figure(own, row.unit))}</text>'
 
 
-def chart(results: Results) -> Iterator[str]:
-    height = 14 + 120 * -(-len(results) // 2)
+def chart(results: Results, notes: list[str]) -> Iterator[str]:
+    """Draws two panels in each line, and the notes below them."""
+    bars, tops = [len(values) for values in results.values()], [28]
+    for first in range(0, len(bars), 2):
+        tops.append(tops[-1] + 57 + BAR_SPACING * max(bars[first : first + 2]))
+    height = tops[-1] + 16 * len(notes)
     yield (
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 860 {height}" width="860" '
         'font-family="sans-serif" font-size="13" fill="#1f2328">'
     )
     yield '<rect width="100%" height="100%" fill="white"/>'
     for number, (row, values) in enumerate(results.items()):
-        yield f'<g transform="translate({20 + 425 * (number % 2)} {28 + 120 * (number // 2)})">'
+        yield f'<g transform="translate({20 + 425 * (number % 2)} {tops[number // 2]})">'
         yield from panel(row, values)
         yield "</g>"
+    for number, note in enumerate(notes):
+        top = tops[-1] + 16 * number
+        yield f'<text x="20" y="{top}" font-size="11" fill="#59636e">{escape(note)}</text>'
     yield "</svg>"

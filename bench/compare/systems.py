@@ -1,4 +1,4 @@
-"""The configuration of each compared system: Mesos, Caprock, etcd and Nomad."""
+"""The configuration of the compared schedulers: Mesos, Caprock and Nomad."""
 
 import getpass
 import json
@@ -156,35 +156,12 @@ class Caprock(MesosApi, Quorum):
         request(self.leader(), f"/jobs/{name}", method="DELETE")
 
 
-class Etcd(Quorum):
-    # Keys and values are in base64, which any four or eight letters and digits are.
-    write = Call("POST", "/v3/kv/put", '{"key":"kKEY","value":"VALUE"}')
-    read = Call("POST", "/v3/kv/range", '{"key":"k000"}')
-
-    def start(self, agents: int) -> None:
-        addresses = free_addresses(6)
-        self.masters, peers = addresses[:3], addresses[3:]
-        members = ",".join(f"m{number}=http://{peer}" for number, peer in enumerate(peers))
-        for number, (client, peer) in enumerate(zip(self.masters, peers, strict=True)):
-            flags = [f"--name=m{number}", f"--data-dir={self.directory}/m{number}"]
-            flags += [f"--{use}-client-urls=http://{client}" for use in ("listen", "advertise")]
-            flags += [f"--{use}-peer-urls=http://{peer}" for use in ("listen", "initial-advertise")]
-            self.spawn(f"m{number}", [self.installation, *flags, f"--initial-cluster={members}"])
-        wait_until("a leader", self.leader)
-
-    def leader(self) -> str:
-        for address in self.masters:
-            status = request(address, "/v3/maintenance/status", "{}")
-            if status.get("leader") == status["header"]["member_id"]:
-                return address
-        raise OSError("there is no leader")
-
-
 class Nomad(Quorum):
     """Three Nomad servers, and clients that run tasks with the raw_exec driver."""
 
     write = Call("PUT", "/v1/var/kKEY", '{"Items":{"value":"VALUE"}}')
     read = Call("GET", "/v1/var/k000", "")
+    is_tuned = False
 
     def start(self, agents: int) -> None:
         # Nomad probes cloud metadata addresses and checks for updates unless it is told not to.
@@ -194,6 +171,8 @@ class Nomad(Quorum):
         http, self.rpc, serf = addresses[0::3], addresses[1::3], addresses[2::3]
         self.masters = http[:3]
         server = {"enabled": True, "bootstrap_expect": 3, "server_join": {"retry_join": serf[:3]}}
+        if self.is_tuned:
+            server["raft_multiplier"] = 1
         client = {
             "enabled": True,
             "servers": self.rpc[:3],
@@ -203,9 +182,16 @@ class Nomad(Quorum):
             # Otherwise Nomad would spend the measurement on removing finished allocations.
             "gc_max_allocs": 10_000,
             "gc_disk_usage_threshold": 100,
-            "options": {"fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean"},
+            "options": {
+                "fingerprint.denylist": "consul,env_aws,env_gce,env_azure,env_digitalocean",
+                # The Docker driver would connect to this machine's daemon.
+                "driver.allowlist": "raw_exec",
+            },
         }
         for number in range(3 + agents):
+            if number == 3:
+                # A client that registers before the keyring exists retries only after 15 s or more.
+                wait_until("Nomad's keyring", self.has_keyring)
             own = {"http": http[number], "rpc": self.rpc[number], "serf": serf[number]}
             config = {
                 "name": f"n{number}",
@@ -233,6 +219,10 @@ class Nomad(Quorum):
 
         wait_until("Nomad", is_ready)
 
+    def has_keyring(self) -> bool:
+        """Stores a variable, which the leader has to encrypt."""
+        return bool(request(self.leader(), "/v1/var/ready", self.write.body, "PUT"))
+
     def stop(self) -> None:
         super().stop()
         # Nomad mounts a file system for the secrets of each task.
@@ -249,6 +239,7 @@ class Nomad(Quorum):
             "Driver": "raw_exec",
             "Config": {"command": "/bin/sh", "args": ["-c", "true"]},
             "Resources": {"CPU": 20, "MemoryMB": 32},
+            "LogConfig": {"Disabled": self.is_tuned},
         }
         group = {"Name": "true", "Count": count, "Tasks": [task]}
         leader = self.leader()
@@ -287,3 +278,12 @@ class Nomad(Quorum):
 
     def cancel(self, name: str) -> None:
         request(self.leader(), f"/v1/job/{name}", method="DELETE")
+
+
+class TunedNomad(Nomad):
+    """It has the lowest `raft_multiplier`, and starts no log collector for each task.
+
+    That multiplier is also the default of Nomad 1.11, which has no shorter election timeout.
+    """
+
+    is_tuned = True
