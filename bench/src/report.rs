@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use caprock_verdict::{Finding, Verdict};
 use serde::Serialize;
 
 use crate::start::Start;
@@ -186,8 +187,19 @@ impl Report {
 
     /// Returns whether nothing was lost, duplicated or broken, and every round was complete.
     pub fn is_clean(&self) -> bool {
-        let counts = &self.counts;
-        counts.lost + counts.doubled + counts.streams_broken + counts.rounds_incomplete == 0
+        self.verdict().is_clean()
+    }
+
+    pub(crate) fn verdict(&self) -> Verdict {
+        let (counts, rounds) = (&self.counts, self.rounds.len() as u64);
+        let (tasks, streams) = (counts.tasks_accepted, self.options.frameworks as u64);
+        let findings = vec![
+            Finding::counted("no task is lost", tasks, counts.lost),
+            Finding::counted("no task starts twice", tasks, counts.doubled),
+            Finding::counted("no stream breaks", streams, counts.streams_broken),
+            Finding::counted("work resumes in time", rounds, counts.rounds_incomplete),
+        ];
+        Verdict { findings }
     }
 }
 

@@ -1,5 +1,7 @@
 //! All members hold the same registry at the end.
 
+use caprock_verdict::checks;
+
 use super::Finding;
 use crate::history::{Fact, Record, What};
 
@@ -24,14 +26,7 @@ pub fn check(records: &[Record]) -> Finding {
             "{masters} members, but digests only from {reported:?}"
         ));
     }
-    for pair in digests.windows(2) {
-        let ((a, at, one), (b, other_at, other)) = (pair[0], pair[1]);
-        if at != other_at {
-            violations.push(format!("{a} is at {at}, {b} at {other_at}"));
-        } else if one != other {
-            violations.push(format!("{a} and {b} differ at {at}: {one}, {other}"));
-        }
-    }
+    violations.extend(checks::digests(&digests));
     Finding::new(PROMISE, digests.len() as u64, violations)
 }
 

@@ -3,18 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use caprock_verdict::checks::{self, Known};
+
 use super::Finding;
 use crate::history::{Fact, Op, Outcome, Record, What};
 
 const PROMISE: &str = "no acknowledged reservation or volume is lost, and no removed one reappears";
-
-/// The expected state of an element.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Known {
-    There,
-    Gone,
-    Open,
-}
 
 pub fn check(records: &[Record]) -> Finding {
     let known = known(records);
@@ -29,22 +23,10 @@ pub fn check(records: &[Record]) -> Finding {
             found.extend(elements.iter().map(String::as_str));
         }
     }
-    let mut violations = Vec::new();
-    if !was_read && !known.is_empty() {
-        violations.push("the final elements were not read".to_owned());
-    }
-    for (element, state) in &known {
-        match (state, found.contains(element)) {
-            (Known::There, false) if was_read => violations.push(format!("{element} is missing")),
-            (Known::Gone, true) => {
-                violations.push(format!("{element} reappeared after its removal"));
-            }
-            _ => {}
-        }
-    }
-    for element in found.iter().filter(|e| !known.contains_key(*e)) {
-        violations.push(format!("{element} exists, but was never requested"));
-    }
+    let violations = match was_read || known.is_empty() {
+        true => checks::set(&known, &found),
+        false => vec!["the final elements were not read".to_owned()],
+    };
     Finding::new(PROMISE, known.len() as u64, violations)
 }
 

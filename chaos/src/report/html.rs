@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use caprock_verdict::page::{Page, escape};
+
 use super::Report;
-use crate::check::Status;
 
 const LANE: usize = 14;
 const CHART: usize = 120;
@@ -14,121 +15,68 @@ const DECADES: f64 = 5.0;
 const COLOURS: [&str; 7] = [
     "#c0392b", "#2980b9", "#27ae60", "#8e44ad", "#d35400", "#16a085", "#7f8c8d",
 ];
-const STYLE: &str = "body{font:14px/1.5 system-ui,sans-serif;margin:2em;color:#222}\
-table{border-collapse:collapse;margin:1em 0}td,th{padding:.15em .8em;text-align:right;\
-border-bottom:1px solid #ddd}td:first-child,th:first-child{text-align:left}\
-.clean{color:#27ae60}.broken{color:#c0392b}div.wide{overflow-x:auto;border:1px solid #ddd}\
-.unchecked{color:#7f8c8d}svg text{font:11px system-ui,sans-serif}";
 
 /// Renders the whole page, which needs no other file.
 pub fn page(report: &Report) -> String {
-    let mut page = String::new();
-    write_page(&mut page, report).expect("writing to a String cannot fail");
-    page
-}
-
-fn write_page(page: &mut String, report: &Report) -> std::fmt::Result {
-    let verdict = report.verdict;
-    writeln!(
-        page,
-        "<!doctype html><meta charset=utf-8><title>Chaos: {verdict}</title>"
-    )?;
-    writeln!(page, "<style>{STYLE}</style>")?;
-    writeln!(
-        page,
-        "<h1>Chaos: <span class={verdict}>{verdict}</span></h1>"
-    )?;
-    if report.promises_unchecked > 0 {
-        let (some, all) = (report.promises_unchecked, report.findings.len());
-        writeln!(page, "<p>{some} of {all} promises unchecked.</p>")?;
-    }
-    writeln!(
-        page,
-        "<p>{} faults in {:.0} s, {} calls, {} leaders. Without any acknowledged write: \
-         {:.1} s in stalls longer than half a second, the worst {:.1} s.</p>",
+    let mut page = Page::new("Chaos", report.verdict);
+    page.paragraph(&format!(
+        "{} faults in {:.0} s, {} calls, {} leaders. Without any acknowledged write: \
+         {:.1} s in stalls longer than half a second, the worst {:.1} s.",
         report.faults_injected,
         report.seconds,
         report.calls,
         report.leaders,
         report.unavailable_seconds,
         report.worst_stall_seconds
-    )?;
-    timeline(page, report)?;
-    findings(page, report)?;
-    tables(page, report)?;
+    ));
+    let mut svg = String::new();
+    timeline(&mut svg, report).expect("writing to a String cannot fail");
+    page.figure(&svg);
+    page.findings(&report.findings);
+    tables(&mut page, report);
     let settings = serde_json::to_string_pretty(&report.settings).unwrap_or_default();
-    writeln!(page, "<h2>Settings</h2><pre>{}</pre>", escape(&settings))
+    page.listing("Settings", &settings);
+    page.finish()
 }
 
-fn findings(page: &mut String, report: &Report) -> std::fmt::Result {
-    writeln!(
-        page,
-        "<h2>Promises</h2><table><tr><th>promise<th>result<th>checked<th>broken</tr>"
-    )?;
-    for finding in &report.findings {
-        let class = match finding.status {
-            Status::Ok => "clean",
-            Status::Unchecked => "unchecked",
-            Status::Broken => "broken",
-        };
-        let result = finding.status.label();
-        let (promise, checked, count) = (finding.promise, finding.checked, finding.count);
-        writeln!(
-            page,
-            "<tr class={class}><td>{promise}<td>{result}<td>{checked}<td>{count}</tr>"
-        )?;
-    }
-    writeln!(page, "</table>")?;
-    for violation in report.findings.iter().flat_map(|f| &f.violations) {
-        writeln!(page, "<p class=broken>{}</p>", escape(violation))?;
-    }
-    Ok(())
-}
+fn tables(page: &mut Page, report: &Report) {
+    let faults = report.faults_by_kind.iter().map(|(kind, sum)| {
+        let (all, worst) = (sum.unavailable_seconds, sum.worst_stall_seconds);
+        vec![
+            kind.clone(),
+            sum.times.to_string(),
+            format!("{all:.1}"),
+            format!("{worst:.1}"),
+        ]
+    });
+    let missing = report
+        .missing
+        .iter()
+        .map(|it| vec![format!("without {it}")]);
+    let titles = ["fault", "times", "unavailable s", "worst stall s"];
+    page.table("Faults", &titles, &Vec::from_iter(faults.chain(missing)));
 
-fn tables(page: &mut String, report: &Report) -> std::fmt::Result {
-    writeln!(
-        page,
-        "<h2>Faults</h2><table><tr><th>fault<th>times<th>unavailable s<th>worst stall s</tr>"
-    )?;
-    for (kind, sum) in &report.faults_by_kind {
-        let (times, all, worst) = (sum.times, sum.unavailable_seconds, sum.worst_stall_seconds);
-        writeln!(
-            page,
-            "<tr><td>{kind}<td>{times}<td>{all:.1}<td>{worst:.1}</tr>"
-        )?;
-    }
-    for missing in &report.missing {
-        writeln!(page, "<tr><td>without {}</tr>", escape(missing))?;
-    }
-    writeln!(
-        page,
-        "</table><h2>Calls</h2><table><tr><th>call<th>made<th>ok<th>refused<th>unknown\
-         <th>p50 ms<th>p99 ms<th>max ms</tr>"
-    )?;
-    for (name, calls) in &report.calls_by_kind {
-        let (made, ok) = (calls.made, calls.ok);
-        let (refused, unknown) = (calls.refused, calls.unknown);
-        write!(
-            page,
-            "<tr><td>{name}<td>{made}<td>{ok}<td>{refused}<td>{unknown}"
-        )?;
-        if let Some(l) = report.latencies_ms.get(name) {
-            write!(page, "<td>{:.1}<td>{:.1}<td>{:.1}", l.p50, l.p99, l.max)?;
-        }
-        writeln!(page, "</tr>")?;
-    }
-    writeln!(page, "</table><h2>Counts</h2><table>")?;
-    if let Some(l) = report.latencies_ms.get("launch due to RUNNING") {
-        writeln!(
-            page,
-            "<tr><td>launch due to RUNNING, ms<td>p50 {:.1}<td>p99 {:.1}<td>max {:.1}</tr>",
-            l.p50, l.p99, l.max
-        )?;
-    }
-    for (what, count) in report.counts.iter().chain(&report.processes) {
-        writeln!(page, "<tr><td>{}<td>{count}</tr>", escape(what))?;
-    }
-    writeln!(page, "</table>")
+    let row = |name: &str, counts: [String; 4]| {
+        let latencies = report.latencies_ms.get(name).into_iter();
+        let latencies = latencies.flat_map(|it| [it.p50, it.p99, it.max]);
+        let cells = [name.to_owned()].into_iter().chain(counts);
+        Vec::from_iter(cells.chain(latencies.map(|ms| format!("{ms:.1}"))))
+    };
+    let calls = report.calls_by_kind.iter().map(|(name, it)| {
+        row(
+            name,
+            [it.made, it.ok, it.refused, it.unknown].map(|it| it.to_string()),
+        )
+    });
+    let calls = calls.chain([row("launch due to RUNNING", Default::default())]);
+    let titles = [
+        "call", "made", "ok", "refused", "unknown", "p50 ms", "p99 ms", "max ms",
+    ];
+    page.table("Calls", &titles, &Vec::from_iter(calls));
+
+    let counts = report.counts.iter().chain(&report.processes);
+    let counts = counts.map(|(what, count)| vec![what.clone(), count.to_string()]);
+    page.table("Counts", &["event", "times"], &Vec::from_iter(counts));
 }
 
 fn timeline(page: &mut String, report: &Report) -> std::fmt::Result {
@@ -138,7 +86,7 @@ fn timeline(page: &mut String, report: &Report) -> std::fmt::Result {
     let lanes = kinds.len() * LANE;
     let width = LEFT + report.timeline.len() * step + 20;
     let height = lanes + 2 * CHART + 70;
-    writeln!(page, "<div class=wide><svg width={width} height={height}>")?;
+    writeln!(page, "<svg width={width} height={height}>")?;
     for (row, kind) in kinds.iter().enumerate() {
         let colour = COLOURS[row % COLOURS.len()];
         let y = row * LANE;
@@ -168,7 +116,7 @@ fn timeline(page: &mut String, report: &Report) -> std::fmt::Result {
         )?;
         writeln!(page, "<path d='M{x} 0V{}' stroke='#0002'/>", height - 18)?;
     }
-    writeln!(page, "</svg></div>")
+    writeln!(page, "</svg>")
 }
 
 /// Returns the seconds since the first line of the history.
@@ -226,10 +174,4 @@ fn latency(page: &mut String, report: &Report, top: usize, step: usize) -> std::
         }
     }
     Ok(())
-}
-
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
 }

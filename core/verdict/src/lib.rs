@@ -1,0 +1,12 @@
+//! Judges a failover test, and renders the result. It observes nothing itself.
+//!
+//! `caprock cluster drill`, `caprock dev --chaos`, `caprock bench failover` and `caprock-chaos` all
+//! express their results as findings, and show them on the same [`page`].
+//!
+//! Reading order: `finding`, [`checks`], [`page`].
+
+pub mod checks;
+mod finding;
+pub mod page;
+
+pub use finding::{Finding, Status, Verdict};
