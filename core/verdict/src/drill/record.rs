@@ -1,0 +1,310 @@
+//! What the probes of a drill have seen so far, and what follows from it.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::schedule::Fault;
+use super::track::Gap;
+use super::{Track, duration};
+use crate::Finding;
+
+/// How long the probes hurry after a fault has begun.
+const HURRY_MS: u64 = 5000;
+/// A read that takes this much longer suggests a fault that the drill has not caused.
+const SLOW_READ_MS: u64 = 150;
+
+/// One thing that a drill keeps trying.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Probe {
+    Write,
+    Read,
+    Job,
+    Stream,
+    Lookup,
+}
+
+impl Probe {
+    pub const ALL: [Self; 5] = [
+        Self::Write,
+        Self::Read,
+        Self::Job,
+        Self::Stream,
+        Self::Lookup,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Write => "write",
+            Self::Read => "read",
+            Self::Job => "job",
+            Self::Stream => "stream",
+            Self::Lookup => "lookup",
+        }
+    }
+
+    fn promise(self) -> &'static str {
+        match self {
+            Self::Write => "writes resume in time",
+            Self::Read => "current reads resume in time",
+            Self::Job => "jobs start in time",
+            Self::Stream => "a framework's stream resumes in time",
+            Self::Lookup => "service lookups resume in time",
+        }
+    }
+
+    /// Returns the pause between attempts during a fault, and otherwise. Writes and jobs are rare,
+    /// because each displaces an entry of the cluster's history.
+    fn pauses_ms(self) -> (u64, u64) {
+        match self {
+            Self::Write => (40, 2000),
+            Self::Job => (250, 10_000),
+            Self::Read | Self::Stream | Self::Lookup => (20, 100),
+        }
+    }
+}
+
+/// A new leader.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Election {
+    /// When the drill learned of it.
+    pub at_ms: u64,
+    pub member: u64,
+    /// The time without a leader, as the winner has measured it.
+    pub leaderless_ms: Option<u64>,
+}
+
+/// One fault.
+#[derive(Debug, Clone, Serialize)]
+pub struct Round {
+    pub fault: Fault,
+    pub member: u64,
+    pub begin_ms: u64,
+    /// When all probes and frameworks had resumed, if they did.
+    pub resumed_ms: Option<u64>,
+}
+
+/// A framework in one response of the leader.
+#[derive(Debug, Clone)]
+pub struct Sighting {
+    pub name: String,
+    pub is_connected: bool,
+    /// A value that changes whenever it subscribes.
+    pub subscription: i64,
+}
+
+/// A framework that has been connected during the drill.
+#[derive(Debug, Clone)]
+pub(super) struct Framework {
+    pub latest: Sighting,
+    pub first_seen_ms: u64,
+    pub last_seen_ms: u64,
+    pub track: Track,
+}
+
+/// The observations of a drill.
+#[derive(Debug, Clone, Default)]
+pub struct Record {
+    pub(super) max_gap_ms: u64,
+    pub rounds: Vec<Round>,
+    /// It starts with the leader that the drill has found.
+    pub elections: Vec<Election>,
+    pub(super) probes: [Track; Probe::ALL.len()],
+    pub(super) frameworks: BTreeMap<String, Framework>,
+    reads: u64,
+    stale_reads: Vec<String>,
+}
+
+impl Record {
+    pub fn new(leader: u64, max_gap_ms: u64) -> Self {
+        let elections = vec![Election {
+            at_ms: 0,
+            member: leader,
+            leaderless_ms: None,
+        }];
+        Self {
+            max_gap_ms,
+            elections,
+            ..Self::default()
+        }
+    }
+
+    pub fn probe(&mut self, probe: Probe) -> &mut Track {
+        &mut self.probes[probe as usize]
+    }
+
+    /// Returns whether a probe should run, if its previous attempt ended at `idle_since_ms`.
+    pub fn is_due(&self, probe: Probe, idle_since_ms: u64, now_ms: u64) -> bool {
+        let track = &self.probes[probe as usize];
+        let round = self.rounds.last().filter(|it| it.resumed_ms.is_none());
+        let is_new = |it: &Round| track.settled_ms < Some(it.begin_ms);
+        if track.waiting_since_ms.is_none() && round.is_some_and(is_new) {
+            return true;
+        }
+        let hurries = round.is_some_and(|it| now_ms < it.begin_ms + HURRY_MS)
+            || self.read_hangs(now_ms)
+            || track.waiting_since_ms.is_some()
+            || !self.has_met_the_leader(track);
+        let (short, long) = probe.pauses_ms();
+        now_ms >= idle_since_ms + if hurries { short } else { long }
+    }
+
+    /// It compares with the previous read, because all reads of a distant cluster are slow.
+    fn read_hangs(&self, now_ms: u64) -> bool {
+        let reads = &self.probes[Probe::Read as usize];
+        let previous_ms = reads.gaps.last().map_or(0, |it| it.length_ms());
+        reads.waiting_ms(now_ms) > SLOW_READ_MS + previous_ms
+    }
+
+    fn has_met_the_leader(&self, track: &Track) -> bool {
+        track.settled_ms >= self.elections.last().map(|it| it.at_ms)
+    }
+
+    /// Returns whether all probes and frameworks work with the latest leader.
+    pub fn has_resumed(&self) -> bool {
+        let is_present = |it: &Framework| it.track.waiting_since_ms.is_none();
+        self.probes.iter().all(|it| self.has_met_the_leader(it))
+            && self.frameworks.values().all(is_present)
+    }
+
+    pub fn has_frameworks(&self) -> bool {
+        !self.frameworks.is_empty()
+    }
+
+    /// Notes which write a read has returned, and which one was acknowledged before it began.
+    pub fn note_read(&mut self, acknowledged: u64, returned: Option<u64>) {
+        self.reads += 1;
+        if returned < Some(acknowledged) {
+            let returned = returned.map_or("nothing".to_owned(), |it| format!("write {it}"));
+            self.stale_reads.push(format!(
+                "write {acknowledged} was acknowledged, but a later read returned {returned}"
+            ));
+        }
+    }
+
+    /// Notes all registered frameworks by their IDs. An absence begins with the last response that
+    /// has shown the previous subscription, so its length is an upper bound.
+    pub fn note_frameworks(&mut self, now_ms: u64, mut seen: BTreeMap<String, Sighting>) {
+        for (id, known) in &mut self.frameworks {
+            let Some(sighting) = seen.remove(id) else {
+                known.track.succeed(now_ms);
+                continue;
+            };
+            if !sighting.is_connected || sighting.subscription != known.latest.subscription {
+                known.track.begin(known.last_seen_ms);
+            }
+            if sighting.is_connected {
+                known.track.succeed(now_ms);
+            }
+            (known.latest, known.last_seen_ms) = (sighting, now_ms);
+        }
+        for (id, latest) in seen.into_iter().filter(|it| it.1.is_connected) {
+            let track = Track::default();
+            let new = Framework {
+                latest,
+                first_seen_ms: now_ms,
+                last_seen_ms: now_ms,
+                track,
+            };
+            self.frameworks.insert(id, new);
+        }
+    }
+
+    /// Returns whether one of the [`Self::findings`] is broken.
+    pub fn is_violated(&self, now_ms: u64) -> bool {
+        let mut tracks = self
+            .probes
+            .iter()
+            .chain(self.frameworks.values().map(|it| &it.track));
+        !self.stale_reads.is_empty() || tracks.any(|it| it.longest_ms(now_ms) > self.max_gap_ms)
+    }
+
+    /// Returns the longest gap that overlaps a round.
+    pub(super) fn gap_in(round: &Round, track: &Track, now_ms: u64) -> Option<Gap> {
+        let end_ms = round.resumed_ms.unwrap_or(now_ms);
+        let overlaps = |it: &Gap| it.end_ms >= round.begin_ms && it.begin_ms <= end_ms;
+        track
+            .gaps_until(now_ms)
+            .filter(overlaps)
+            .max_by_key(|it| it.length_ms())
+    }
+
+    /// Returns how often a framework has been present from a fault until the recovery.
+    pub fn framework_failovers(&self) -> u64 {
+        let present = |round: &Round| {
+            let stayed = |it: &&Framework| {
+                let elected = self.election_of(round);
+                it.first_seen_ms <= round.begin_ms
+                    && elected.is_some_and(|elected| it.last_seen_ms >= elected.at_ms)
+            };
+            self.frameworks.values().filter(stayed).count() as u64
+        };
+        self.finished_rounds().map(present).sum()
+    }
+
+    pub(super) fn finished_rounds(&self) -> impl Iterator<Item = &Round> {
+        self.rounds.iter().filter(|it| it.resumed_ms.is_some())
+    }
+
+    /// Returns the last election of a round.
+    pub(super) fn election_of(&self, round: &Round) -> Option<&Election> {
+        let times = round.begin_ms..=round.resumed_ms.unwrap_or(u64::MAX);
+        self.elections
+            .iter()
+            .skip(1)
+            .rfind(|it| times.contains(&it.at_ms))
+    }
+
+    /// Judges the probes and the frameworks.
+    pub fn findings(&self, now_ms: u64) -> Vec<Finding> {
+        let mut findings = Vec::from(Probe::ALL.map(|it| self.judge_probe(it, now_ms)));
+        let late = self.frameworks.values().filter_map(|it| {
+            let excess = self.excess(&it.track, now_ms)?;
+            Some(format!(
+                "framework {} was disconnected {excess}",
+                it.latest.name
+            ))
+        });
+        let promise = "frameworks resubscribe in time";
+        let frameworks = Finding::new(promise, self.framework_failovers(), late.collect());
+        findings.push(frameworks.unchecked_because("no framework went through a whole failover"));
+        let promise = "a read shows every write that was acknowledged before it";
+        findings.push(Finding::new(promise, self.reads, self.stale_reads.clone()));
+        findings
+    }
+
+    fn judge_probe(&self, probe: Probe, now_ms: u64) -> Finding {
+        let track = &self.probes[probe as usize];
+        // A success from before the election proves nothing about the new leader.
+        let has_succeeded = |round: &&Round| {
+            let times = self.election_of(round).map(|it| it.at_ms)..=round.resumed_ms;
+            track.gaps.iter().any(|it| times.contains(&Some(it.end_ms)))
+        };
+        let checked = self.finished_rounds().filter(has_succeeded).count();
+        let excess = self
+            .excess(track, now_ms)
+            .map(|it| format!("no success {it}"));
+        let mut finding = Finding::new(probe.promise(), checked as u64, Vec::from_iter(excess));
+        if checked < self.finished_rounds().count() {
+            finding.note.clone_from(&track.obstacle);
+        }
+        finding
+    }
+
+    fn excess(&self, track: &Track, now_ms: u64) -> Option<String> {
+        let limit = duration(self.max_gap_ms);
+        if track.waiting_ms(now_ms) > self.max_gap_ms {
+            let error = track.error.as_ref().map(|it| format!(": {it}"));
+            return Some(format!(
+                "for more than the limit of {limit}{}",
+                error.unwrap_or_default()
+            ));
+        }
+        let longest = Some(track.longest_closed_ms).filter(|it| *it > self.max_gap_ms)?;
+        Some(format!(
+            "for {}, and the limit is {limit}",
+            duration(longest)
+        ))
+    }
+}
