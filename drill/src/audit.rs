@@ -1,0 +1,192 @@
+//! Compares the state of the cluster with what it had and has acknowledged, after every round.
+
+mod digests;
+mod listings;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use caprock_jobs::timeline::EndReason;
+use caprock_jobs::view::{State, Summary};
+use caprock_master_api::responses::events::{Page, Severity};
+use caprock_verdict::drill::Census;
+use caprock_verdict::{Finding, checks};
+
+use crate::context::{Context, get, progress};
+use crate::probes::framework::Framework;
+use crate::probes::jobs::Jobs;
+pub use digests::compare_members;
+
+const WRITES: &str = "no acknowledged write is lost";
+const JOBS: &str = "accepted jobs run exactly once";
+const ADOPTED: &str = "no batch job fails while its task keeps running";
+const AGENTS: &str = "agents reconnect";
+const POLL_MIN: Duration = Duration::from_millis(100);
+const POLL_MAX: Duration = Duration::from_secs(1);
+/// The shortest wait for an acknowledgement. By default, an agent repeats an update after 10 s.
+const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub struct Audit<'a> {
+    cx: &'a Context,
+    framework: &'a Framework,
+    jobs: &'a Jobs,
+    /// The host names of the agents that were active at the start, by their IDs.
+    agents: BTreeMap<String, String>,
+    census: Census,
+    /// The frameworks that were removed with their tasks.
+    removals: Vec<String>,
+    /// How often each finished job has run.
+    runs: BTreeMap<u64, usize>,
+    /// The results of the latest audit. A violation stays.
+    results: [Finding; 4],
+}
+
+impl<'a> Audit<'a> {
+    /// Notes the agents and tasks that the cluster has now.
+    pub async fn begin(cx: &'a Context, framework: &'a Framework, jobs: &'a Jobs) -> Result<Self> {
+        let mut audit = Self {
+            cx,
+            framework,
+            jobs,
+            agents: listings::active_agents(&cx.operator).await?,
+            census: Census::default(),
+            removals: Vec::new(),
+            runs: BTreeMap::new(),
+            results: [WRITES, JOBS, ADOPTED, AGENTS].map(|it| Finding::new(it, 0, Vec::new())),
+        };
+        audit.count_tasks().await?;
+        Ok(audit)
+    }
+
+    pub fn findings(&self) -> Vec<Finding> {
+        [&self.results[..], &self.census.findings(&self.removals)].concat()
+    }
+
+    /// Runs all checks. Agents have until the timeout to return.
+    pub async fn run(&mut self, timeout: Duration) -> Result<()> {
+        let max_gap = self.cx.settings.max_gap;
+        let agents = settled(timeout, async || self.check_agents().await).await?;
+        let writes = settled(max_gap, async || self.check_writes().await).await?;
+        let jobs = self.check_jobs().await?;
+        let adopted = settled(max_gap, async || self.check_adoption().await).await?;
+        for (result, new) in self.results.iter_mut().zip([writes, jobs, adopted, agents]) {
+            if result.count == 0 {
+                *result = new;
+            }
+        }
+        let (began, listed_ms) = (Instant::now(), self.cx.now_ms());
+        while self.census.awaits_updates_of(listed_ms) {
+            tokio::time::sleep(began.elapsed().clamp(POLL_MIN, POLL_MAX)).await;
+            self.count_tasks().await?;
+        }
+        Ok(())
+    }
+
+    /// Updates the census, and returns the batch jobs that have running tasks.
+    async fn count_tasks(&mut self) -> Result<BTreeSet<u64>> {
+        let (tasks, frameworks) = Box::pin(listings::tasks(&self.cx.operator)).await?;
+        let limit_ms = self
+            .cx
+            .settings
+            .max_gap
+            .max(ACKNOWLEDGEMENT_TIMEOUT)
+            .as_millis() as u64;
+        self.census
+            .note(self.cx.now_ms(), &tasks, &frameworks, limit_ms);
+        Ok(tasks.iter().filter_map(|it| Some(it.place?.0)).collect())
+    }
+
+    /// A leader that has not adopted a task fails its job, because a second launch is rejected.
+    async fn check_adoption(&mut self) -> Result<Finding> {
+        let failed: Vec<Summary> = get(&self.cx.operator, "/jobs?state=failed").await?;
+        let running = self.count_tasks().await?;
+        let failed = failed.iter().filter(|it| running.contains(&it.id.0));
+        let failed = failed.map(|it| format!("job {} has failed: {}", it.id.0, it.reason));
+        let finding = Finding::new(ADOPTED, running.len() as u64, failed.collect());
+        Ok(finding.unchecked_because("no batch job is running"))
+    }
+
+    async fn check_agents(&self) -> Result<Finding> {
+        let active = listings::active_agents(&self.cx.operator).await?;
+        let missing = self.agents.iter().filter(|it| !active.contains_key(it.0));
+        let missing = missing.map(|(id, name)| format!("agent {name} ({id}) is not active"));
+        let finding = Finding::new(AGENTS, self.agents.len() as u64, missing.collect());
+        Ok(finding.unchecked_because("no agent was active"))
+    }
+
+    /// A write replaces the previous value, but each leaves an event in the replicated state.
+    async fn check_writes(&mut self) -> Result<Finding> {
+        let (acknowledged, id) = (self.framework.acknowledged.get(), self.framework.id());
+        let path = format!(
+            "/events?kind=framework&limit=10000&after={}",
+            self.cx.first_index
+        );
+        let page: Page = get(&self.cx.operator, &path).await?;
+        let with = |action: &'static str| page.events.iter().filter(move |it| it.action == action);
+        let removals = with("removed").filter(|it| it.severity >= Severity::Warning);
+        self.removals = removals.map(|it| it.message.clone()).collect();
+        if page.more || !page.incomplete.is_empty() {
+            let finding = Finding::new(WRITES, 0, Vec::new());
+            return Ok(finding.unchecked_because("the history of events is shorter than the drill"));
+        }
+        let stored = with("updated").filter(|it| it.attributes.get("framework_id") == id.as_ref());
+        let stored = stored.count() as u64;
+        let lost = (stored < acknowledged)
+            .then(|| format!("{acknowledged} writes were acknowledged, but {stored} are stored"));
+        Ok(Finding::new(WRITES, acknowledged, Vec::from_iter(lost)))
+    }
+
+    async fn check_jobs(&mut self) -> Result<Finding> {
+        let submitted = self.jobs.submitted.borrow().clone();
+        let mut listed = self.jobs.list(self.cx).await?;
+        // The probe continues to submit jobs meanwhile.
+        listed.retain(|it| submitted.contains_key(&it.name));
+        let (mut violations, mut found) = (Vec::new(), BTreeSet::new());
+        for job in &listed {
+            let (id, name) = (job.id.0, job.name.as_str());
+            if !found.insert(name) {
+                violations.push(format!("one submission has created {name} twice"));
+            }
+            if job.state == State::Failed {
+                violations.push(format!("job {id} has failed: {}", job.reason));
+            }
+            if job.state == State::Succeeded && !self.runs.contains_key(&id) {
+                let attempts = self.jobs.show(id).await?.timeline;
+                let runs = attempts
+                    .iter()
+                    .filter(|it| it.reason != EndReason::Eviction);
+                self.runs.insert(id, runs.count());
+            }
+        }
+        let repeated = self.runs.iter().filter(|it| *it.1 > 1);
+        violations.extend(repeated.map(|(id, runs)| format!("job {id} was started {runs} times")));
+        let known = submitted
+            .iter()
+            .map(|(name, known)| (name.as_str(), *known));
+        violations.extend(checks::set(&known.collect(), &found));
+        let finding = Finding::new(JOBS, self.runs.len() as u64, violations);
+        Ok(finding.unchecked_because("no job has run"))
+    }
+}
+
+/// Repeats a check whose violations may be temporary, until it has none or the timeout has passed.
+async fn settled(
+    timeout: Duration,
+    mut check: impl AsyncFnMut() -> Result<Finding>,
+) -> Result<Finding> {
+    let (began, mut is_reported) = (Instant::now(), false);
+    loop {
+        let finding = Box::pin(check()).await?;
+        if finding.count == 0 || began.elapsed() >= timeout {
+            return Ok(finding);
+        }
+        if began.elapsed() > 2 * POLL_MAX && !std::mem::replace(&mut is_reported, true) {
+            progress(&format!(
+                "  waiting up to {timeout:?} to confirm that {}",
+                finding.promise
+            ));
+        }
+        tokio::time::sleep(began.elapsed().clamp(POLL_MIN, POLL_MAX)).await;
+    }
+}
