@@ -239,6 +239,9 @@ pub struct FailoverFlags {
     /// Write a plot to this file
     #[arg(long, value_name = "FILE")]
     pub svg: Option<PathBuf>,
+    /// Write the verdict with the plot to this HTML file
+    #[arg(long, value_name = "FILE")]
+    pub html: Option<PathBuf>,
 }
 
 impl FailoverFlags {

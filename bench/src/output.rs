@@ -1,5 +1,6 @@
-//! The results as tables for a terminal.
+//! The results as tables for a terminal, and as a page.
 
+use caprock_verdict::page::Page;
 use comfy_table::{Table, presets};
 
 use crate::figures::Figure;
@@ -86,4 +87,16 @@ pub fn failovers(report: &Report) -> String {
     let titles = ["FROM THE FAULT TO", "ROUNDS", "P50", "P99", "MAX"];
     let phases = table(&titles, phases.collect());
     format!("{phases}\n{}", table(&["COUNTED", "NUMBER"], counts.into()))
+}
+
+pub fn failover_page(report: &Report) -> String {
+    let verdict = if report.is_clean() { "clean" } else { "broken" };
+    let mut page = Page::new("Failover benchmark", verdict);
+    page.figure(&crate::plot::svg(report));
+    page.findings(&report.verdict().findings);
+    page.listing(
+        "Measurements",
+        &(failovers(report) + &report.notes.join("\n")),
+    );
+    page.finish()
 }

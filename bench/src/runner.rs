@@ -86,6 +86,7 @@ impl Runner {
         let json = json(&self.program.mark(&report))?;
         write(flags.json.as_deref(), &json)?;
         write(flags.svg.as_deref(), &plot::svg(&report))?;
+        write(flags.html.as_deref(), &output::failover_page(&report))?;
         let text = match self.format {
             Format::Json => json,
             Format::Table => output::failovers(&report),

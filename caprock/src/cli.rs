@@ -7,6 +7,7 @@ pub mod cluster;
 mod context;
 mod convert;
 pub mod diagnose;
+pub mod drill;
 mod examples;
 mod explain;
 mod gateway;
@@ -118,6 +119,9 @@ pub enum Command {
     ///
     /// Each member runs in its own process, so you can kill one to test failover. Press Ctrl-C to
     /// stop the cluster. Data is stored in a temporary directory unless --data-dir is set.
+    ///
+    /// With --chaos, it tests whether your framework survives failovers, and ends with the report
+    /// and the exit status of `caprock cluster drill`.
     Dev(DevFlags),
     /// Manage batch jobs and long-running services
     ///
@@ -160,7 +164,7 @@ pub enum Command {
     Token(TokenFlags),
     /// List and revoke certificates, and rotate the certificate authority (CA)
     Cert(CertFlags),
-    /// Show the health, events and audit log of the cluster, and diagnose it
+    /// Show the health, events and audit log of the cluster, and test its failover
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Check whether this machine is ready for production, and show what to change
@@ -273,6 +277,8 @@ pub struct DevFlags {
     /// Directory for the cluster's data, which is kept on exit and reused on the next start
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub test: drill::ChaosFlags,
 }
 
 /// Flags that select the cluster to connect to.

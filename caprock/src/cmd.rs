@@ -13,6 +13,7 @@ pub mod context;
 pub mod debug;
 pub mod dev;
 pub mod doctor;
+pub mod drill;
 pub mod events;
 pub mod exec;
 pub mod explain;

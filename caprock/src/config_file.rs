@@ -134,6 +134,9 @@ fn with_environment(command: clap::Command) -> clap::Command {
             // For `dev`, `--masters` is a count and `--tls` is a switch. Their environment
             // variables are meant for the other commands.
             Some("masters" | "tls") if is_dev => argument,
+            // Only the command line may ask for faults. `dev` refuses the rest without --chaos.
+            Some("break" | "repair" | "chaos") => argument,
+            Some("seed" | "rounds" | "max-gap" | "html" | "output") if is_dev => argument,
             Some("masters") if is_count(&argument) => argument,
             Some(name) => {
                 let variable = variable(released_name(&verb, name).unwrap_or(name));

@@ -31,7 +31,8 @@ const SECRET_VARIABLE: &str = "CAPROCK_SECRET";
 const WATCHABLE: [&str; 6] = ["explain", "files", "history", "list", "status", "top"];
 
 /// The commands that act in a team, with all their subcommands.
-const IN_A_TEAM: [&str; 10] = [
+const IN_A_TEAM: [&str; 11] = [
+    "drill",
     "events",
     "explain",
     "framework",

@@ -175,6 +175,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             ClusterCommand::Events(flags) => cmd::events::run(&flags),
             ClusterCommand::Audit(flags) => cmd::audit::run(&flags),
             ClusterCommand::Simulate(flags) => cmd::simulate::run(&flags),
+            ClusterCommand::Drill(flags) => cmd::drill::run(&flags),
             ClusterCommand::Debug(flags) => cmd::debug::run(&flags),
         },
         Command::Framework(flags) => match flags.command {

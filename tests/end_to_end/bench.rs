@@ -10,10 +10,13 @@ use serde_json::Value;
 fn small_failover_bench_reports_no_losses_or_duplicates() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let svg = dir.path().join("failover.svg");
+    let html = dir.path().join("failover.html");
     let output = Command::new(binary())
         .args(["bench", "failover", "--kills=3", "--agents=8", "--tasks=40"])
         .args(["--frameworks=3", "--away=1s", "-o=json", "--svg"])
         .arg(&svg)
+        .arg("--html")
+        .arg(&html)
         .output()?;
     let reported = String::from_utf8_lossy(&output.stderr);
     let report: Value =
@@ -46,6 +49,8 @@ fn small_failover_bench_reports_no_losses_or_duplicates() -> Result<()> {
     assert_eq!(seen, [1, 1, 1, 1], "{steps:?}");
     let plot = std::fs::read_to_string(&svg)?;
     assert!(plot.starts_with("<svg") && plot.ends_with("</svg>\n"));
+    let page = std::fs::read_to_string(&html)?;
+    assert!(page.contains(&plot) && page.contains("no task is lost<td>ok"));
     Ok(())
 }
 

@@ -43,6 +43,7 @@ const CASES: &[Case] = &[
     Prints("caprock cert revoke operator/bob", ""),
     Until("! caprock agent list --identity bob", "not logged in"),
     Until("caprock cluster status", "3 of 3 voters up"),
+    Fails("caprock cluster drill --user $ME", "pass --yes to start the drill"),
     Prints("caprock quorum status", "leader"),
     Prints("caprock quorum status $ANN", "leader"),
     Prints("caprock token list $ANN", ""),

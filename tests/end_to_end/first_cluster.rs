@@ -59,6 +59,7 @@ impl Site {
             .envs([("PATH", PATH), ("USER", "reader")])
             .env("HOME", self.machines.disk(name).join("home"))
             .envs([("CAPROCK_TIMEOUT", "30secs"), ("CAPROCK_HOLD", "30secs")])
+            .env("CAPROCK_MAX_GAP", "45secs")
             .envs(LASTING_LEADER_VARIABLES)
             .output()
             .await?;

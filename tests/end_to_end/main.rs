@@ -25,6 +25,7 @@ mod command;
 mod containers;
 mod disaster_drill;
 mod discovery;
+mod drill;
 mod endpoints;
 mod environments;
 mod events;

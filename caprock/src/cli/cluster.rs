@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 
+use super::drill::DrillFlags;
 use super::explain::without_framework;
 use super::{AuditFlags, ExplainFlags, QueryFlags, SimulateFlags, diagnose};
 
@@ -20,6 +21,16 @@ pub enum ClusterCommand {
     Audit(AuditFlags),
     /// Simulate how a change to the cluster would affect offers
     Simulate(SimulateFlags),
+    /// Test a failover: measure what users notice, and check that nothing is lost
+    ///
+    /// The drill keeps writing, reading, starting jobs, receiving events and looking up a service,
+    /// and watches the frameworks, agents and tasks. By default it only transfers the leadership to
+    /// each master in turn. Pass --break and --repair for real faults. It shows its plan and asks
+    /// first, waits for full health between rounds, and stops at the first violation.
+    ///
+    /// The exit status is 0 if the drill is clean, 1 if it found a violation or could not start,
+    /// and 3 if it is incomplete. See docs/operating/failover.md.
+    Drill(Box<DrillFlags>),
     /// Write a support bundle with the state, log, metrics, flags and version of every master
     ///
     /// Works without a leader. Commands, environments, labels and credentials in URLs are removed.

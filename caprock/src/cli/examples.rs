@@ -10,6 +10,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     ("dev", &[
         ("Start three masters and an agent", ""),
         ("Start two agents, and keep the data for the next start", "--agents 2 --data-dir dev"),
+        ("Test a scheduler while the masters fail", "--chaos --html chaos.html -- ./scheduler"),
     ]),
     ("login", &[
         ("Log in with a token from an administrator", "--masters m1 --join-token-file token"),
@@ -22,6 +23,11 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     ("cluster events", &[
         ("Show what went wrong overnight", "--since 12h --severity warning"),
         ("Follow the events of a job", "--job web -f"),
+    ]),
+    ("cluster drill", &[
+        ("Show that every master can lead", ""),
+        ("Test real faults with your own scripts", "--break ./power-off --repair ./power-on"),
+        ("Measure faults that you cause by hand", "--observe 10m --html drill.html"),
     ]),
     ("job submit", &[
         ("Queue 50 tasks", "--command date --count 50"),

@@ -181,7 +181,7 @@ fn tuning_flags_are_the_last_section_of_the_long_help_only() {
 fn every_command_prints_json() {
     // The processes have --log-format, and the others print text that is not theirs to format.
     #[rustfmt::skip]
-    const EXEMPT: [&str; 6] = ["master", "agent", "gateway", "dev", "task exec", "completions"];
+    const EXEMPT: [&str; 5] = ["master", "agent", "gateway", "task exec", "completions"];
     let root = built();
     let mut commands = runnable(&root);
     commands.retain(|(name, command)| {

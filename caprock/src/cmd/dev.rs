@@ -1,6 +1,7 @@
 //! `caprock dev`: a local cluster, with each member in its own process.
 
 mod agents;
+mod chaos;
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
@@ -38,6 +39,10 @@ pub fn run(flags: &DevFlags) -> anyhow::Result<ExitCode> {
         flags.masters % 2 == 1,
         "--masters must be 1, 3 or 5, to have a majority"
     );
+    anyhow::ensure!(
+        !flags.test.chaos || flags.masters > 1,
+        "--chaos needs --masters 3 or 5, so that one can fail"
+    );
     // Keep this until the end, because dropping it removes the directory.
     let temporary;
     let dir = match &flags.data_dir {
@@ -49,11 +54,10 @@ pub fn run(flags: &DevFlags) -> anyhow::Result<ExitCode> {
     };
     std::fs::create_dir_all(dir)
         .with_context(|| format!("cannot create the data directory {}", dir.display()))?;
-    block_on(serve(flags, dir))??;
-    Ok(ExitCode::SUCCESS)
+    block_on(serve(flags, dir))?
 }
 
-async fn serve(flags: &DevFlags, dir: &Path) -> anyhow::Result<()> {
+async fn serve(flags: &DevFlags, dir: &Path) -> anyhow::Result<ExitCode> {
     check_masters(flags.masters, dir)?;
     let addresses = (0..flags.masters).map(|index| address(flags, index * 100));
     let addresses = addresses.collect::<anyhow::Result<Vec<_>>>()?;
@@ -79,15 +83,27 @@ async fn serve(flags: &DevFlags, dir: &Path) -> anyhow::Result<()> {
         }
         start_all(agents, &mut members)?;
         wait_until_up(&list, agents.len(), &mut members).await?;
-        describe(&list, &members, dir, certificates);
-        watch(&mut members).await;
-        Ok(())
+        if !flags.test.chaos {
+            describe(&list, &members, dir, certificates);
+            watch(&mut members).await;
+        }
+        anyhow::Ok(())
     };
-    let result = tokio::select! {
-        result = up => result,
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
-        () = hangup => Ok(()),
+    let started = tokio::select! {
+        result = up => Some(result),
+        _ = interrupt.recv() => None,
+        _ = terminate.recv() => None,
+        () = hangup => None,
+    };
+    let result = match started {
+        // A drill handles the signals itself, because it still has to report.
+        Some(Ok(())) => {
+            let masters = &mut members[..masters.len()];
+            Box::pin(chaos::run(&flags.test, &list, masters, certificates)).await
+        }
+        Some(Err(error)) => Err(error),
+        None if flags.test.chaos => Err(anyhow::anyhow!("interrupted before the first fault")),
+        None => Ok(ExitCode::SUCCESS),
     };
     stop(&mut members).await;
     result

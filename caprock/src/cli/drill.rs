@@ -1,0 +1,73 @@
+//! The flags of `caprock cluster drill` and `caprock dev --chaos`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+
+use super::{QueryFlags, duration};
+use crate::output::Format;
+
+const MAX_GAP: &str = "10secs";
+
+#[derive(Debug, Args)]
+pub struct DrillFlags {
+    /// Shell command that breaks the master in $MASTER_HOST, $MASTER_ADDRESS and $MASTER_ID
+    #[arg(long = "break", value_name = "COMMAND", requires = "repair")]
+    pub fail: Option<String>,
+    /// Shell command that repairs that master; it also runs after a violation or Ctrl-C
+    #[arg(long, value_name = "COMMAND", requires = "fail")]
+    pub repair: Option<String>,
+    /// Cause no faults, and judge the failovers that happen within this time or until Ctrl-C
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    #[arg(conflicts_with_all = ["fail", "repair", "rounds", "deadline"])]
+    pub observe: Option<Duration>,
+    /// Number of faults [default: one for each master]
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    pub rounds: Option<u16>,
+    /// Fail if a probe has no success, or a framework is disconnected, for longer than this
+    #[arg(long, value_name = "DURATION", default_value = MAX_GAP, value_parser = duration)]
+    pub max_gap: Duration,
+    /// Maximum time for each command, for its effect, and for the return to full health
+    #[arg(long, value_name = "DURATION", default_value = "5mins", value_parser = duration)]
+    pub deadline: Duration,
+    /// User that runs the probes' jobs [default: the team's first user, or you]
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// Write the report with its timeline to this HTML file
+    #[arg(long, value_name = "FILE")]
+    pub html: Option<PathBuf>,
+    /// Start without asking for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+    #[command(flatten)]
+    pub query: QueryFlags,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Testing a framework")]
+pub struct ChaosFlags {
+    /// Kill, freeze and restart the masters once a framework has subscribed, and judge how it copes
+    #[arg(long)]
+    pub chaos: bool,
+    /// Seed for the order of the faults and the pauses between them [default: random]
+    #[arg(long, requires = "chaos")]
+    pub seed: Option<u64>,
+    /// Number of faults, after which the command is stopped [default: until it exits, or Ctrl-C]
+    #[arg(long, requires = "chaos", value_parser = value_parser!(u16).range(1..))]
+    pub rounds: Option<u16>,
+    /// Fail if a probe has no success, or a framework is disconnected, for longer than this
+    #[arg(long, value_name = "DURATION", default_value = MAX_GAP, value_parser = duration)]
+    #[arg(requires = "chaos")]
+    pub max_gap: Duration,
+    /// Write the report with its timeline to this HTML file
+    #[arg(long, value_name = "FILE", requires = "chaos")]
+    pub html: Option<PathBuf>,
+    /// Format of the report
+    #[arg(short, long, value_enum, default_value_t, requires = "chaos")]
+    pub output: Format,
+    /// Command that runs the framework; it finds the masters in $CAPROCK_MASTERS
+    #[arg(last = true, requires = "chaos")]
+    pub command: Vec<OsString>,
+}
