@@ -1,8 +1,8 @@
-"""Runs the programs of the manual's Python pages as written, except for addresses and users."""
+"""Runs the programs of the manual's Python pages as written, except for addresses and sizes."""
 
 from __future__ import annotations
 
-import getpass
+import os
 import re
 import subprocess
 import sys
@@ -10,8 +10,6 @@ import threading
 from pathlib import Path
 
 from cluster import Cluster
-
-from caprock import Operator
 
 DOCS = Path(__file__).parents[2] / "docs"
 MANUAL = "".join((DOCS / part / "python.md").read_text() for part in ("guides", "mesos"))
@@ -41,14 +39,22 @@ def test_command_example_runs(cluster: Cluster) -> None:
     assert re.fullmatch(r"Task finished: [0-9a-f-]{36} TASK_FINISHED\n", line)
 
 
-def test_scheduler_example_runs(cluster: Cluster) -> None:
-    addresses = "10.0.0.1:5050,10.0.0.2:5050,10.0.0.3:5050"
-    replacements = {addresses: cluster.masters[0], "alice": getpass.getuser()}
-    subprocess.run(program("from caprock", **replacements), check=True, timeout=30)
-    with Operator(cluster.masters) as operator:
-        answer = operator.get("GET_TASKS")["get_tasks"]
-    states = {task["task_id"]["value"]: task["state"] for task in answer["completed_tasks"]}
-    assert states["hello-1"] == "TASK_FINISHED"
+def scheduler_example(replacements: dict[str, str]) -> list[str]:
+    return program("import getpass", **replacements)
+
+
+def test_scheduler_example_finishes_or_gives_up(cluster: Cluster) -> None:
+    for command, status, states in [("true", 0, ["FINISHED"] * 2), ("false", 1, ["FAILED"] * 3)]:
+        ended = subprocess.run(
+            scheduler_example({"range(20)": "range(2)", "sleep 2": command}),
+            env={**os.environ, "CAPROCK_MASTERS": cluster.masters[0]},
+            stdout=subprocess.PIPE,
+            text=True,
+            timeout=60,
+            check=False,
+        )
+        assert ended.returncode == status
+        assert re.findall(r"TASK_(FINISHED|FAILED)", ended.stdout) == states
 
 
 def test_jobs(cluster: Cluster) -> None:
