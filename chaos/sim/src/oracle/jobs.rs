@@ -24,7 +24,7 @@ use caprock_job_runner::Refusal;
 use caprock_jobs::view::{Detail, RolloutState, RunState, State};
 use caprock_jobs::{Index, JobId, Spec};
 use caprock_leader::JobCall;
-use caprock_model::{FrameworkId, Resources, Scalar, marks};
+use caprock_model::{FrameworkId, Resources, Scalar};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::Call;
 
@@ -339,7 +339,6 @@ impl World {
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
         // A deposed leader cannot commit a kill, and its runner no longer receives updates.
         if !self.is_in_office(member) {
-            marks::reach_if("deposed_job_runner_kills_a_task", call.kill.is_some());
             return;
         }
         let state = &self.members[member];

@@ -56,6 +56,29 @@ fn kill_is_legal_only_if_it_was_decided_while_the_replacement_ran() {
 }
 
 #[test]
+fn kill_without_a_replacement_is_legal_only_from_a_deposed_leader() {
+    let mut world = World::calm(submit(0, service("serve 0")));
+    world.run_until(world.now + 60_000);
+    let leader = world.quorum.leader.unwrap();
+    let mut kill = Kill::default();
+    kill.task_id.value = "web.1.0.1".to_owned();
+    let call = Call {
+        kill: Some(kill),
+        ..Call::default()
+    };
+    let term = world.quorum.term;
+    let mut judge_in = |term| {
+        world.quorum.term = term;
+        world.observe_job_call(leader, &call);
+        world.violation.take().map(|violation| violation.text)
+    };
+    assert_eq!(judge_in(term + 1), None);
+
+    let violation = "web.1.0.1 is killed before its replacement runs";
+    assert_eq!(judge_in(term).as_deref(), Some(violation));
+}
+
+#[test]
 fn rank_may_start_after_the_end_of_its_gang_only_in_the_same_attempt() {
     let mut world = World::calm(submit(
         0,
