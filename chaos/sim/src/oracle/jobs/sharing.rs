@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_job_runner::Jobs;
 use caprock_jobs::changes::{Change, JobChange};
-use caprock_jobs::view::{Detail, RunState, State};
+use caprock_jobs::view::{Detail, RolloutState, RunState, State};
 use caprock_jobs::{JobId, Order, Spec};
 use caprock_leader::JobCall;
 use caprock_model::{Millis, marks};
@@ -117,7 +117,9 @@ impl World {
                 || (is_owner(&waiting.spec) && !is_owner(victim))
                 || (self.oracles.jobs.borrowers.contains(&victim.name) && is_final);
             // The room of a successor is freed while its predecessor still runs.
-            let needs_room = waiting.summary.tasks.waiting > 0 || waiting.spec.service.is_some();
+            let rollout = waiting.rollout.as_ref();
+            let is_replacing = rollout.is_some_and(|it| it.state != RolloutState::Complete);
+            let needs_room = waiting.summary.tasks.waiting > 0 || is_replacing;
             let flaw = if !victim.preemptible {
                 "without consent"
             } else if !has_precedence {
