@@ -63,7 +63,8 @@ impl<'a> Outlooks<'a> {
         }
     }
 
-    pub fn of(&self, id: JobId) -> Option<Outlook> {
+    /// Returns only what the order of the queue says about a job.
+    pub fn without_forecast(&self, id: JobId) -> Option<Outlook> {
         let (jobs, now) = (self.jobs, self.jobs.clock.now());
         let (_, index) = jobs.queue.ready.range(runs_of(id)).next()?;
         let job: &'a Job = &jobs.jobs[&id];
@@ -72,15 +73,19 @@ impl<'a> Outlooks<'a> {
         let keys = keys.get_or_insert_with(|| round::Keys::new(jobs, now));
         let order = orders.entry(role).or_insert_with(|| keys.order_of(role));
         let own = keys.of(job, *index).of_job();
-        let position = 1 + order.partition_point(|key| *key < own);
-        let mut outlook = Outlook {
-            position,
+        Some(Outlook {
+            position: 1 + order.partition_point(|key| *key < own),
             expected_start: None,
             is_first: false,
-            obstacle: None,
-        };
+            obstacle: self.first_booked(order, own).map(Obstacle::Ahead),
+        })
+    }
+
+    pub fn of(&self, id: JobId) -> Option<Outlook> {
+        let (jobs, now) = (self.jobs, self.jobs.clock.now());
+        let mut outlook = self.without_forecast(id)?;
         let mut forecast = self.forecast.borrow_mut();
-        if position <= round::PLAN_DEPTH && jobs.queue.is_open() {
+        if outlook.position <= round::PLAN_DEPTH && jobs.queue.is_open() {
             // The first forecast ends at its job, because most requests are about one job.
             match &*forecast {
                 None => *forecast = Some(round::forecast(jobs, now, Some(id))),
@@ -90,17 +95,13 @@ impl<'a> Outlooks<'a> {
                 Some(_) => {}
             }
         }
-        match forecast
-            .as_ref()
-            .and_then(|it| Some((it, it.starts.get(&id)?)))
+        if let Some(forecast) = &*forecast
+            && let Some((start, obstacle)) = forecast.starts.get(&id)
         {
-            Some((forecast, (start, obstacle))) => {
-                (outlook.expected_start, outlook.obstacle) = (*start, obstacle.clone());
-                // Behind runs that wait for a limit, rounds may have put another job first.
-                let senior = jobs.queue.backfill_memory.senior();
-                outlook.is_first = forecast.senior == Some(id) && senior.is_none_or(|it| it == id);
-            }
-            None => outlook.obstacle = self.first_booked(order, own).map(Obstacle::Ahead),
+            (outlook.expected_start, outlook.obstacle) = (*start, obstacle.clone());
+            // Behind runs that wait for a limit, rounds may have put another job first.
+            let senior = jobs.queue.backfill_memory.senior();
+            outlook.is_first = forecast.senior == Some(id) && senior.is_none_or(|it| it == id);
         }
         Some(outlook)
     }

@@ -1,6 +1,7 @@
 //! Tests the copies from which readers list and explain jobs.
 
 use caprock_access::{Common, Rights};
+use caprock_jobs::spec::Span;
 use caprock_jobs::view::{Filter, State, Summary};
 use caprock_jobs::{Index, JobId};
 use caprock_model::DurationMs;
@@ -72,6 +73,25 @@ fn only_the_outlooks_of_a_long_queue_lag() {
         let later = world.now + DurationMs::from_secs(5);
         let third = View::new(later, world.jobs.clone(), Some(&second));
         assert_eq!(status(&third, ids[1]).position, Some(1));
+    }
+}
+
+#[test]
+fn new_job_in_a_long_queue_waits_for_the_next_shared_forecast() {
+    let mut world = World::new(&[1]);
+    let mut work = spec("work", "ok 100");
+    work.time_limit = Some(Span::secs(3_600));
+    let ids = world.submit_all(vec![work; EXACT_JOBS_MAX + 1]).unwrap();
+    world.run(2);
+    let first = View::new(world.now, world.jobs.clone(), None);
+    assert!(status(&first, ids[1]).expected_start.is_some());
+
+    let new = world.submit("new", "ok 1", |it| it.priority = 5);
+    for (seconds, is_forecast) in [(0, false), (5, true)] {
+        let now = world.now + DurationMs::from_secs(seconds);
+        let shown = status(&View::new(now, world.jobs.clone(), Some(&first)), new);
+        assert_eq!(shown.position, Some(1));
+        assert_eq!(shown.expected_start.is_some(), is_forecast);
     }
 }
 

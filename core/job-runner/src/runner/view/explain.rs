@@ -78,9 +78,12 @@ impl<'a> Explainer<'a> {
         if self.jobs.mode.is_copy {
             return None;
         }
-        let shared = self.jobs.shared_outlooks.as_ref();
-        let shared = shared.and_then(|it| it.of(self.jobs, job.id));
-        shared.or_else(|| self.outlooks.of(job.id))
+        let Some(shared) = &self.jobs.shared_outlooks else {
+            return self.outlooks.of(job.id);
+        };
+        // A forecast for a newer job would cost each of its readers as much as the shared one.
+        let shared = shared.of(self.jobs, job.id);
+        shared.or_else(|| self.outlooks.without_forecast(job.id))
     }
 
     pub fn may_name_job(&self, id: JobId) -> bool {
@@ -210,11 +213,11 @@ impl<'a> Explainer<'a> {
             Some(host) if host.accepts_tasks() => self.describe(job, self.examine(need)),
             Some(host) if host.silent_since.is_none() => why_unavailable(host),
             None => format!(
-                "that agent was removed; if it has joined again and 'caprock volume list' \
-                 shows the volumes as unclaimed, 'caprock volume adopt' restores them; if the \
-                 data is lost, 'caprock job detach {} {index}' starts the instance elsewhere \
-                 with empty volumes",
-                spec.name
+                "that agent was removed; after maintenance, 'caprock maintenance finish {}' lets \
+                 it return; if it has joined again and 'caprock volume list' shows the volumes as \
+                 unclaimed, 'caprock volume adopt' restores them; if the data is lost, 'caprock \
+                 job detach {} {index}' starts the instance elsewhere with empty volumes",
+                binding.hostname, spec.name
             ),
             Some(_) => format!(
                 "the instance starts when that agent returns; if its data is lost, 'caprock \
