@@ -70,11 +70,13 @@ impl Snapshot {
 
     /// Returns the state behind that word.
     pub fn state_of(&self, agent: &Agent) -> AgentState {
+        let is_down = (self.registry.maintenance()).forbids(&agent.info.hostname, &agent.address);
         match agent.drain {
             _ if !agent.is_reachable() => AgentState::Unreachable,
             Some(drain) if drain.finished => AgentState::Drained,
             _ if !self.is_attached(agent) || self.is_silent(agent) => AgentState::Disconnected,
             Some(_) => AgentState::Draining,
+            None if is_down => AgentState::Draining,
             None if agent.deactivated => AgentState::Deactivated,
             None if !self.view.conditions(&agent.id).is_empty() => AgentState::Unhealthy,
             None => AgentState::Active,
