@@ -24,6 +24,7 @@ mod pace;
 pub(super) mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use caprock_allocator::Booked;
 use caprock_jobs::record::Key;
@@ -53,8 +54,8 @@ pub(crate) struct Queue {
     pub ready: BTreeSet<(JobId, Index)>,
     /// The runs that wait for the end of a backoff.
     pub delayed: BTreeSet<(Millis, JobId, Index)>,
-    /// The batch jobs with runs in `ready`, by the role that they name.
-    pub(crate) batch: BTreeMap<Option<String>, BatchJobs>,
+    /// The batch jobs with runs in `ready`, by the role that they name. A view shares them.
+    pub(crate) batch: BTreeMap<Option<String>, Arc<BatchJobs>>,
     pub(crate) estimates: Estimates,
     pub(crate) backfill_memory: BackfillMemory,
     /// Whether the runner is subscribed and knows its tasks.
@@ -155,7 +156,7 @@ impl Queue {
         if job.is_service() {
             return;
         }
-        let batch = self.batch.entry(job.spec.role.clone()).or_default();
+        let batch = Arc::make_mut(self.batch.entry(job.spec.role.clone()).or_default());
         if is_first {
             batch.insert(job, self.estimates.measured(job).is_some());
         }
@@ -177,7 +178,7 @@ impl Queue {
         self.is_due = true;
         let job = &jobs[&id];
         if let Some(batch) = self.batch.get_mut(&job.spec.role) {
-            batch.remove(job);
+            Arc::make_mut(batch).remove(job);
             if batch.classes.iter().len() == 0 {
                 self.batch.remove(&job.spec.role);
             }
@@ -222,7 +223,7 @@ impl Queue {
     fn regroup(&mut self, jobs: &JobTable, name: &str, is_measured: bool) {
         for batch in self.batch.values_mut() {
             for (id, is_shared) in batch.classes.with_name(name) {
-                let job = &jobs[&id];
+                let (job, batch) = (&jobs[&id], Arc::make_mut(batch));
                 batch.lanes.insert(job, is_measured);
                 if is_shared {
                     batch.classes.insert(job, Class::of(job, is_measured));
@@ -282,6 +283,7 @@ impl Queue {
         unnamed
             .into_iter()
             .chain(self.batch.get(&Some(role.to_owned())))
+            .map(Arc::as_ref)
     }
 
     /// Returns amounts that every ready run needs.
@@ -290,7 +292,7 @@ impl Queue {
         services: impl Iterator<Item = &'a Job>,
     ) -> Quantities {
         let services = services.flat_map(Job::specs);
-        let batch = self.batch.values().map(BatchJobs::smallest);
+        let batch = self.batch.values().map(|it| it.smallest());
         let all = batch.chain(services.map(|spec| task::demand(spec)));
         all.reduce(|one, other| one.least(&other))
             .unwrap_or_default()

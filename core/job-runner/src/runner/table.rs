@@ -6,12 +6,13 @@
 //!
 //! A clone shares the jobs with the original until they change, which keeps a reader's copy cheap.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::collections::{BTreeMap, btree_map};
 use std::ops::{self, Deref, RangeBounds};
 use std::sync::Arc;
 
 use caprock_jobs::{Index, JobId};
 use caprock_model::job_task::JobTaskId;
+use rpds::RedBlackTreeSetSync;
 
 use crate::job::{Job, Run};
 use crate::task::Place;
@@ -21,9 +22,10 @@ type Values<'a> = std::iter::Map<btree_map::Values<'a, JobId, Arc<Job>>, fn(&Arc
 #[derive(Clone, Debug, Default)]
 pub(crate) struct JobTable {
     all: BTreeMap<JobId, Arc<Job>>,
-    names: BTreeMap<String, BTreeSet<JobId>>,
+    /// Pairs of the qualified name of a job and the job.
+    names: RedBlackTreeSetSync<(String, JobId)>,
     /// Pairs of the idempotency key of a job's last submission and the job.
-    keys: BTreeSet<(String, JobId)>,
+    keys: RedBlackTreeSetSync<(String, JobId)>,
     /// The last service or schedule of each name.
     updatable: BTreeMap<String, JobId>,
     /// The tasks of lost services whose name another service has taken, each with that service.
@@ -33,8 +35,8 @@ pub(crate) struct JobTable {
 impl JobTable {
     pub fn insert(&mut self, job: Job) {
         let (id, name) = (job.id, job.spec.qualified_name());
-        self.keys.insert((job.key.clone(), id));
-        self.names.entry(name.clone()).or_default().insert(id);
+        self.keys.insert_mut((job.key.clone(), id));
+        self.names.insert_mut((name.clone(), id));
         if job.is_updatable() {
             self.updatable.insert(name, id);
         }
@@ -47,17 +49,12 @@ impl JobTable {
         let Some(job) = self.all.remove(&id) else {
             missing_job(id)
         };
-        self.keys.remove(&(job.key.clone(), id));
+        self.keys.remove_mut(&(job.key.clone(), id));
         let name = job.spec.qualified_name();
         if self.updatable.get(&name) == Some(&id) {
             self.updatable.remove(&name);
         }
-        if let Some(ids) = self.names.get_mut(&name)
-            && ids.remove(&id)
-            && ids.is_empty()
-        {
-            self.names.remove(&name);
-        }
+        self.names.remove_mut(&(name, id));
         Arc::unwrap_or_clone(job)
     }
 
@@ -87,8 +84,8 @@ impl JobTable {
     /// Replaces the idempotency key of a job that is submitted again.
     pub fn set_key(&mut self, id: JobId, key: String) {
         let earlier = std::mem::replace(&mut self[&id].key, key.clone());
-        self.keys.remove(&(earlier, id));
-        self.keys.insert((key, id));
+        self.keys.remove_mut(&(earlier, id));
+        self.keys.insert_mut((key, id));
     }
 
     /// Returns the jobs whose last submission had this idempotency key.
@@ -99,8 +96,8 @@ impl JobTable {
 
     /// Returns the jobs with a qualified name, oldest first.
     pub fn named<'a>(&'a self, name: &str) -> impl DoubleEndedIterator<Item = &'a Job> + use<'a> {
-        let ids = self.names.get(name).into_iter().flatten();
-        ids.map(|id| &self[id])
+        let range = (name.to_owned(), JobId::MIN)..=(name.to_owned(), JobId::MAX);
+        self.names.range(range).map(|(_, id)| &self[id])
     }
 
     /// Returns the service or schedule that a submission with this qualified name updates.

@@ -4,6 +4,7 @@
 //! no later one does. A round therefore skips the rest of the class, however long the queue is.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use caprock_jobs::JobId;
 use caprock_jobs::spec::Spec;
@@ -71,19 +72,18 @@ fn name(job: &Job) -> String {
 /// The ready batch jobs by class.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Classes {
-    members: BTreeMap<Class, BTreeSet<JobId>>,
+    members: BTreeMap<Arc<Class>, BTreeSet<JobId>>,
     /// The class of each job, by the name of its estimate and its ID.
-    by_job: BTreeMap<(String, JobId), Class>,
+    by_job: BTreeMap<(String, JobId), Arc<Class>>,
 }
 
 impl Classes {
     /// Adds a job, or moves it to another class.
     pub fn insert(&mut self, job: &Job, class: Class) {
         self.remove(job);
-        self.members
-            .entry(class.clone())
-            .or_default()
-            .insert(job.id);
+        let members = self.members.entry(Arc::new(class));
+        let class = Arc::clone(members.key());
+        members.or_default().insert(job.id);
         self.by_job.insert((name(job), job.id), class);
     }
 
@@ -106,7 +106,7 @@ impl Classes {
     pub fn equals_of(&self, job: &Job) -> Option<&BTreeSet<JobId>> {
         let class = self.by_job.get(&(name(job), job.id));
         self.members
-            .get(class.filter(|it| matches!(it, Class::Shared { .. }))?)
+            .get(class.filter(|it| matches!(***it, Class::Shared { .. }))?)
     }
 
     /// Returns the jobs with this name, and whether each shares its class.
