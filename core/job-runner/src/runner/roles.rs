@@ -168,7 +168,10 @@ impl Jobs {
 
 fn named_roles(jobs: &JobTable) -> BTreeSet<String> {
     let specs = jobs.unfinished().flat_map(Job::specs);
-    specs.filter_map(|spec| spec.role.clone()).collect()
+    // Collecting them would sort the roles of all jobs.
+    let mut roles = BTreeSet::new();
+    roles.extend(specs.filter_map(|spec| spec.role.as_ref()));
+    roles.into_iter().cloned().collect()
 }
 
 fn is_assigned(teams: &Teams, role: &str) -> bool {

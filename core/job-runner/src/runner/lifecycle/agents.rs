@@ -84,13 +84,27 @@ impl Jobs {
             .collect();
         for id in ids {
             for index in self.jobs.indexes(id) {
-                self.review_run(now, id, index);
+                // Writing to a job copies it, if a view shares it.
+                if !(self.jobs[(id, index)].tasks()).all(|it| self.is_undisturbed(it)) {
+                    self.review_run(now, id, index);
+                }
             }
             self.review_uncounted_failure(now, id);
             self.review_time_limits(now, id);
-            self.wake_service(id);
+            if self.jobs[&id].is_service() {
+                self.wake_service(id);
+            }
             self.settle(now, id);
         }
+    }
+
+    /// Returns whether the agent of a task is in contact and not draining, as at the last review.
+    fn is_undisturbed(&self, task: &Live) -> bool {
+        let host = self.hosts.get(&task.agent.id);
+        host.is_some_and(|it| it.silent_since.is_none() && !it.is_draining())
+            && !self.services.withdrawn().contains(task.agent.id.as_str())
+            && task.lost_since().is_none()
+            && !(task.is_withdrawn || task.draining || task.overdue)
     }
 
     fn review_run(&mut self, now: Millis, id: JobId, index: Index) {

@@ -171,13 +171,13 @@ impl Jobs {
     }
 
     /// Stops the gangs of which only some tasks were launched.
-    pub(crate) fn stop_partial_gangs(&mut self, now: Millis) {
+    pub(crate) fn stop_partial_gangs(&mut self, now: Millis, ids: &[JobId]) {
         let is_missing = |run: &Run| run.live.is_none() && run.outcome.is_none();
         let has_started = |run: &Run| match &run.live {
             Some(live) => run.eviction_of(live).is_none(),
             None => run.outcome == Some(Outcome::Succeeded),
         };
-        let partial = self.jobs.values().filter(|job| {
+        let partial = ids.iter().map(|id| &self.jobs[id]).filter(|job| {
             job.spec.gang && job.runs.iter().any(is_missing) && job.runs.iter().any(has_started)
         });
         let partial = partial.filter(|job| job.uncounted_failure().is_none());

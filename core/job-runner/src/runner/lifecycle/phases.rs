@@ -59,7 +59,7 @@ impl Job {
 impl Jobs {
     /// Finishes a job if all of its runs have an outcome.
     pub(crate) fn settle(&mut self, now: Millis, id: JobId) {
-        let job = &mut self.jobs[&id];
+        let job = &self.jobs[&id];
         if job.phase.is_finished() || job.phase == Phase::Blocked || job.is_updatable() {
             return;
         }
@@ -68,6 +68,7 @@ impl Jobs {
         if job.runs.iter().rev().any(is_open) {
             return;
         }
+        let job = &mut self.jobs[&id];
         let first = |outcome| {
             let mut runs = Index::all().zip(&job.runs);
             let (index, run) = runs.find(|(_, run)| run.outcome == Some(outcome))?;

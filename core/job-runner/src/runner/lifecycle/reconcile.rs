@@ -14,7 +14,7 @@ use caprock_proto::mesos::v1::{TaskInfo, TaskState};
 
 use super::end::End;
 use crate::faults::{self, Fault};
-use crate::job::{Killed, Live, Phase};
+use crate::job::{Job, Killed, Live, Phase};
 use crate::runner::outbox::Outbox;
 use crate::runner::recovery::prepared_tasks::Prepared;
 use crate::runner::{Changed, JobTable, Jobs};
@@ -78,6 +78,17 @@ fn sidecar_resources<'a>(
         }
     }
     by_main
+}
+
+/// Returns whether a lost call or a failover may have interrupted the stop of a job's tasks.
+fn may_have_to_stop(job: &Job) -> bool {
+    job.phase == Phase::Cancelling
+        || (job.runs.len() > 1 && job.spec.gang)
+        || job
+            .runs
+            .iter()
+            .any(|run| run.is_cancelled && run.outcome.is_none())
+        || job.live().any(|task| task.killed.is_some())
 }
 
 impl Outbox {
@@ -223,10 +234,12 @@ impl Jobs {
         for (place, task) in terminal.into_values() {
             self.record_missed_end(now, &place, &task);
         }
-        self.repeat_kills(now);
-        self.repeat_task_cancellations(now);
+        let stopping = self.jobs.values().filter(|job| may_have_to_stop(job));
+        let stopping = Vec::from_iter(stopping.map(|job| job.id));
+        self.repeat_kills(now, &stopping);
+        self.repeat_task_cancellations(now, &stopping);
         self.resume_evictions(now);
-        self.stop_partial_gangs(now);
+        self.stop_partial_gangs(now, &stopping);
         let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
         self.queue.wake_if(has_changed);
         self.review_agents(now);
@@ -322,8 +335,8 @@ impl Jobs {
     }
 
     /// Repeats the kills that have had no effect yet, because the calls may have been lost.
-    fn repeat_kills(&mut self, now: Millis) {
-        let replaced = self.jobs.values().flat_map(|job| job.live());
+    fn repeat_kills(&mut self, now: Millis, ids: &[JobId]) {
+        let replaced = ids.iter().flat_map(|id| self.jobs[id].live());
         let replaced = replaced.filter(|live| live.killed == Some(Killed::Replaced));
         let tasks: Vec<(String, String)> = replaced
             .map(|live| (live.task.clone(), live.agent.id.clone()))
@@ -331,7 +344,7 @@ impl Jobs {
         for (task, agent) in tasks {
             self.outbox.kill(&task, &agent);
         }
-        let cancelling = self.jobs.values();
+        let cancelling = ids.iter().map(|id| &self.jobs[id]);
         let cancelling = cancelling.filter(|job| job.phase == Phase::Cancelling);
         let ids: Vec<JobId> = cancelling.map(|job| job.id).collect();
         for id in ids {

@@ -81,9 +81,10 @@ impl Jobs {
     }
 
     /// Continues the cancellations of single tasks, whose kills may have been lost.
-    pub(crate) fn repeat_task_cancellations(&mut self, now: Millis) {
+    pub(crate) fn repeat_task_cancellations(&mut self, now: Millis, ids: &[JobId]) {
         let mut open = Vec::new();
-        for job in self.jobs.values().filter(|job| job.phase == Phase::Active) {
+        let jobs = ids.iter().map(|id| &self.jobs[id]);
+        for job in jobs.filter(|job| job.phase == Phase::Active) {
             let runs = Index::all().zip(&job.runs);
             let runs = runs.filter(|(_, run)| run.is_cancelled && run.outcome.is_none());
             open.extend(runs.map(|(index, _)| (job.id, index)));
