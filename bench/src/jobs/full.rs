@@ -16,8 +16,8 @@ use crate::{Fault, Options};
 /// Half of the consoles show the overview, and the others the jobs.
 const PAGES: [&[&str]; 2] = [&["/console/overview", "/status"], &["/console/jobs"]];
 const CONSOLE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the leader's CPU time is sampled.
-const IDLE_SPAN: Duration = Duration::from_secs(10);
+/// How long the leader's CPU time is sampled. One periodic digest would dominate a short span.
+const IDLE_SPAN: Duration = Duration::from_secs(30);
 
 /// Returns the figures of each stage, with their ratios to those of the stage before.
 pub async fn measure(options: Options, flags: &ScaleFlags) -> Result<Figures> {
