@@ -139,7 +139,7 @@ impl<'a> Drill<'a> {
         match ended {
             Err(Halt::Failed(error)) => errors.push(format!("{error:#}")),
             Err(Halt::Interrupted) if self.rounds.is_some() => {
-                errors.push("interrupted".to_owned())
+                errors.push("interrupted".to_owned());
             }
             Ok(()) | Err(Halt::Interrupted)
                 if tests_a_framework && record.framework_failovers() == 0 =>

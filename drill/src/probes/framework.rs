@@ -82,7 +82,7 @@ impl Framework {
                  {refusal}"
             ),
         });
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Reads one stream to its end. Returns the message of an ERROR event, which is final.
