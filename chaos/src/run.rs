@@ -128,11 +128,15 @@ async fn progress(world: Arc<World>, started: Instant) {
         let rate = (calls - last) as f64 / PROGRESS.as_secs_f64();
         last = calls;
         let leader = world.leader().unwrap_or_else(|| "nobody".to_owned());
+        // An upgrade takes as long as its steps.
+        let total = match world.settings.upgrade_to {
+            Some(_) => String::new(),
+            None => format!(" of {}", world.settings.seconds),
+        };
         eprintln!(
-            "{:>5} s of {}: {} faults, {calls} calls ({rate:.0}/s), {ended} terminal tasks, \
+            "{:>5} s{total}: {} faults, {calls} calls ({rate:.0}/s), {ended} terminal tasks, \
              {open} open, {leader} leads",
             started.elapsed().as_secs(),
-            world.settings.seconds,
             world.faults(),
         );
     }
