@@ -102,6 +102,16 @@ fn ids(tasks: &[String]) -> Vec<u64> {
 }
 
 #[test]
+fn job_that_waited_alone_stays_first_when_another_role_arrives() {
+    let mut site = Site::new(&[FOUR]);
+    site.submit([job("a", (1, 2.0), 1)]);
+    site.submit([job("a", (1, 4.0), 1)]);
+    assert_eq!(site.hours_until(2), Some(1));
+    assert_eq!(site.submit([job("b", (1, 1.0), 48)]).len(), 0);
+    assert_eq!(site.hours_until(2), Some(1));
+}
+
+#[test]
 fn later_job_delays_no_task_of_an_earlier_one_within_or_beyond_the_plan() {
     for agents in [2, PLAN_DEPTH + 9] {
         let mut site = Site::new(&vec![FOUR; agents]);

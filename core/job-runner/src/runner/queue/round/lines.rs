@@ -319,7 +319,7 @@ impl<'a> Line<'a> {
             let weight = self.weight(round, job, index);
             if !round.concerns_frameworks(self.role, (job, index), weight) {
                 let has_frameworks = !round.jobs.hosts.supply.frameworks.is_empty();
-                let continues = self.seeks_first(round, job, index)
+                let continues = Self::seeks_first(round, job, index)
                     || (has_frameworks && weight == Weight::Follows);
                 return continues.then_some(Verdict::Waits);
             }
@@ -339,8 +339,8 @@ impl<'a> Line<'a> {
 
     /// Nominates a run as the first of the plan, without a booking. Returns whether a later run
     /// has to be tried.
-    fn seeks_first(&self, round: &mut Round<'a>, job: &'a Job, index: Index) -> bool {
-        if round.first.is_some() || !(round.has_rival_roles || self.senior.is_some()) {
+    fn seeks_first(round: &mut Round<'a>, job: &'a Job, index: Index) -> bool {
+        if round.first.is_some() {
             return false;
         }
         let need = Need::new(round.jobs, job, index);
