@@ -103,6 +103,8 @@ pub(crate) struct Common {
     pub removed_frameworks: u32,
     /// When a leader last wrote this record. See [`recovery::downtime`].
     pub led_at: Option<Millis>,
+    /// The job that a new leader keeps first among the roles.
+    pub senior: Option<JobId>,
 }
 
 /// The state of the job runner.

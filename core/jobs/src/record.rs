@@ -145,6 +145,9 @@ pub struct CommonRecord {
     /// Added in log revision 8.
     #[serde(skip_serializing_if = "is_default")]
     pub led_at: Option<i64>,
+    /// The waiting job that is first among the roles. Added in log revision 9.
+    #[serde(skip_serializing_if = "is_default")]
+    pub senior: Option<JobId>,
 }
 
 #[derive(Debug, Serialize, Deserialize, Default)]

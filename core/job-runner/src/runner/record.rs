@@ -27,6 +27,7 @@ impl Stored for Common {
             last_id: self.last_id,
             removed_frameworks: self.removed_frameworks,
             led_at: self.led_at.map(|at| at.0),
+            senior: self.senior,
         }
     }
 
@@ -42,6 +43,7 @@ impl Stored for Common {
             last_id: record.last_id,
             removed_frameworks: record.removed_frameworks,
             led_at: record.led_at.map(Millis),
+            senior: record.senior,
         }
     }
 }

@@ -175,7 +175,7 @@ impl Jobs {
         let may_miss = prepared.is_empty();
         // The last demand may not have reached the leader.
         self.queue.open();
-        self.hosts.are_known = true;
+        let is_first = !std::mem::replace(&mut self.hosts.are_known, true);
         self.outbox.kill_stray_sidecars(&tasks);
         self.prepare_adoption(now, &tasks);
         let sidecars = sidecar_resources(tasks.iter().filter(|task| !is_terminal(task.state)));
@@ -244,6 +244,9 @@ impl Jobs {
         self.queue.wake_if(has_changed);
         self.review_agents(now);
         self.resume_places();
+        if is_first && let Some(senior) = self.stored_senior() {
+            self.queue.backfill_memory.resume(now, senior);
+        }
     }
 
     fn adopt_prepared(&mut self, task: Prepared) {

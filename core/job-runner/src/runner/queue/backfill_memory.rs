@@ -2,12 +2,15 @@
 //!
 //! Each round derives the backfill plan from the queue and the tasks. This memory only keeps it
 //! steady: a booking that changed its agents or lost its turn in every round would never collect
-//! its room. Nothing here is stored, so a new leader plans afresh.
+//! its room. Only the senior job is stored, and a new leader derives the rest again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::{Index, JobId};
-use caprock_model::{AgentId, Millis, Role};
+use caprock_model::{AgentId, DurationMs, Millis, Role};
+
+/// How long a new leader keeps a job senior whose agents may not have attached yet.
+const ATTACH_GRACE: DurationMs = DurationMs::from_secs(15);
 
 /// The room that a waiting run has booked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +64,8 @@ pub(crate) struct BackfillMemory {
     /// The first job of the backfill plan. Its role stays first until it has started, whatever the
     /// shares do.
     senior: Option<JobId>,
+    /// Until when no round replaces the senior job of the previous leader.
+    inherited_until: Option<Millis>,
     outbid_since: BTreeMap<JobId, Millis>,
 }
 
@@ -73,6 +78,11 @@ impl BackfillMemory {
         self.senior
     }
 
+    /// Continues with the senior job of the previous leader.
+    pub fn resume(&mut self, now: Millis, senior: JobId) {
+        (self.senior, self.inherited_until) = (Some(senior), Some(now + ATTACH_GRACE));
+    }
+
     /// Returns since when a job has waited for resources that are offered to a framework.
     pub fn outbid_since(&self, id: JobId) -> Option<Millis> {
         self.outbid_since.get(&id).copied()
@@ -81,6 +91,7 @@ impl BackfillMemory {
     /// Forgets a run that has left the queue.
     pub fn forget(&mut self, id: JobId, index: Index) {
         self.memos.remove(&(id, index));
+        self.inherited_until.take_if(|_| self.senior == Some(id));
     }
 
     /// Applies the result of a round. One that was cut short has not seen the whole queue.
@@ -91,7 +102,7 @@ impl BackfillMemory {
         for id in update.outbid {
             self.outbid_since.entry(id).or_insert(now);
         }
-        if !is_cut {
+        if !is_cut && self.inherited_until.is_none_or(|until| until <= now) {
             self.senior = update.senior;
         }
         self.memos.extend(update.memos);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_allocator::Booked;
+use caprock_jobs::record::Key;
 use caprock_jobs::spec::prologue::slurm::node_name;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
@@ -70,6 +71,7 @@ impl Jobs {
         (self.queue.backfill_memory).adopt(now, decisions.backfill_update, decisions.is_cut);
         self.queue.pace.note_round(now, decisions.cost);
         let is_complete = self.launch_all(now, decisions.starts) && !decisions.is_cut;
+        self.store_senior();
         let mut booked = decisions.booked;
         if decisions.is_cut {
             self.evictions.claimants.extend(decisions.claimants);
@@ -83,6 +85,25 @@ impl Jobs {
         self.announce(booked, is_complete);
         for (run, eviction) in decisions.evictions {
             self.evict_with_gang(now, run, &eviction);
+        }
+    }
+
+    /// Returns the senior job in the log, if it still waits.
+    pub(crate) fn stored_senior(&self) -> Option<JobId> {
+        self.common.senior.filter(|id| self.queue.has_ready(*id))
+    }
+
+    /// Keeps the room that the senior job has collected through a failover. While one role waits
+    /// alone, that needs no write: a new leader finds the same job.
+    fn store_senior(&mut self) {
+        let senior = self.senior().filter(|id| self.queue.has_ready(*id));
+        let stored = self.stored_senior();
+        if senior != stored
+            && self.mode.supports(Feature::KeptRoom)
+            && (stored.is_some() || self.waiting_roles().len() > 1)
+        {
+            self.common.senior = senior;
+            self.changed.insert(Key::Common);
         }
     }
 

@@ -254,6 +254,21 @@ fn small_jobs_of_another_role_do_not_starve_a_gang() {
 }
 
 #[test]
+fn gang_keeps_its_room_from_another_role_through_a_failover() {
+    let mut world = World::new(&[4]);
+    let limit = Some(Span::secs(200));
+    world.submit("early", "ok 40", |it| it.time_limit = limit);
+    world.run(1);
+    world.submit("mpi", "ok 100", |it| (it.gang, it.count) = (true, 4));
+    world.run(1);
+    world.submit("long", "ok 900", |it| it.role = Some("other".to_owned()));
+    world.run(2);
+    world.elect();
+    world.run(45);
+    assert_eq!((world.starts("mpi"), world.starts("long")), (4, 0));
+}
+
+#[test]
 fn room_held_for_a_gang_is_used_by_work_that_does_not_delay_it() {
     let mut world = World::new(&[2, 2, 2]);
     let (order, backfill) = (Order::Fcfs, true);
