@@ -128,7 +128,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
             Some("idempotency-key") => argument,
             Some("index") if selects_tasks(&verb) => argument,
             // A variable that is meant for submissions must not select the jobs to cancel.
-            Some("submitter" | "state" | "user" | "name") if verb == "cancel" => argument,
+            Some(flag) if selects_jobs_to_cancel(&verb, flag) => argument,
             // The `explain` verbs that hide this flag also refuse it.
             Some("framework") if argument.is_hide_set() => argument,
             // For `dev`, `--masters` is a count and `--tls` is a switch. Their environment
@@ -207,6 +207,12 @@ fn may_be_empty(command: &clap::Command, inherited: &[&clap::Arg], flag: &str) -
     found.is_some_and(|argument| argument.get_action().takes_values())
         && !NEVER_EMPTY.contains(&flag.as_str())
         && !(flag == "index" && selects_tasks(command.get_name()))
+        && !selects_jobs_to_cancel(command.get_name(), &flag)
+}
+
+/// Without such a filter, a command would cancel more jobs than the user has meant.
+fn selects_jobs_to_cancel(verb: &str, flag: &str) -> bool {
+    verb == "cancel" && matches!(flag, "submitter" | "state" | "user" | "name")
 }
 
 /// Returns whether `--index` limits a change to some tasks. Without the flag, or with an inherited
@@ -368,6 +374,17 @@ mod tests {
     fn empty_flag_of_a_parent_command_is_dropped() {
         let line = ["caprock", "bench", "scale", "--output="].map(OsString::from);
         parse_with_file(line.into_iter()).unwrap();
+    }
+
+    #[test]
+    fn empty_filter_is_an_error_only_where_it_would_cancel_more_jobs() {
+        for empty in ["--submitter=", "--user=", "--name=", "--state="] {
+            let parses = |verb| {
+                let line = ["caprock", "job", verb, "--state=queued", empty];
+                parse_with_file(line.map(OsString::from).into_iter()).is_ok()
+            };
+            assert!(parses("list") && !parses("cancel"), "{empty}");
+        }
     }
 
     #[test]

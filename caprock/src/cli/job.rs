@@ -233,7 +233,7 @@ pub struct ListFilter {
     #[arg(value_parser = PossibleValuesParser::new(STATES))]
     pub states: Vec<String>,
     /// Select the jobs that run as this user; see also --submitter
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub user: Option<String>,
     /// Select all jobs with this name in your team, or with NAME@TEAM in another
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
