@@ -185,7 +185,12 @@ impl Rounds<'_, '_> {
     }
 
     async fn resumed(&self) -> Result<(), Halt> {
-        guarded(self.cx, until(|| self.cx.record.borrow().has_resumed())).await
+        let (cx, now_ms) = (self.cx, self.cx.now_ms());
+        let has_resumed = || {
+            let record = cx.record.borrow();
+            record.has_resumed() && !record.has_open_gap_from(now_ms)
+        };
+        guarded(cx, until(has_resumed)).await
     }
 
     fn begin(&self, fault: Fault, member: u64, begin_ms: u64) {

@@ -82,6 +82,17 @@ fn probe_that_ran_only_under_the_old_leader_is_unchecked() {
 }
 
 #[test]
+fn outage_without_an_election_stays_open_until_a_success() {
+    let mut record = after_a_failover(&Probe::ALL);
+    record.probe(Probe::Read).begin(500);
+    record.probe(Probe::Read).begin(700);
+    assert!(record.has_resumed() && record.has_open_gap_from(600));
+    record.probe(Probe::Read).succeed(800);
+    record.probe(Probe::Read).begin(900);
+    assert!(!record.has_open_gap_from(600));
+}
+
+#[test]
 fn drill_without_a_failover_is_not_clean() {
     assert_eq!(
         report(&Record::new(1, LIMIT_MS), 500).verdict,
