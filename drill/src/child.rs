@@ -21,10 +21,11 @@ impl Child {
     /// # Errors
     /// Fails if the program cannot be executed.
     pub fn start(command: &mut Command) -> Result<Self> {
-        command
-            .stdin(Stdio::null())
-            .stdout(std::io::stderr())
-            .process_group(0);
+        Self::spawn(command.stdout(std::io::stderr()))
+    }
+
+    pub(crate) fn spawn(command: &mut Command) -> Result<Self> {
+        command.stdin(Stdio::null()).process_group(0);
         let child = command.spawn().map(Self);
         child.with_context(|| format!("cannot run {}", command.get_program().display()))
     }

@@ -8,6 +8,7 @@ use caprock_local_cluster::{Process, Signal};
 use caprock_verdict::drill::schedule::{self, Fault, Step};
 
 use crate::Child;
+use crate::context::progress;
 use crate::quorum::Quorum;
 
 /// Where the faults of a drill come from.
@@ -106,7 +107,15 @@ async fn shell(script: &str, member: u64, address: &str, limit: Duration) -> Res
         .env("MASTER_ID", member.to_string())
         .env("MASTER_ADDRESS", address)
         .env("MASTER_HOST", host.trim_matches(['[', ']']));
-    let status = Child::start(&mut command)?.wait(limit).await;
+    // A repair that printed to a closed terminal or pipe would die before it has finished.
+    let log = tempfile::NamedTempFile::new()
+        .context("cannot create a file for its output; set TMPDIR")?;
+    command
+        .stdout(log.as_file().try_clone()?)
+        .stderr(log.as_file().try_clone()?);
+    let status = Child::spawn(&mut command)?.wait(limit).await;
+    let output = std::fs::read(log.path()).context("cannot read its output")?;
+    String::from_utf8_lossy(&output).lines().for_each(progress);
     let status = status.with_context(|| format!("the command exceeded --deadline {limit:?}"))?;
     ensure!(status.success(), "the command failed with {status}");
     Ok(())

@@ -1,6 +1,7 @@
 //! `caprock cluster drill`. The tests of the Python package cover `caprock dev --chaos`, because
 //! they have real schedulers.
 
+use std::fs::File;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -60,7 +61,7 @@ fn freezing(cluster: &Cluster) -> [String; 2] {
     let dir = cluster.dir.path().display();
     [
         format!("--break=kill -STOP {pid}"),
-        format!("--repair=kill -CONT {pid}; touch {dir}/repaired"),
+        format!("--repair=echo thawing && kill -CONT {pid}; touch {dir}/repaired"),
     ]
 }
 
@@ -197,6 +198,22 @@ async fn drill_repairs_and_cleans_up_after_ctrl_c_or_a_failed_command() -> Resul
         let frameworks = output(&["framework", "list", "--masters", &masters]).await?;
         assert!(!frameworks.contains("drill"), "{frameworks}");
     }
+    // Like a terminal that was closed, this device fails every write.
+    let mut command = Command::new(binary());
+    command.args([
+        "cluster",
+        "drill",
+        "-y",
+        "--timeout=30s",
+        "--masters",
+        &masters,
+    ]);
+    command
+        .args([PATIENT, &interrupt, &repair])
+        .stderr(File::create("/dev/full")?);
+    let ended = tokio::task::spawn_blocking(move || command.output()).await??;
+    assert_eq!(ended.status.code(), Some(3));
+    cluster.assert_members_agree().await;
     Ok(())
 }
 
