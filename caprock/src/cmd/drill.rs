@@ -1,5 +1,7 @@
 //! `caprock cluster drill`: tests a failover on a running cluster.
 
+use std::fs::File;
+use std::io;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
@@ -69,13 +71,19 @@ pub async fn conduct(
     html: Option<&Path>,
     format: Format,
 ) -> anyhow::Result<ExitCode> {
-    let write_page = |page: &str| {
+    let write_page = |write: &dyn Fn(&Path) -> io::Result<()>| {
         html.map_or(Ok(()), |path| {
-            std::fs::write(path, page).with_context(|| format!("cannot write {}", path.display()))
+            write(path).with_context(|| format!("cannot write {}", path.display()))
         })
     };
-    // A wrong path must fail before the first fault.
-    write_page("")?;
+    // A wrong path must fail before the first fault. An earlier report stays until there is another.
+    write_page(&|path| {
+        File::options()
+            .create(true)
+            .append(true)
+            .open(path)
+            .map(drop)
+    })?;
     let interrupts = Notify::new();
     let mut running = drill.run(command.map(Child::start).transpose()?, &interrupts);
     // A terminal that closes can send SIGHUP twice, which must not skip the repair.
@@ -89,7 +97,7 @@ pub async fn conduct(
         is_stopping = true;
         interrupts.notify_one();
     };
-    let written = write_page(&report.html());
+    let written = write_page(&|path| std::fs::write(path, report.html()));
     match format {
         Format::Json => output::print_one(&report),
         Format::Table => {

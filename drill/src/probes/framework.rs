@@ -143,7 +143,8 @@ impl Framework {
                     .and_then(|it| it.value().parse().ok());
             } else if info.name != NAME && !job_runner::describes(&info) {
                 let sighting = Sighting {
-                    name: info.name,
+                    // A line break would let the name forge a line of the report.
+                    name: info.name.replace('\n', "\\n"),
                     is_connected: framework.connected,
                     subscription: framework.reregistered_time.map_or(0, |it| it.nanoseconds),
                 };
