@@ -7,6 +7,7 @@
 //! A clone shares the jobs with the original until they change, which keeps a reader's copy cheap.
 
 use std::collections::{BTreeMap, btree_map};
+use std::fmt;
 use std::ops::{self, Deref, RangeBounds};
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use crate::task::Place;
 
 type Values<'a> = std::iter::Map<btree_map::Values<'a, JobId, Arc<Job>>, fn(&Arc<Job>) -> &Job>;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct JobTable {
     all: BTreeMap<JobId, Arc<Job>>,
     /// Pairs of the qualified name of a job and the job.
@@ -155,6 +156,19 @@ impl JobTable {
             .map_or(Some(Index(index)), |it| it.spec.run_of(index));
         let index = run.unwrap_or(Index::MAX);
         Some(Place { job, index, number })
+    }
+}
+
+/// Shows the sets without the shapes of their trees, so that equal tables look the same.
+impl fmt::Debug for JobTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("JobTable")
+            .field("all", &self.all)
+            .field("names", &Vec::from_iter(&self.names))
+            .field("keys", &Vec::from_iter(&self.keys))
+            .field("updatable", &self.updatable)
+            .field("inherited", &self.inherited)
+            .finish()
     }
 }
 
