@@ -76,7 +76,7 @@ pub async fn conduct(
             write(path).with_context(|| format!("cannot write {}", path.display()))
         })
     };
-    // A wrong path must fail before the first fault. An earlier report stays until there is another.
+    // A wrong path must fail before the first fault. An earlier report is not truncated yet.
     write_page(&|path| {
         File::options()
             .create(true)

@@ -168,7 +168,7 @@ impl Record {
             && self.frameworks.values().all(is_present)
     }
 
-    /// Returns whether a probe still waits that was waiting at this time. Its gap has no length yet.
+    /// Returns whether a probe has been waiting since this time. Its gap has no length yet.
     pub fn has_open_gap_from(&self, at_ms: u64) -> bool {
         let mut open = self.probes.iter().filter_map(|it| it.waiting_since_ms);
         open.any(|since_ms| since_ms <= at_ms)
