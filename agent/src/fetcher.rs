@@ -34,6 +34,9 @@ use error::Error;
 pub use error::FetchError;
 use source::Source;
 
+/// The maximum length of a file name on Linux, in bytes.
+const NAME_MAX: usize = 255;
+
 /// The work of one fetcher process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchSpec {
@@ -69,6 +72,20 @@ pub struct Item {
     /// Whether `output_file` is the `destination` of a job.
     #[serde(default)]
     pub has_destination: bool,
+    /// Whether the task belongs to a job. Frameworks expect the file names of Mesos.
+    #[serde(default)]
+    pub is_of_job: bool,
+}
+
+impl Item {
+    /// Returns the name without the URL's query, under which a job finds the file. The name with
+    /// the query remains, because existing jobs use it.
+    fn alias(&self) -> Option<&str> {
+        let uri = checksum::split(&self.uri).1;
+        let name = source::plain_name(uri).ok();
+        let differs = name != source::base_name(uri).ok();
+        name.filter(|_| differs && self.is_of_job && self.output_file.is_none())
+    }
 }
 
 impl From<&Uri> for Item {
@@ -77,6 +94,7 @@ impl From<&Uri> for Item {
         Self {
             uri: of_job.unwrap_or(&uri.value).trim().to_string(),
             has_destination: of_job.is_some(),
+            is_of_job: false,
             executable: uri.executable(),
             extract: uri.extract(),
             cache: uri.cache(),
@@ -87,15 +105,29 @@ impl From<&Uri> for Item {
 
 /// Fetches all items in order, and stops at the first failure.
 pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
+    let failed = |item: &Item, source| FetchError {
+        uri: source::without_password(checksum::split(&item.uri).1),
+        source,
+    };
     for item in &spec.items {
-        own_files::keep(&spec.own_files, || fetch_item(spec, item)).map_err(|source| {
-            FetchError {
-                uri: source::without_password(checksum::split(&item.uri).1),
-                source,
-            }
-        })?;
+        let fetched = own_files::keep(&spec.own_files, || fetch_item(spec, item));
+        fetched.map_err(|error| failed(item, error))?;
+    }
+    // The aliases come last, so that no other download is written through one.
+    for item in &spec.items {
+        link_alias(&spec.directory, item).map_err(|error| failed(item, error))?;
     }
     Ok(())
+}
+
+/// Gives a file its alias, unless another file has that name.
+fn link_alias(sandbox: &Path, item: &Item) -> Result<(), Error> {
+    let alias = item.alias().map(|name| sandbox.join(name));
+    let Some(alias) = alias.filter(|path| path.symlink_metadata().is_err()) else {
+        return Ok(());
+    };
+    let file = sandbox.join(output_name(item, checksum::split(&item.uri).1)?);
+    fs::hard_link(file, &alias).map_err(|error| Error::file("create", &alias, error))
 }
 
 fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
@@ -132,7 +164,7 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
             .map_err(|error| Error::file("chmod", &target, error))?;
     } else if item.extract
         && let Some(directory) = extract_into
-        && let Err(error) = archive::extract(&target, &directory)
+        && let Err(error) = archive::extract(&target, item.alias(), &directory)
     {
         // A truncated archive or a proxy's error page would otherwise fail every later task too.
         if let Some(directory) = cache {
@@ -147,7 +179,11 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
 fn output_name(item: &Item, uri: &str) -> Result<PathBuf, Error> {
     let name = match &item.output_file {
         Some(name) => name,
-        None => source::base_name(uri)?,
+        None => match source::base_name(uri) {
+            Ok(name) if name.len() <= NAME_MAX => name,
+            // The query of a signed URL can be too long for a file name, or end with a slash.
+            _ => source::plain_name(uri)?,
+        },
     };
     let path = PathBuf::from(name);
     let inside = path

@@ -2,6 +2,7 @@
 //! whether a file is extracted, and the content decides its format (src/launcher/fetcher.cpp
 //! `extract`).
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Component, Path, PathBuf};
@@ -23,16 +24,21 @@ const SUFFIXES: [&str; 11] = [
 ];
 const GZ: &str = ".gz";
 
-/// Extracts a file if its name marks it as an archive.
-pub fn extract(file: &Path, directory: &Path) -> Result<(), Error> {
-    let name = file.file_name().unwrap_or_default();
+fn suffix_of(name: &OsStr) -> Option<&'static str> {
     let bytes = name.as_encoded_bytes();
-    let fits = |suffix: &&&str| bytes.len() > suffix.len() && bytes.ends_with(suffix.as_bytes());
-    let Some(suffix) = SUFFIXES.iter().find(fits) else {
+    let fits = |suffix: &&str| bytes.len() > suffix.len() && bytes.ends_with(suffix.as_bytes());
+    SUFFIXES.into_iter().find(fits)
+}
+
+/// Extracts a file if its name or its alias marks it as an archive.
+pub fn extract(file: &Path, alias: Option<&str>, directory: &Path) -> Result<(), Error> {
+    let mut names = file.file_name().into_iter().chain(alias.map(OsStr::new));
+    let Some((name, suffix)) = names.find_map(|name| Some((name, suffix_of(name)?))) else {
         return Ok(());
     };
-    let unpacked = if *suffix == GZ {
-        gunzip(file, &directory.join(file.file_stem().unwrap_or(name)))
+    let unpacked = if suffix == GZ {
+        let stem = Path::new(name).file_stem().unwrap_or(name);
+        gunzip(file, &directory.join(stem))
     } else {
         unpack(file, directory)
     };

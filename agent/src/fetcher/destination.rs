@@ -20,11 +20,7 @@ pub(super) fn resolve(
     if !destination.ends_with('/') {
         return Ok((inside(sandbox, destination)?, None));
     }
-    // The query of a signed URL would hide the suffix of an archive.
-    let query = uri
-        .find(['?', '#'])
-        .filter(|_| uri.contains("://") && !uri.starts_with("file:"));
-    let name = source::base_name(query.map_or(uri, |at| &uri[..at]))?;
+    let name = source::plain_name(uri)?;
     let file = inside(sandbox, &format!("{destination}{name}"))?;
     Ok((file, Some(inside(sandbox, destination)?)))
 }

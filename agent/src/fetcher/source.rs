@@ -51,6 +51,15 @@ pub fn base_name(uri: &str) -> Result<&str, Error> {
     }
 }
 
+/// Returns the last path component without a URL's query, which would hide the suffix of an
+/// archive.
+pub fn plain_name(uri: &str) -> Result<&str, Error> {
+    let query = uri
+        .find(['?', '#'])
+        .filter(|_| uri.contains("://") && !uri.starts_with("file:"));
+    base_name(query.map_or(uri, |at| &uri[..at]))
+}
+
 /// Returns the URI without its user name and password.
 pub fn without_password(uri: &str) -> String {
     let named = uri.split_once("://").and_then(|(scheme, rest)| {

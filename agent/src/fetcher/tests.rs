@@ -20,6 +20,7 @@ fn item(uri: impl Into<String>) -> Item {
         output_file: None,
         cache: false,
         has_destination: false,
+        is_of_job: false,
     }
 }
 

@@ -45,6 +45,34 @@ fn http_url_is_downloaded() {
 }
 
 #[test]
+fn signed_url_is_stored_and_extracted_without_its_query() {
+    let long = "0".repeat(300);
+    for (query, is_of_job, expected) in [
+        (long.as_str(), true, "a a.gz"),
+        (long.as_str(), false, "a a.gz"),
+        ("sig=x/", true, "a a.gz"),
+        ("sig=x/y", true, "a a.gz y"),
+        ("sig=x", true, "a a.gz a.gz?sig=x"),
+        ("sig=x", false, "a.gz?sig=x"),
+    ] {
+        let (sandbox, _) = sandbox_and_source();
+        let (address, served) = serve(|stream| {
+            stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").unwrap();
+            let empty = flate2::write::GzEncoder::new(stream, flate2::Compression::fast());
+            empty.finish().unwrap();
+        });
+        let mut wanted = item(format!("http://{address}/a.gz?{query}"));
+        wanted.is_of_job = is_of_job;
+        fetch_into(sandbox.path(), &[wanted]).unwrap();
+        assert!(served.join().unwrap().contains(query));
+        let files = fs::read_dir(sandbox.path()).unwrap().map(Result::unwrap);
+        let mut names = Vec::from_iter(files.map(|it| it.file_name().into_string().unwrap()));
+        names.sort();
+        assert_eq!(names.join(" "), expected, "{query}");
+    }
+}
+
+#[test]
 fn archive_that_cannot_be_extracted_does_not_stay_in_the_cache() {
     for (name, is_kept) in [("page.html", true), ("app.tar.gz", false)] {
         let (sandbox, cache) = sandbox_and_source();
