@@ -13,11 +13,11 @@ use tokio::sync::mpsc;
 
 use crate::archive::Archive;
 use crate::compression::unpacked;
-use crate::error::PullError;
+use crate::error::{PullError, RegistryError};
 use crate::local;
 use crate::logins::{Login, Logins};
 use crate::manifest::{self, Document};
-use crate::name::Name;
+use crate::name::{DOCKER_HUB, Name};
 use crate::progress::Progress;
 use crate::readers::Readers;
 use crate::registry::endpoint::Endpoint;
@@ -62,6 +62,24 @@ impl Origin {
             Self::Registry(_, layers) => layers.iter().map(Descriptor::size).collect(),
             Self::Archive(_, layers) => layers.iter().map(|(_, size)| *size).collect(),
         }
+    }
+}
+
+/// Returns whether a registry may respond like this for a repository that it does not have.
+fn may_be_absent(name: &Name, error: &PullError) -> bool {
+    match error {
+        PullError::Registry(
+            RegistryError::NotFound { .. }
+            | RegistryError::NotPublic { .. }
+            | RegistryError::Denied { .. }
+            | RegistryError::AnonymousRefused { .. }
+            | RegistryError::LoginRefused { .. },
+        ) => true,
+        // A temporary failure must not select another image, which a digest rules out.
+        PullError::Registry(RegistryError::Status { status, .. }) => {
+            *status == reqwest::StatusCode::BAD_REQUEST || name.digest.is_some()
+        }
+        _ => false,
     }
 }
 
@@ -140,8 +158,34 @@ impl Puller {
         Ok((record, leases))
     }
 
-    /// Finds an image in a registry.
+    /// Finds an image in a registry. The default registry may be a private one, which has `debian`
+    /// under that name, or a mirror of Docker Hub, which has it in `library/`.
     async fn find_in_registry(
+        &self,
+        name: &Name,
+        default: &DefaultRegistry,
+        pull_secret: Option<&[u8]>,
+    ) -> Result<Found, PullError> {
+        let official = Name {
+            repository: name.repository_at(DOCKER_HUB),
+            ..name.clone()
+        };
+        let may_be_mirrored =
+            name.registry.is_none() && default.host != DOCKER_HUB && official != *name;
+        let first = match self.find_in_repository(name, default, pull_secret).await {
+            Err(error) if may_be_mirrored && may_be_absent(name, &error) => error,
+            other => return other,
+        };
+        match self
+            .find_in_repository(&official, default, pull_secret)
+            .await
+        {
+            Err(error) if may_be_absent(name, &error) => Err(first),
+            other => other,
+        }
+    }
+
+    async fn find_in_repository(
         &self,
         name: &Name,
         default: &DefaultRegistry,

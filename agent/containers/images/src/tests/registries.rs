@@ -217,3 +217,17 @@ async fn default_registry_prefix_is_added_to_repositories() {
         ["mirrored"]
     );
 }
+
+#[tokio::test]
+async fn default_registry_is_also_searched_for_official_images() {
+    let registry = TestRegistry::start(Access::Everybody);
+    registry.push("hub/library/debian:1", &image(&["official"]));
+    registry.push("hub/library/app:1", &image(&["official"]));
+    registry.push("hub/app:1", &image(&["private"]));
+    let address = format!("http://{}/hub", registry.address());
+    let given = Given::with(|settings| settings.registry = address.parse().unwrap());
+    for (name, layer) in [("debian:1", "official"), ("app:1", "private")] {
+        assert_eq!(contents(&given.pull(name).await.unwrap()), [layer]);
+    }
+    assert!(given.pull("debian:2").await.is_err());
+}
