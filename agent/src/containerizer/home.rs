@@ -1,6 +1,11 @@
 //! Chooses the home directory of a task that does not set `HOME`.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, TryRecvError};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_runtime::Login;
@@ -10,6 +15,13 @@ use super::settings::Settings;
 use super::supported;
 use crate::container::account;
 use crate::container::view::View;
+
+/// How long a launch waits for the file server of a home directory.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The lookups that have timed out. They cannot be cancelled, so each is repeated only after it
+/// has returned.
+static BLOCKED: Mutex<BTreeMap<PathBuf, Receiver<bool>>> = Mutex::new(BTreeMap::new());
 
 /// Where `HOME` comes from.
 #[derive(Debug, Clone, Default)]
@@ -44,7 +56,10 @@ impl Home {
         }
         let uid = uid.unwrap_or_else(|| rustix::process::geteuid().as_raw());
         let home = account::entry_of(uid).map(|user| user.dir);
-        let home = home.filter(|home| home.is_dir() && view.is_none_or(|it| !it.covers(home)));
+        let home = home.filter(|home| view.is_none_or(|it| !it.covers(home)));
+        let is_other_user = config.account.is_some();
+        let lookup = move |path: &Path| may_exist(path, is_other_user);
+        let home = home.filter(|home| within(LOOKUP_TIMEOUT, home, lookup).unwrap_or(true));
         Self::Directory(home.unwrap_or_else(|| config.sandbox.path.clone()))
     }
 
@@ -67,6 +82,64 @@ impl Home {
     }
 }
 
+/// Returns false only if a task certainly cannot use the directory.
+fn may_exist(home: &Path, is_other_user: bool) -> bool {
+    match home.metadata().map_err(|error| error.kind()) {
+        Ok(found) => found.is_dir(),
+        Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => false,
+        // NFS with root squashing or Kerberos denies root what it allows the user.
+        Err(ErrorKind::PermissionDenied) => is_other_user,
+        Err(_) => true,
+    }
+}
+
+/// Runs a lookup that blocks while a file server is down. Returns `None` if it takes too long.
+fn within(
+    timeout: Duration,
+    home: &Path,
+    lookup: impl FnOnce(&Path) -> bool + Send + 'static,
+) -> Option<bool> {
+    let blocked = || BLOCKED.lock().unwrap_or_else(PoisonError::into_inner);
+    blocked().retain(|_, result| result.try_recv() == Err(TryRecvError::Empty));
+    if blocked().contains_key(home) {
+        return None;
+    }
+    let ((sender, result), path) = (mpsc::channel(), home.to_owned());
+    if let Err(error) = std::thread::Builder::new().spawn(move || sender.send(lookup(&path))) {
+        tracing::warn!(%error, path = %home.display(), "cannot look up a home directory");
+        return None;
+    }
+    let found = result.recv_timeout(timeout).ok();
+    if found.is_none() {
+        tracing::warn!(path = %home.display(), "the lookup of a home directory timed out");
+        blocked().insert(home.to_owned(), result);
+    }
+    found
+}
+
 fn has(variables: &[(String, String)], wanted: &str) -> bool {
     variables.iter().any(|(name, _)| name == wanted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn missing_directory_or_a_file_is_no_home() {
+        assert!(may_exist(Path::new("/"), true));
+        for path in ["", "/proc/missing", "/dev/null", "/dev/null/home"] {
+            assert!(!may_exist(Path::new(path), true), "{path}");
+        }
+    }
+
+    #[test]
+    fn blocked_lookup_is_not_repeated_and_delays_no_other_directory() {
+        let (_server, response) = mpsc::channel::<()>();
+        let (home, long) = (Path::new("/blocked"), Duration::from_secs(600));
+        let blocks = move |_: &Path| response.recv().is_ok();
+        assert_eq!(within(Duration::ZERO, home, blocks), None);
+        assert_eq!(within(long, home, |_| false), None);
+        assert_eq!(within(long, Path::new("/other"), |_| false), Some(false));
+    }
 }
