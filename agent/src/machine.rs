@@ -43,12 +43,24 @@ pub fn resources(
     Ok(total)
 }
 
+/// Returns one unit of each resource whose amount [`resources`] takes from the machine.
+pub fn detected(
+    given: Option<&str>,
+    default_role: &str,
+    detects_gpus: bool,
+) -> Result<Resources, ResourceError> {
+    let given = Resources::parse(given.unwrap_or_default(), default_role)?.names();
+    let gpus = if detects_gpus { ";gpus:1" } else { "" };
+    let all = Resources::parse(&format!("cpus:1;mem:1;disk:1{gpus}"), default_role)?;
+    Ok(all.filter(|it| !given.contains(it.name())))
+}
+
 /// Returns the CPUs of the machine or of the agent's cgroup. The agent's affinity does not count,
 /// because tasks do not inherit it.
 fn cpus(before: Option<f64>) -> usize {
     let count = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let own = count();
-    // Earlier versions counted the affinity, and an agent refuses to start with other resources.
+    // Earlier versions counted the affinity, and refuse other resources after a downgrade.
     if before == Some(own as f64) {
         return own;
     }
@@ -64,7 +76,7 @@ fn mem_mib(before: Option<f64>) -> u64 {
     let limits = own_allowances(Controller::Memory).into_iter();
     let least = limits.fold(host, |least, it| least.min(it.limit));
     let [whole, limited] = [host, least].map(|total| left_for_tasks(total, GIB) >> 20);
-    // An agent may not shrink under its tasks, and would refuse to start.
+    // Earlier versions ignored the cgroup, and running tasks may have been given this memory.
     if limited < whole && before == Some(whole as f64) {
         tracing::warn!(
             offered = whole,
@@ -128,6 +140,8 @@ mod tests {
         assert_eq!(total.cpus().to_f64(), 4.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(1, 2)]);
         assert!(total.mem().to_f64() > 0.0 && total.disk().to_f64() > 0.0);
+        let units = detected(Some("cpus:4;disk(a):9"), "*", true).unwrap();
+        assert_eq!(units, Resources::parse("mem:1;gpus:1", "*").unwrap());
     }
 
     #[test]

@@ -2,11 +2,17 @@
 
 use std::io;
 
+use caprock_model::ResourceError;
+
 /// A flag has an invalid value.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("--masters must name at least one master")]
     NoMasters,
+    #[error("bad --resources")]
+    Resources(#[source] ResourceError),
+    #[error("bad --attributes")]
+    Attributes(#[source] ResourceError),
     #[error("--executor-reregistration-timeout must not be more than 15secs, but is {0}")]
     ReregistrationTimeout(String),
     #[error("--fetcher-stall-timeout must be greater than 0")]

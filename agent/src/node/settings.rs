@@ -1,6 +1,5 @@
 //! Derives the settings of the agent's parts from its flags.
 
-use anyhow::Context;
 use caprock_agent_core::config::Config as CoreConfig;
 use caprock_agent_core::recovery::{self, Recovered};
 use caprock_model::{Resources, attribute};
@@ -12,7 +11,7 @@ use caprock_tls::Role;
 
 use crate::auth::Authenticator;
 use crate::checkpoint_store::CheckpointStore;
-use crate::config::AgentConfig;
+use crate::config::{AgentConfig, ConfigError};
 use crate::containerizer::tools::Tools;
 use crate::containerizer::{CollectionPolicy, Settings, environment};
 use crate::machine;
@@ -38,9 +37,9 @@ pub fn core(
     let before = before.and_then(|info| Resources::from_protos(&info.resources).ok());
     let before = before.as_ref();
     let resources = machine::resources(given, &config.default_role, &config.work_dir, gpus, before)
-        .context("bad --resources")?;
+        .map_err(ConfigError::Resources)?;
     let attributes = attribute::parse(config.attributes.as_deref().unwrap_or_default())
-        .context("bad --attributes")?;
+        .map_err(ConfigError::Attributes)?;
     let info = AgentInfo {
         hostname: config.hostname.clone().unwrap_or_else(machine::hostname),
         port: Some(i32::from(config.listen.port())),
@@ -51,7 +50,7 @@ pub fn core(
     };
     let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
     Ok(CoreConfig {
-        ip: host.to_string(),
+        ip: host.trim_matches(['[', ']']).to_owned(),
         listed_host_paths: tools.allowed.host_paths.for_teams(&config.work_dir),
         executor_registration_timeout: config.executor_registration_timeout,
         executor_reregistration_timeout: config.executor_reregistration_timeout,
@@ -70,6 +69,7 @@ pub fn core(
         max_eviction_grace_period: config.revocable.max_eviction_grace_period,
         sizes: config.sizes.limits(),
         reconfiguration_policy: config.reconfiguration_policy,
+        detected: machine::detected(given, &config.default_role, config.containers.isolation.gpu)?,
         registration_backoff_factor: config.registration_backoff_factor,
         max_completed_executors_per_framework: config.max_completed_executors_per_framework,
         ..CoreConfig::new(info, advertised, version::MESOS_VERSION)

@@ -2,7 +2,7 @@
 
 use caprock_model::lending::Lending;
 use caprock_model::sizes::SizeLimits;
-use caprock_model::{AgentCapabilities, DurationMs, Name};
+use caprock_model::{AgentCapabilities, DurationMs, Name, Resources};
 use caprock_proto::mesos::v1::AgentInfo;
 
 /// The settings of the state machine. The I/O shell has additional ones.
@@ -33,6 +33,9 @@ pub struct Config {
     pub strict: bool,
     /// `--reconfiguration_policy`: which configuration changes a restart allows.
     pub reconfiguration_policy: ReconfigurationPolicy,
+    /// One unit of each resource whose amount the agent detects. Every policy lets these amounts
+    /// change, because they are not settings.
+    pub detected: Resources,
     /// `--registration_backoff_factor`: the initial delay before Attach is retried.
     pub registration_backoff_factor: DurationMs,
     /// The maximum delay before Attach is retried.
@@ -79,7 +82,7 @@ pub enum Recover {
 /// The values of `--reconfiguration_policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReconfigurationPolicy {
-    /// Any change of the agent's information is fatal.
+    /// Any change of the configured information is fatal.
     #[default]
     Equal,
     /// Resources and attributes may be added.
@@ -105,6 +108,7 @@ impl Config {
             recover: Recover::default(),
             strict: true,
             reconfiguration_policy: ReconfigurationPolicy::default(),
+            detected: Resources::default(),
             registration_backoff_factor: DurationMs::from_secs(1),
             registration_backoff_max: DurationMs::from_secs(60),
             status_update_retry_min: DurationMs::from_secs(10),

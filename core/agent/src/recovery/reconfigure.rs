@@ -1,7 +1,7 @@
 //! Checks whether an agent may restart with a changed configuration (Mesos:
 //! src/slave/compatibility.cpp).
 
-use caprock_model::{ResourceError, Resources};
+use caprock_model::{Resource, ResourceError, Resources};
 use caprock_proto::mesos::v1::{AgentInfo, Attribute, value};
 
 use crate::config::ReconfigurationPolicy;
@@ -31,6 +31,18 @@ enum Difference {
     Attribute(String),
     #[error(transparent)]
     InvalidResources(#[from] ResourceError),
+}
+
+/// Removes the resources that differ from a detected one only in their amount. Invalid ones remain
+/// for [`check`] to report.
+pub(super) fn without_detected(mut info: AgentInfo, detected: &Resources) -> AgentInfo {
+    let is_detected = |found: Resource| {
+        let mut units = detected.iter();
+        units.any(|unit| unit.with_amount(found.amount().clone()) == found)
+    };
+    info.resources
+        .retain(|it| !Resource::from_proto(it).is_ok_and(is_detected));
+    info
 }
 
 /// Compares the checkpointed info with the current configuration.

@@ -92,7 +92,9 @@ impl Agent {
             false => self.config.reconfiguration_policy,
         };
         let change = before.and_then(|before| {
-            reconfigure::check(policy, &before.unwrap_or_default(), &self.config.info).err()
+            let [before, after] = [before.unwrap_or_default(), self.config.info.clone()]
+                .map(|info| reconfigure::without_detected(info, &self.config.detected));
+            reconfigure::check(policy, &before, &after).err()
         });
         if let Some(change) = change.as_ref().filter(|_| !is_free) {
             return self.fail_recovery(change.to_string());

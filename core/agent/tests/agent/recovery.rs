@@ -1,5 +1,6 @@
 //! Tests for agent restarts.
 
+use caprock_model::Resources;
 use caprock_model::exit::ExitReport;
 use caprock_proto::caprock::session::{Launch, Reconcile, TaskReference, order};
 use caprock_proto::mesos::v1::executor::event;
@@ -263,6 +264,30 @@ fn changed_agent_info_is_fatal_except_after_a_reboot() {
         rig.disk.keys().all(|key| key[0] <= 0x02),
         "the old state is dropped"
     );
+}
+
+#[test]
+fn restart_allows_other_amounts_only_of_detected_resources() {
+    let parse = |text| Resources::parse(text, "*").unwrap();
+    for (removed, added, is_allowed) in [
+        ("mem:2", "", true),
+        ("", "mem:2;gpus:1", true),
+        ("", "cpus:1", false),
+        ("mem:2", "mem(web):2", false),
+    ] {
+        let mut rig = AgentRig::attached();
+        rig.run(task("t"));
+        let before = rig.agent.view();
+        let total = before.total - &parse(removed) + &parse(added);
+        rig.config.detected = parse("mem:1;gpus:1");
+        rig.config.info.resources = total.to_protos();
+        let error = exit_error(&rig.restart(alive));
+        assert_eq!(error.is_none(), is_allowed, "{total}: {error:?}");
+        if is_allowed {
+            let after = rig.agent.view();
+            assert_eq!((after.agent_id, after.total), (before.agent_id, total));
+        }
+    }
 }
 
 #[test]
