@@ -9,6 +9,7 @@ use clap::FromArgMatches;
 
 use crate::cli::{self, Cli, aliases};
 use crate::cmd::job::script;
+use crate::permanent::Permanent;
 
 /// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
 /// `--quorum` would make the master form a single-member cluster, and ignoring an empty key would
@@ -51,12 +52,13 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
     let Some(path) = path else {
         return with_shown_flags(&command, &matches);
     };
+    let invalid = |error| Failure::File(Permanent(error).into());
     let text = source::read_file(path)
         .context("cannot read the configuration file")
-        .map_err(Failure::File)?;
+        .map_err(invalid)?;
     let command = with_defaults(command, name, &text)
         .with_context(|| format!("the configuration file {}", path.display()))
-        .map_err(Failure::File)?;
+        .map_err(invalid)?;
     let matches = command
         .clone()
         .try_get_matches_from(&arguments)
@@ -204,10 +206,10 @@ fn may_be_empty(command: &clap::Command, inherited: &[&clap::Arg], flag: &str) -
         let aliases = argument.get_all_aliases().unwrap_or_default();
         argument.get_long() == Some(flag.as_str()) || aliases.contains(&flag.as_str())
     });
-    found.is_some_and(|argument| argument.get_action().takes_values())
-        && !NEVER_EMPTY.contains(&flag.as_str())
-        && !(flag == "index" && selects_tasks(command.get_name()))
-        && !selects_jobs_to_cancel(command.get_name(), &flag)
+    let needs_value = NEVER_EMPTY.contains(&flag.as_str())
+        || (flag == "index" && selects_tasks(command.get_name()))
+        || selects_jobs_to_cancel(command.get_name(), &flag);
+    !needs_value && found.is_some_and(|argument| argument.get_action().takes_values())
 }
 
 /// Without such a filter, a command would cancel more jobs than the user has meant.

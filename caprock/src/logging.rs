@@ -56,7 +56,8 @@ fn in_all_master_crates(filter: &str) -> String {
 /// Starts logging to stderr and to the buffer that READ_LOG serves.
 pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(in_all_master_crates(&flags.log))
-        .map_err(|error| anyhow::anyhow!("invalid --log filter '{}': {error}", flags.log))?;
+        .map_err(|error| anyhow::anyhow!("invalid --log filter '{}': {error}", flags.log))
+        .map_err(crate::permanent::Permanent)?;
     let stderr = fmt::layer().with_writer(std::io::stderr).with_target(false);
     let stderr = match flags.log_format {
         Format::Text => {

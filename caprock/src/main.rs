@@ -26,6 +26,7 @@ mod logging;
 mod memory;
 mod operator;
 mod output;
+mod permanent;
 #[cfg(test)]
 mod reference;
 mod shown_flags;
@@ -45,6 +46,7 @@ use caprock_master::watchdog;
 use crate::cli::cluster::{ClientCommand, ClusterCommand, OfferCommand, RoleCommand};
 use crate::cli::operate::{FrameworkCommand, ReservationCommand};
 use crate::cli::{Cli, Command, Kind};
+use crate::permanent::Permanent;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
@@ -135,6 +137,9 @@ fn failure(error: &anyhow::Error) -> ExitCode {
         "caprock: {}",
         output::visible_lines(format!("{error:#}").trim_end())
     );
+    if error.is::<Permanent>() {
+        return ExitCode::from(Permanent::EXIT_STATUS);
+    }
     match error.is::<cmd::outage::UnknownResult>() {
         true => ExitCode::from(cmd::outage::EXIT_STATUS),
         false => ExitCode::FAILURE,

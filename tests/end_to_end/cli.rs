@@ -60,6 +60,25 @@ async fn run_prints_the_output_and_exits_as_the_command_did() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn invalid_setting_has_the_exit_status_that_prevents_a_restart() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("settings.toml");
+    for (role, line, cause) in [
+        ("master", "snapshot-dri = 'x'", "not a flag"),
+        ("master", "id = 2\nquorum = '1=127.0.0.1:1'", "--id is 2"),
+        ("gateway", "tls = require", "not valid TOML"),
+        ("gateway", "log = 'caprock=loud'", "invalid --log"),
+        ("agent", "gc-disk-headroom = 2", "between 0 and 1"),
+    ] {
+        std::fs::write(&file, line)?;
+        let output = caprock(&[role, &format!("--config={}", file.display())]);
+        assert!(stderr(&output).contains(cause), "{}", stderr(&output));
+        assert_eq!(output.status.code(), Some(2), "{line}");
+    }
+    Ok(())
+}
+
 /// Covers `caprock exec` both in a script and interactively with a terminal.
 #[tokio::test]
 async fn exec_runs_a_command_where_the_task_runs() -> Result<()> {

@@ -31,7 +31,7 @@ impl MasterFlags {
         if given.id == 0 {
             given.id = own_id::find(&given.quorum, listen.port())?;
         }
-        given.validate()?;
+        given.validate().map_err(crate::permanent::Permanent)?;
         Ok(MasterConfig {
             listen,
             advertise: self

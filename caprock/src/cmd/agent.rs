@@ -3,10 +3,12 @@
 use std::process::ExitCode;
 
 use caprock_agent::Signals;
+use caprock_agent::config::ConfigError;
 
 use super::resource_names::{meant_by, names_in};
 use crate::cli::{AgentFlags, AgentVerb, Kind};
 use crate::memory::release_after_start;
+use crate::permanent::Permanent;
 
 pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
@@ -35,6 +37,9 @@ fn serve(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
         crate::systemd::report_start();
         caprock_agent::run(config, signals).await
     });
-    runtime.block_on(release_after_start(agent))?;
-    Ok(ExitCode::SUCCESS)
+    match runtime.block_on(release_after_start(agent)) {
+        Ok(()) => Ok(ExitCode::SUCCESS),
+        Err(error) if error.is::<ConfigError>() => Err(Permanent(error).into()),
+        Err(error) => Err(error),
+    }
 }

@@ -5,11 +5,8 @@ use std::process::ExitCode;
 use super::version::{IS_OPTIMIZED, NOT_OPTIMIZED};
 use crate::cli::MasterFlags;
 use crate::memory::release_after_start;
+use crate::permanent::Permanent;
 use crate::stop::server_stop_signal;
-
-/// The exit status after which the packaged systemd unit does not restart a master. An invalid flag
-/// has the same status.
-const DO_NOT_RESTART: u8 = 2;
 
 /// Serves until SIGTERM or Ctrl-C. A leader transfers leadership before it exits.
 pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
@@ -21,10 +18,7 @@ pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let master = Box::pin(async { caprock_master::run(config, warn_until(stop()?)).await });
     match runtime.block_on(release_after_start(master)) {
         Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(error) if caprock_master::is_permanent(&error) => {
-            crate::failure(&error);
-            Ok(ExitCode::from(DO_NOT_RESTART))
-        }
+        Err(error) if caprock_master::is_permanent(&error) => Err(Permanent(error).into()),
         Err(error) => Err(error),
     }
 }
