@@ -185,6 +185,8 @@ spec:
           args:
             - agent
             - --work-dir=/var/lib/caprock/agent
+            # No task outlives the pod, so a new pod may offer other resources.
+            - --reconfiguration-policy=any
             - --tls=require
             - --join-token-file=/etc/caprock/token
           env:
@@ -200,8 +202,9 @@ spec:
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
             # The resources to offer. Without this setting, the agent offers the whole node.
+            # The default ports are among the NodePorts (30000-32767), which kube-proxy redirects.
             - name: CAPROCK_RESOURCES
-              value: cpus:1;mem:1024
+              value: "cpus:1;mem:1024;ports:[29000-29999]"
           ports:
             - {name: http, containerPort: 5051}
           readinessProbe:
