@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use caprock_model::exit::Consumption;
+use caprock_model::job_task::slurm::TMPDIR_PREFIX;
 use caprock_model::{Confinement, ContainerId, Millis};
 use caprock_process::atomic_file::{self, Survives};
 use caprock_runtime::{Bundle, ExecRequest};
@@ -59,6 +60,8 @@ const BELOW: &str = "containers";
 
 /// The path of the directory with a plain container's secret files.
 const SECRETS: &str = "secrets.json";
+/// The path of a batch script's `TMPDIR`.
+const TMPDIR: &str = "tmpdir.json";
 
 /// The disk limit of a container with its own sandbox.
 pub const DISK: &str = "disk.json";
@@ -358,6 +361,29 @@ impl RunDir {
         }
     }
 
+    /// Returns a random path that is deleted with the launcher's files. The task creates the
+    /// directory itself, because it may have its own `/tmp`.
+    pub fn choose_tmpdir(&self) -> io::Result<String> {
+        let path = format!("{TMPDIR_PREFIX}{:012x}", rand::random::<u64>() >> 16);
+        self.write_record(TMPDIR, &path)?;
+        Ok(path)
+    }
+
+    /// Deletes that directory for this container and for those nested in it.
+    fn remove_tmpdir(&self) -> io::Result<()> {
+        for name in self.names_below() {
+            self.below(&name).remove_tmpdir()?;
+        }
+        let Some(path) = self.read_record::<PathBuf>(TMPDIR) else {
+            return Ok(());
+        };
+        // A mount that the task has left there must not keep its sandbox from being collected.
+        if let Err(error) = caprock_process::tree::remove(&path) {
+            tracing::warn!(%error, "cannot delete the TMPDIR of a script");
+        }
+        self.remove_record(TMPDIR)
+    }
+
     /// Marks a container that has no parent and that the state machine does not know.
     pub fn mark_standalone(&self) -> io::Result<()> {
         self.make()?;
@@ -407,6 +433,7 @@ impl RunDir {
     /// Removes the launcher's files. The others stay for garbage collection.
     pub fn clear(&self) -> io::Result<()> {
         self.remove_secrets()?;
+        self.remove_tmpdir()?;
         // A bundle is deleted by the cleanup, which needs its files until then.
         if self.bundle_dir().exists() && !self.path.join(BUNDLE).exists() {
             caprock_process::tree::remove(&self.bundle_dir())?;
@@ -448,6 +475,7 @@ impl RunDir {
     /// Removes the run directory.
     pub fn remove(&self) -> io::Result<()> {
         self.remove_secrets()?;
+        self.remove_tmpdir()?;
         Ok(caprock_process::tree::remove(&self.path)?)
     }
 
@@ -710,6 +738,16 @@ mod tests {
             is_measured: false,
             launcher_arguments: vec![],
         }
+    }
+
+    #[test]
+    fn tmpdir_of_a_script_is_deleted_with_the_files_of_its_launcher() {
+        let temporary = tempfile::tempdir().unwrap();
+        let run = RunDir::new(temporary.path(), &ContainerId::from("c1"));
+        let tmpdir = PathBuf::from(run.choose_tmpdir().unwrap());
+        fs::create_dir_all(tmpdir.join("scratch")).unwrap();
+        run.clear().unwrap();
+        assert!(!tmpdir.exists());
     }
 
     #[test]

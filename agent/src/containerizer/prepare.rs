@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use caprock_model::Protection;
+use caprock_model::job_task::slurm;
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_runtime::container::Namespace;
 
@@ -43,6 +44,12 @@ pub(super) struct Prepared {
 impl Containerizer {
     pub(super) fn prepare(&self, mut config: ContainerConfig) -> Result<Prepared, Error> {
         supported::command(&config.command)?;
+        if slurm::is_script(&config.info) {
+            slurm::fill(&mut config.info);
+            let tmpdir = config.run.choose_tmpdir().map_err(Error::Sandbox)?;
+            let name = slurm::TMPDIR_VARIABLE.to_owned();
+            config.environment.push((name, tmpdir));
+        }
         let tools = &self.settings().tools;
         let description = Description::of(self.settings(), &config)?;
         if let Some(engine) = &tools.engine
@@ -79,11 +86,15 @@ impl Containerizer {
         };
         let outputs = config.sandbox.open_outputs(config.account.as_ref());
         let (stdout, stderr) = outputs.map_err(Error::Sandbox)?;
+        let item = |uri| Item {
+            is_of_job: config.is_measured,
+            ..Item::from(uri)
+        };
         Ok(Prepared {
             run: config.run.clone(),
             launch_info,
             group: config.group.clone(),
-            items: config.command.uris.iter().map(Item::from).collect(),
+            items: config.command.uris.iter().map(item).collect(),
             own_files,
             root: config
                 .needs_root

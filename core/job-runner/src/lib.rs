@@ -36,6 +36,7 @@ mod faults;
 pub mod job;
 pub mod quarantine;
 mod runner;
+pub mod scripts;
 pub mod session;
 mod task;
 

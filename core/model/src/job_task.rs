@@ -11,6 +11,7 @@
 //! | [`JobTask`], [`StartOrder`] | the labels of the task and of its executor |
 //! | [`Signals`] | environment variables |
 //! | [`PseudoSecret`], [`Setting`] | references to secrets that cannot exist |
+//! | [`slurm`] | files whose contents are a placeholder |
 //!
 //! [`crate::exit`] is the other direction: what an agent reports when the task has exited.
 
@@ -18,6 +19,7 @@ mod ids;
 mod labels;
 mod pseudo_secrets;
 mod signals;
+pub mod slurm;
 
 pub use ids::{JobTaskId, JobVolumeId};
 pub use labels::{JobTask, StartOrder, is_confidential_label, stop_delay};

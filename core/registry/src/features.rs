@@ -150,5 +150,7 @@ features! {
         KeptRoom,
         /// `on_behalf_of` in the record of a job.
         OnBehalf,
+        /// The task of a batch script has placeholders instead of its shell code.
+        ScriptPlaceholders,
     }
 }

@@ -27,7 +27,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::DriverHandle;
-use crate::agent_versions::AgentVersions;
+use crate::agent_versions::{AgentVersions, adapt};
 use crate::takeover::Takeover;
 
 /// The metadata key of a Mesos agent's CRAM-MD5 proof, which the leader verifies again.
@@ -176,6 +176,7 @@ impl AgentService {
         let Some((session, ended)) = opened else {
             return Err(Status::unavailable("this master is stopping"));
         };
+        let version = origin.version.clone();
         tokio::spawn(read(
             Box::new(self.clone()),
             origin,
@@ -183,9 +184,9 @@ impl AgentService {
             ended,
             from_agent,
         ));
-        Ok(Response::new(Box::pin(
-            ReceiverStream::new(outgoing).map(move |order| Ok(expander.expand(*order))),
-        )))
+        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing).map(
+            move |order| Ok(adapt(expander.expand(*order), version.as_deref())),
+        ))))
     }
 }
 

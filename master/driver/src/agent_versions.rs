@@ -5,6 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use caprock_model::Confinement;
+use caprock_model::job_task::slurm;
+use caprock_proto::caprock::session::FromMaster;
+use caprock_proto::caprock::session::from_master::Message;
+use caprock_proto::caprock::session::order::Order;
 use caprock_registry::Agent;
 use tonic::metadata::MetadataMap;
 
@@ -77,6 +81,26 @@ impl AgentVersions {
     }
 }
 
+/// Adds the shell code of batch scripts to a launch, unless an agent of this version has it.
+pub(crate) fn adapt(mut sent: FromMaster, version: Option<&str>) -> FromMaster {
+    let Some(Message::Order(order)) = &mut sent.message else {
+        return sent;
+    };
+    let tasks = match &mut order.order {
+        Some(Order::Launch(launch)) => launch.task.as_mut_slice(),
+        Some(Order::LaunchGroup(launch)) => {
+            let tasks = launch.group.as_mut().map(|it| it.tasks.as_mut_slice());
+            tasks.unwrap_or_default()
+        }
+        _ => return sent,
+    };
+    if !version.is_some_and(|it| is_at_least(it, [0, 7])) {
+        let containers = tasks.iter_mut().filter_map(|it| it.container.as_mut());
+        containers.for_each(slurm::fill);
+    }
+    sent
+}
+
 fn is_at_least(version: &str, release: [u32; 2]) -> bool {
     let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
     numbers.take(2).ge(release)
@@ -84,4 +108,44 @@ fn is_at_least(version: &str, release: [u32; 2]) -> bool {
 
 fn value_in<'a>(user_agent: &'a str, prefix: &str) -> Option<&'a str> {
     user_agent.split_once(prefix)?.1.split([')', ';']).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_proto::caprock::session::{self, Launch};
+    use caprock_proto::mesos::v1::Volume;
+
+    use super::*;
+
+    fn launch(text: &'static str) -> FromMaster {
+        let mut file = Volume {
+            container_path: slurm::PROLOGUE.to_owned(),
+            ..Volume::default()
+        };
+        let secret = file
+            .source
+            .get_or_insert_default()
+            .secret
+            .get_or_insert_default();
+        secret.value.get_or_insert_default().data = text.into();
+        let mut launch = Launch::default();
+        let task = launch.task.get_or_insert_default();
+        task.container.get_or_insert_default().volumes.push(file);
+        let order = Some(Order::Launch(launch));
+        FromMaster {
+            message: Some(Message::Order(session::Order { order })),
+            ..FromMaster::default()
+        }
+    }
+
+    #[test]
+    fn only_older_agents_receive_the_shell_code_of_scripts() {
+        for (version, expected) in [
+            (None, slurm::FILES[0].1),
+            (Some("0.6.0 (confines=0)"), slurm::FILES[0].1),
+            (Some("0.7.0 (confines=0)"), slurm::PLACEHOLDER),
+        ] {
+            assert_eq!(adapt(launch(slurm::PLACEHOLDER), version), launch(expected));
+        }
+    }
 }

@@ -18,13 +18,24 @@ const ACLS: &str = r#"--acls={"role_bindings":[{"role":"admin","principals":["ad
 const STEPS: &str = r#"#!/bin/bash -l
 #SBATCH -J fit.v2 --ntasks=2 --mem=100 -o logs/%x-%J.out -e %x.err
 echo "$1 $2 $SEED $(greet) $(umask) $SLURM_JOB_NAME"
-srun --label sh -c 'echo $SLURM_PROCID of $SLURM_NTASKS' | sort
+env srun --label sh -c 'echo $SLURM_PROCID of $SLURM_NTASKS' | sort
 srun sh -c 'exit $((SLURM_PROCID * 3))'
 echo "status $?"
 ln -s /bin/echo lr=1 && srun -n1 ./lr=1 ran
 hold='echo $CUDA_VISIBLE_DEVICES; echo >> began; until [ $(wc -l < began) = 2 ]; do sleep 0.1; done'
 export SLURM_JOB_GPUS=0,1
 { srun -n1 --gres=gpu:1 sh -c "$hold" & srun -n1 -G1 sh -c "$hold"; wait; } | sort | xargs
+"#;
+
+/// Common habits of scripts that were written for Slurm.
+const HABITS: &str = r#"#!/bin/bash -e
+#SBATCH --mem=100
+[ $# = 0 ] || exec echo "$1"
+[[ -d $TMPDIR && $TMPDIR = /tmp/caprock-task.* ]]
+srun "$0" itself <&-
+env -i "$(command -v srun)" /bin/sh -c 'echo $SLURM_JOB_ID'
+# Like an agent, the step signals both itself and srun.
+setsid srun sh -c 'trap "echo once" TERM; sleep 1; kill 0; sleep 1' 2> /dev/null | cat
 "#;
 
 /// A warning is sent once, by the clock. It comes after 20 seconds here and below, because a script
@@ -51,12 +62,13 @@ async fn script_means_what_it_means_under_slurm() -> Result<()> {
     fs::write(project.path().join("steps.sh"), STEPS)?;
     fs::write(project.path().join("save.sh"), CHECKPOINT)?;
     fs::write(project.path().join("warned.sh"), WARNED_STEP)?;
+    fs::write(project.path().join("habits.sh"), HABITS)?;
     fs::write(project.path().join("fit.v2.err"), "stale\n")?;
     let stale = project.path().join("fit.v2.err");
     fs::set_permissions(stale, Permissions::from_mode(0o666))?;
     let submit = r#"umask 002; greet() { echo hello; }; export -f greet; export SEED="it's 7"
         "$0" job submit steps.sh --count 5 && "$0" job submit save.sh &&
-        "$0" job submit warned.sh"#;
+        "$0" job submit warned.sh && TMPDIR=/tmp "$0" job submit habits.sh"#;
     let mut shell = Command::new("bash");
     shell
         .args(["-c", submit])
@@ -86,6 +98,8 @@ async fn script_means_what_it_means_under_slurm() -> Result<()> {
     assert_eq!(job(&cluster, &["status", "2"])["state"], "failed");
     job(&cluster, &["wait", "3", "--deadline=60secs"]);
     assert_eq!(read("caprock-3.out")?, "step\nscript\n");
+    job(&cluster, &["wait", "4", "--deadline=60secs"]);
+    assert_eq!(read("caprock-4.out")?, "itself\n4\nonce\n");
     Ok(())
 }
 

@@ -26,6 +26,8 @@ const DEFAULT_OUTPUT: &str = "caprock-%j.out";
 const DEFAULT_ARRAY_OUTPUT: &str = "caprock-%A_%a.out";
 /// The time between SIGTERM and SIGKILL, which is Slurm's default `KillWait`.
 const STOP_GRACE: &str = "30s";
+/// Runs a script after a login profile, which has removed `srun` from `PATH`.
+const AFTER_PROFILE: &str = r#"PATH=$MESOS_SANDBOX/.slurm/bin:$PATH; . "$0""#;
 const NAME_BYTES_MAX: usize = 64;
 const JOB_FILE_EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const SCRIPT_EXTENSIONS: [&str; 7] = ["sh", "bash", "py", "pl", "r", "sbatch", "slurm"];
@@ -221,10 +223,23 @@ impl Script {
             bail!("the lines end with CR alone: save the script with LF line endings");
         }
         Ok(match line.split_once([' ', '\t']) {
+            Some((program, rest)) if is_posix_login_shell(program, rest.trim()) => {
+                format!(
+                    "{} -l -c {}",
+                    shell_word(program),
+                    shell_word(AFTER_PROFILE)
+                )
+            }
             Some((program, rest)) => format!("{} {}", shell_word(program), shell_word(rest.trim())),
             None => shell_word(line),
         })
     }
+}
+
+/// Returns whether an interpreter needs [`AFTER_PROFILE`]. Bash has `BASH_ENV` for that purpose.
+fn is_posix_login_shell(program: &str, option: &str) -> bool {
+    let name = program.rsplit('/').next().unwrap_or_default();
+    ["sh", "dash", "ksh", "zsh"].contains(&name) && ["-l", "--login"].contains(&option)
 }
 
 /// Returns the name under which Caprock lists a job whose name in Slurm may be any text.

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use caprock_jobs::api::Submitted;
 use caprock_jobs::spec::Awaited;
+use caprock_jobs::spec::slurm::PARTITION_VARIABLE;
 use caprock_jobs::{JobId, Spec, schedule_warning};
 use caprock_model::team;
 use http::Method;
@@ -20,7 +21,9 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let waiting = flags.wait.checked()?;
     let mut specs = definition::read(&flags.definition)?;
     // Scripts written for 0.2.0 may parse both streams of `-o json` together.
-    let warns = matches!(flags.query.output, Format::Table) || std::io::stderr().is_terminal();
+    let warns = matches!(flags.query.output, Format::Table)
+        || std::io::stderr().is_terminal()
+        || specs.iter().any(|spec| spec.slurm.is_some());
     for spec in specs.iter().filter(|_| warns) {
         if let Some(warning) = spec.schedule.as_deref().and_then(schedule_warning) {
             eprintln!(
@@ -34,6 +37,9 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         // A dry run needs no cluster, so it knows only a team that the user has selected.
         owner::fill_in_users(&mut specs, crate::teams::named());
         for spec in specs.iter().filter(|_| warns) {
+            if spec.slurm.is_some() && spec.env.contains_key(PARTITION_VARIABLE) {
+                eprintln!("note: --partition applies only if an agent has that attribute");
+            }
             for problem in caprock_jobs::warnings(spec) {
                 let text = format!("job '{}': {problem}", spec.name);
                 eprintln!("warning: {}", output::visible(&text));
@@ -71,9 +77,6 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
                 // A schedule that waits for other jobs has no times yet, or still its old ones.
                 if spec.schedule.is_some() && spec.after.is_empty() {
                     report_next_runs(&client, *id)?;
-                }
-                if spec.slurm.is_some() && !spec.constraints.is_empty() {
-                    report_waiting(&client, *id)?;
                 }
             }
         }
@@ -114,17 +117,6 @@ fn check_wait_can_end(specs: &[Spec]) -> anyhow::Result<()> {
                 );
             }
         }
-    }
-    Ok(())
-}
-
-/// Shows why a script waits. It may name the features of another cluster, which Slurm would refuse.
-fn report_waiting(client: &Client, id: JobId) -> anyhow::Result<()> {
-    // The job is submitted at this point, so a failed query must not fail the command.
-    match block_on(client.detail(&id.to_string()))?.map(|detail| detail.summary.reason) {
-        Ok(reason) if reason.is_empty() => {}
-        Ok(reason) => eprintln!("note: {}", output::visible(&reason)),
-        Err(error) => eprintln!("cannot check the job's constraints: {error}"),
     }
     Ok(())
 }

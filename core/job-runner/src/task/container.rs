@@ -1,9 +1,8 @@
 //! The container of a task: its image, network, files and volumes, and references to secrets.
 
 use caprock_jobs::Index;
-use caprock_jobs::spec::prologue::slurm;
 use caprock_jobs::spec::{Contents, Spec, Volume};
-use caprock_model::job_task::PseudoSecret;
+use caprock_model::job_task::{PseudoSecret, slurm};
 use caprock_model::task::container_of;
 use caprock_model::template::Filled;
 use caprock_proto::mesos::v1::container_info::docker_info;
@@ -37,8 +36,8 @@ pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<C
         .map(|(path, it)| file(path, secret_of(spec, &it.contents, index, ports)));
     info.volumes = spec.volumes.iter().filter_map(mount).chain(files).collect();
     if spec.slurm.is_some() {
-        let (path, text) = slurm::COMMANDS;
-        info.volumes.push(file(path, by_value(text.to_owned())));
+        let placeholder = |(path, _)| file(path, by_value(slurm::PLACEHOLDER.to_owned()));
+        info.volumes.extend(slurm::FILES.map(placeholder));
     }
     if let Some(name) = spec.stored_environment() {
         let secret = by_name(name.to_owned());

@@ -6,6 +6,8 @@ use caprock_proto::mesos::v1::AgentInfo;
 
 /// Stands for any attribute. It finds the features of Slurm, which have values but no names.
 const ANY_ATTRIBUTE: &str = "*";
+/// The attribute that `#SBATCH --partition` selects. Partitions overlap, so it may be a set.
+pub const PARTITION: &str = "partition";
 
 /// A condition on one attribute of an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +56,7 @@ impl Constraint {
             let mut patterns = self.patterns.iter();
             patterns.any(|pattern| glob(pattern, value) || is_same_number(pattern, value))
         };
-        let has = |name: &str| attribute(agent, name).as_deref().is_some_and(is_match);
+        let has = |name: &str| values(agent, name).any(|it| is_match(&it));
         let found = match self.is_for_any_attribute() {
             true => agent.attributes.iter().any(|it| {
                 let mut items = it.set.iter().flat_map(|set| &set.item);
@@ -84,6 +86,11 @@ impl Constraints {
     pub fn matches(&self, agent: &AgentInfo) -> bool {
         let all = self.0.as_ref();
         all.is_some_and(|all| all.iter().all(|one| one.matches(agent)))
+    }
+
+    /// Returns whether a constraint names this attribute.
+    pub fn uses(&self, attribute: &str) -> bool {
+        self.0.iter().flatten().any(|it| it.attribute == attribute)
     }
 
     /// Returns an attribute, and values of which every matching agent has one, if there are such.
@@ -141,6 +148,16 @@ pub fn attribute<'a>(agent: &'a AgentInfo, name: &str) -> Option<Cow<'a, str>> {
         let text = attribute.text.as_ref().map(|it| Cow::Borrowed(&*it.value));
         text.or_else(|| Some(Cow::Owned(attribute.scalar?.value.to_string())))
     })
+}
+
+/// Returns the value of [`attribute`], or each of the agent's partitions.
+pub fn values<'a>(agent: &'a AgentInfo, name: &str) -> impl Iterator<Item = Cow<'a, str>> {
+    let find = || agent.attributes.iter().find(|it| it.name == PARTITION);
+    let partitions = (name == PARTITION).then(find).flatten();
+    let set = partitions.and_then(|it| it.set.as_ref());
+    let items = set.map_or(&[][..], |it| &it.item[..]).iter();
+    let items = items.map(|it| Cow::Borrowed(it.as_str()));
+    attribute(agent, name).into_iter().chain(items)
 }
 
 #[cfg(test)]

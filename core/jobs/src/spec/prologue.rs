@@ -49,7 +49,7 @@ pub fn shell_command(spec: &Spec, (job, index): (JobId, Index)) -> String {
         let _ = write!(
             text,
             r#"set -- {base}{path}; {}{}{}exec >>"$1" 2>&1; "#,
-            open(">>"),
+            open(),
             report(OUTPUT_NOTE, 1),
             report(ERROR_NOTE, 2),
         );
@@ -69,12 +69,12 @@ fn base_of(spec: &Spec, path: &str) -> &'static str {
     }
 }
 
-/// Returns commands that create the file in `$1` with this redirection, or end the task.
-fn open(redirection: &str) -> String {
+/// Returns commands that create the file in `$1`, or end the task.
+fn open() -> String {
     let fifo = "the output %s is a FIFO, which could block the task: name a file";
     let exit = |why| format!("{{ {}}}", fail(PrologueFailure::Output, why));
     let (fifo, failed) = (exit(fifo), exit("cannot open the output %s"));
-    format!(r#"[ ! -p "$1" ] || {fifo}; true {redirection}"$1" || {failed}; "#)
+    format!(r#"[ ! -p "$1" ] || {fifo}; true >>"$1" || {failed}; "#)
 }
 
 /// Returns commands that report a problem with the path in `$1`, leave the mark, and end the task.

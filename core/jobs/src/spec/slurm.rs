@@ -18,6 +18,8 @@ use super::{Spec, is_default, shell_word};
 pub const ENVIRONMENT_PREFIX: &str = "caprock:environment:";
 /// Stands for the name of an environment that has not been stored.
 pub const NOT_STORED: &str = "(hidden)";
+/// The variable in a job's `env` that holds the value of `--partition`.
+pub const PARTITION_VARIABLE: &str = "SLURM_JOB_PARTITION";
 const ENVIRONMENT_BYTES_MAX: usize = 160 * 1024;
 /// These describe the submitter's account, and would be wrong for another user.
 const PERSONAL: [&str; 6] = [
@@ -149,7 +151,11 @@ impl Spec {
     /// Returns the resources of which a task takes all that its agent has.
     pub fn whole_resources(&self) -> impl Iterator<Item = &'static str> {
         let slurm = self.slurm.iter();
-        let all = slurm.flat_map(|it| [("cpus", it.all_cpus), ("mem", it.all_memory)]);
+        let all = slurm.flat_map(|it| {
+            // No other task could use the remaining GPUs without a CPU.
+            let gpus = ("gpus", it.all_cpus && self.gpus > 0);
+            [("cpus", it.all_cpus), ("mem", it.all_memory), gpus]
+        });
         all.filter(|it| it.1).map(|it| it.0)
     }
 }

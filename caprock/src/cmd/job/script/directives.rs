@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{anyhow, bail, ensure};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::Megabytes;
-use caprock_jobs::spec::slurm::{Slurm, Warning};
+use caprock_jobs::spec::slurm::{PARTITION_VARIABLE, Slurm, Warning};
 
 use super::allocation::Allocation;
 use super::environment::Export;
@@ -225,7 +225,12 @@ impl Directives {
             "requeue" | "ignore-pbs" => {}
             "kill-on-invalid-dep" if value == "yes" => {}
             "begin" if value.eq_ignore_ascii_case("now") => {}
-            "account" | "partition" | "qos" | "reservation" => {
+            // The leader knows whether agents define the partition.
+            "partition" => {
+                let variable = PARTITION_VARIABLE.to_owned();
+                spec.env.insert(variable, value.to_owned().into());
+            }
+            "account" | "qos" | "reservation" => {
                 let variable = format!("SLURM_JOB_{}", name.to_uppercase());
                 spec.env.insert(variable, value.to_owned().into());
                 self.ignore(name);

@@ -65,11 +65,14 @@ impl Export {
     /// that are written in the script are as visible as its text, if `is_in_script`.
     pub fn apply(&self, own: &BTreeMap<String, String>, is_in_script: bool, spec: &mut Spec) {
         let is_in_task = own.contains_key("MESOS_SANDBOX") || own.contains_key("SLURM_JOB_ID");
+        let has_ports = is_in_task || spec.port_count() > 0;
         let mut chosen: BTreeMap<&String, (&String, bool)> = BTreeMap::new();
         for item in &self.0 {
             match item {
                 Item::All => {
-                    let copied = own.iter().filter(|it| is_copied(it.0, it.1, is_in_task));
+                    let copied = own
+                        .iter()
+                        .filter(|it| is_copied(it.0, it.1, is_in_task, has_ports));
                     chosen.extend(copied.map(|(name, value)| (name, (value, false))));
                 }
                 Item::Name(name) => chosen.extend(own.get(name).map(|it| (name, (it, false)))),
@@ -91,7 +94,7 @@ impl Export {
 }
 
 /// Returns whether `ALL` includes a variable.
-fn is_copied(name: &str, value: &str, is_in_task: bool) -> bool {
+fn is_copied(name: &str, value: &str, is_in_task: bool, has_ports: bool) -> bool {
     let is_among = |list: &str| list.split(' ').any(|it| it == name);
     let begins = |list: &str| list.split(' ').any(|it| name.starts_with(it));
     let is_port = name.strip_prefix("PORT");
@@ -100,6 +103,6 @@ fn is_copied(name: &str, value: &str, is_in_task: bool) -> bool {
     match name.starts_with("CAPROCK_") {
         // An address may contain a password.
         true => is_among(SETTINGS) && !value.contains('@'),
-        false => !is_among(LOCAL) && !is_port && !of_task,
+        false => !(is_among(LOCAL) || (is_port && has_ports) || of_task),
     }
 }

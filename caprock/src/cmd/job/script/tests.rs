@@ -192,10 +192,11 @@ fn several_nodes_are_recognized_in_every_form() {
 
 #[test]
 fn hints_cause_one_warning_and_misplaced_directives_their_own() {
-    let header = "#SBATCH -p long --nice\n#SBATCH --mail-user=\n #SBATCH -c 2\ndate\n#SBATCH -c 4";
+    let header =
+        "#SBATCH -p long -A lab --nice\n#SBATCH --mail-user=\n #SBATCH -c 2\ndate\n#SBATCH -c 4";
     let (job, warnings) = with_header(header).unwrap();
     for part in [
-        "no effect in Caprock: --partition, --nice, --mail-user",
+        "no effect in Caprock: --account, --nice, --mail-user",
         ":4: #SBATCH after spaces",
         ":6: #SBATCH after the first command",
     ] {

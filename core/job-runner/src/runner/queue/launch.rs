@@ -9,6 +9,7 @@ use caprock_jobs::spec::prologue::slurm::node_name;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
+use caprock_model::job_task::slurm;
 use caprock_model::{AgentId, DurationMs, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_registry::Feature;
@@ -19,6 +20,7 @@ use super::round::{self, Start};
 use crate::cluster::Silence;
 use crate::faults::{self, Fault};
 use crate::runner::Jobs;
+use crate::scripts::default_partition;
 use crate::task::{self, Place};
 
 impl Jobs {
@@ -248,9 +250,15 @@ impl Jobs {
         }
         if spec.slurm.is_some() {
             task::add_variables(&mut info, &[node_name(host.hostname())]);
+            task::add_variables(&mut info, default_partition(&host.stock.info).as_slice());
         }
+        // An older leader could send the placeholders to an agent that does not know them.
+        let needs_code = spec.slurm.is_some() && !self.mode.supports(Feature::ScriptPlaceholders);
         let (live, operation) = if spec.sidecars.is_empty() {
             info.resources.extend(volumes.resources);
+            if needs_code {
+                info.container.iter_mut().for_each(slurm::fill);
+            }
             self.sizes.count_launch(job, sizes::of(&info));
             let live = task::live((&info, &Resources::new()), &place, at, now);
             let task_infos = vec![info];
@@ -258,7 +266,13 @@ impl Jobs {
         } else {
             let run = (job, &place, self.framework_id());
             let group = task::group::launch(run, info, &resources, volumes.resources);
-            let Some(group) = group else { return };
+            let Some(mut group) = group else { return };
+            if needs_code {
+                let tasks = group.task_group.tasks.iter_mut();
+                tasks
+                    .filter_map(|it| it.container.as_mut())
+                    .for_each(slurm::fill);
+            }
             let Some((main, sidecars)) = group.task_group.tasks.split_last() else {
                 return;
             };

@@ -4,6 +4,7 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::spec::slurm::Slurm;
 use caprock_jobs::view::State;
 use caprock_model::secrets::HasSecrets;
+use caprock_model::{Resources, sizes};
 
 use super::service;
 use super::world::{World, spec};
@@ -101,4 +102,35 @@ fn environment_is_needed_until_its_job_has_succeeded() {
     assert_eq!(world.jobs.environments().unwrap().len(), 2);
     ids.into_iter().for_each(|id| world.run_until_over(id));
     assert_eq!(Vec::from_iter(world.jobs.environments().unwrap()), ["fa"]);
+}
+
+#[test]
+fn task_has_the_shell_code_only_while_an_older_master_may_lead() {
+    for (revision, is_small) in [(8, false), (9, true)] {
+        let mut world = World::new(&[2]);
+        world.jobs.set_common_revision(revision);
+        world.submit("fit", "ok 900", |spec| slurm(spec).ntasks = Some(1));
+        world.run(2);
+        let size = sizes::of(world.serving("fit")[0]);
+        assert_eq!(size < 8000, is_small, "{size}");
+    }
+}
+
+#[test]
+fn exclusive_script_gets_all_gpus_of_an_agent_in_its_partition() {
+    let mut world = World::new(&[2, 2]);
+    for (id, partitions) in [("a1", "short"), ("a2", "{long,gpu}")] {
+        let agent = world.agent(id);
+        agent.total += &Resources::parse("gpus:2", "*").unwrap();
+        agent.attributes = [("partition".to_owned(), partitions.to_owned())].into();
+    }
+    world.run(1);
+    world.submit("fit", "ok 900", |spec| {
+        (spec.gpus, spec.constraints) = (1, vec!["partition == gpu".to_owned()]);
+        slurm(spec).all_cpus = true;
+    });
+    world.run(3);
+    assert_eq!(world.places("fit"), ["a2"]);
+    let resources = crate::task::resources_of(world.serving("fit")[0]);
+    assert_eq!(resources.gpus().to_string(), "2");
 }

@@ -4,36 +4,30 @@ use std::convert::Infallible;
 use std::fmt::Write;
 
 use caprock_model::Resources;
-use caprock_model::exit::PrologueFailure;
+use caprock_model::job_task::slurm::PROLOGUE;
 
 use super::pattern::Value::{Shell, Text};
-use super::{fail, pattern, report};
+use super::{SANDBOX, pattern};
 use crate::ids::JobId;
 use crate::spec::slurm::Slurm;
 use crate::spec::{Spec, prologue, shell_word};
 
-/// The text of `srun` and `scontrol`, and its file in the sandbox.
-pub const COMMANDS: (&str, &str) = (".slurm-commands", include_str!("slurm/commands.sh"));
-/// The secret file in the sandbox that sets the submitter's environment.
-pub const ENVIRONMENT: &str = ".slurm-environment";
-/// The directory in which `srun` is installed and keeps its state.
-const DIRECTORY: &str = r#""$MESOS_SANDBOX"/.slurm"#;
 /// In Slurm, each task of an array has a job ID of its own. The factor is odd so that remainders,
 /// from which scripts derive ports, also differ between jobs.
 const ARRAY_FACTOR: u128 = 1_000_003;
 /// What Slurm writes for the index of a job that is not an array.
 const NO_INDEX: u128 = 4_294_967_294;
-/// A login shell replaces `PATH`. Bash then calls this function, which it imports.
-const FALLBACK: &str = r#"BASH_FUNC_command_not_found_handle%%=() { case $1 in srun|scontrol)
-exec "$MESOS_SANDBOX/.slurm/bin/$1" "${@:2}";; esac; echo "$0: $1: command not found" >&2
-return 127; }"#;
+/// Programs store job IDs in 31 bits. Those of arrays wrap around within the upper half of that
+/// range, far from the IDs of other jobs.
+const HALF_RANGE: u128 = 1 << 30;
 
 /// A job and the index of one of its tasks.
 type Ids = (JobId, u32);
 
 fn job_id(spec: &Spec, (job, index): Ids) -> u128 {
+    let of_task = u128::from(job.0) * ARRAY_FACTOR + u128::from(index);
     match spec.is_array() {
-        true => u128::from(job.0) * ARRAY_FACTOR + u128::from(index),
+        true => of_task.min(HALF_RANGE + of_task % HALF_RANGE),
         false => job.0.into(),
     }
 }
@@ -68,7 +62,7 @@ pub fn variables(
     set(&cpus, &amount("cpus"));
     set(&["SLURM_MEM_PER_NODE"], &amount("mem"));
     if spec.gpus > 0 {
-        set(&["SLURM_GPUS_ON_NODE"], &spec.gpus);
+        set(&["SLURM_GPUS_ON_NODE"], &amount("gpus"));
     }
     if attempt > 1 {
         set(&["SLURM_RESTART_COUNT"], &(attempt - 1));
@@ -97,84 +91,49 @@ pub fn variables(
         set(&["SLURM_NODEID", "SLURM_PROCID", "SLURM_LOCALID"], &0);
         set(&["SLURM_GTIDS"], &0);
         // Without this variable, training frameworks start one process for each GPU themselves.
-        if slurm.ntasks.is_some() || spec.gpus < 2 {
+        if slurm.ntasks.is_some() || amount("gpus") < 2.0 {
             set(&["SLURM_NTASKS", "SLURM_NPROCS"], &tasks);
         }
     }
     all
 }
 
-/// Returns the commands that follow the change of the directory, including the job's own.
+/// Returns the commands that follow the change of the directory, including the job's own. They use
+/// the variables and functions that [`PROLOGUE`] defines.
 pub(super) fn shell_command((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String {
     // Writing to a string cannot fail.
-    let mut text = String::from("_path=$PATH; PATH=/usr/bin:/bin:$PATH; ");
-    if !spec.gang {
-        text += r#"export SLURM_JOB_NODELIST="$SLURMD_NODENAME" "#;
-        text += r#"SLURM_NODELIST="$SLURMD_NODENAME" SLURM_TASK_PID=$$; "#;
-    }
-    text += "export SLURM_JOB_START_TIME=$(date +%s); ";
+    let mut text = format!(". {SANDBOX}{PROLOGUE}; ");
     if let Some(limit) = spec.time_limit {
-        let seconds = limit.0.0 / 1000;
-        let _ = write!(
-            text,
-            "export SLURM_JOB_END_TIME=$((SLURM_JOB_START_TIME + {seconds})); "
-        );
+        let _ = write!(text, "_limit={}; ", limit.0.0 / 1000);
     }
-    if spec.gpus > 0 {
-        let last = spec.gpus - 1;
-        let devices = format!("${{CUDA_VISIBLE_DEVICES:-$(seq -s, 0 {last})}}");
-        let _ = write!(text, r#"export SLURM_JOB_GPUS="{devices}"; "#);
+    if slurm.all_cpus && !spec.env.contains_key("SLURM_CPUS_PER_TASK") {
+        let asked = spec.cpus / f64::from(slurm.ntasks.unwrap_or(1));
+        let _ = write!(text, "_step_cpus={}; ", asked.floor().max(1.0));
     }
-    // Unlike other shells, Bash passes on the functions that the submitter has exported.
-    let _ = write!(
-        text,
-        "_env=$(command -v env); _shell=$(command -v bash) || _shell=/bin/sh; \
-         _bin={DIRECTORY}/bin; \
-         mkdir -p \"$_bin\" && {{ echo \"#!$_shell\"; cat \"$MESOS_SANDBOX\"/{}; }} \
-         >\"$_bin/srun\" && chmod +x \"$_bin/srun\" && ln -sf srun \"$_bin/scontrol\" || exit; ",
-        COMMANDS.0
-    );
+    if slurm.stored_environment.is_some() {
+        text += "_inherits=1; ";
+    }
+    // The ranks of a gang and the instances of a service would erase each other's lines.
+    if slurm.append || spec.gang || spec.service.is_some() {
+        text += "_appends=1; ";
+    }
     if let Some(umask) = &slurm.umask {
         let _ = write!(text, "umask {}; ", shell_word(umask));
     }
-    text += &redirections((spec, slurm), ids);
-    let _ = write!(text, "PATH=$_path; set -- {}; ", shell_word(FALLBACK));
-    if slurm.stored_environment.is_some() {
-        let _ = write!(text, r#". "$MESOS_SANDBOX"/{ENVIRONMENT}; "#);
-        text += r#"command -p mkdir -p "${TMPDIR:-/tmp}" 2>/dev/null; "#;
-        text += r#"[ -w "${TMPDIR:-/tmp}" ] || TMPDIR=/tmp; "#;
+    for (function, pattern) in [
+        ("_input", &slurm.input),
+        ("_output", &spec.output),
+        ("_error", &slurm.error),
+    ] {
+        if let Some(pattern) = pattern {
+            let base = prologue::base_of(spec, pattern);
+            let _ = write!(text, "{function} {base}{}; ", path(spec, pattern, ids));
+        }
     }
-    let command = shell_word(&spec.command);
-    text + &format!(r#"PATH="$_bin:$PATH"; exec "$_env" -- "$@" "$_shell" -c {command}"#)
-}
-
-/// Opens the files of the script. The log of the task names them.
-fn redirections((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String {
-    let choose = |pattern: &str| {
-        let base = prologue::base_of(spec, pattern);
-        format!("set -- {base}{}; ", path(spec, pattern, ids))
-    };
-    // The ranks of a gang and the instances of a service would erase each other's lines.
-    let appends = slurm.append || spec.gang || spec.service.is_some();
-    let open = |pattern: &str| {
-        let create = r#"mkdir -p "${1%/*}/" 2>/dev/null; "#;
-        choose(pattern) + create + &prologue::open(if appends { ">>" } else { ">" })
-    };
-    let mut text = String::new();
-    if let Some(input) = &slurm.input {
-        let error = fail(PrologueFailure::Input, "cannot open the input %s");
-        let check = format!(r#"true <"$1" || {{ {error}}}; exec <"$1"; "#);
-        text += &(choose(input) + &check);
+    if spec.output.is_some() && slurm.error.is_none() {
+        text += "_error; ";
     }
-    if let Some(output) = &spec.output {
-        text += &(open(output) + &report(prologue::OUTPUT_NOTE, 1) + r#"exec >>"$1"; "#);
-    }
-    match (&slurm.error, &spec.output) {
-        (Some(error), _) => text += &open(error),
-        (None, Some(_)) => {}
-        (None, None) => return text,
-    }
-    text + &report(prologue::ERROR_NOTE, 2) + r#"exec 2>>"$1"; "#
+    text + "_run " + &shell_word(&spec.command)
 }
 
 /// Fills in a file name pattern of Slurm, and returns one word of the shell. As in Slurm, an
@@ -237,6 +196,15 @@ mod tests {
             (Some("13"), "%A_%3a.%b.%j", "17_013.3.17000064"),
         ] {
             assert_eq!(path(&script(array), pattern, (JobId(17), 13)), expected);
+        }
+    }
+
+    #[test]
+    fn job_ids_of_arrays_are_distinct_and_fit_into_31_bits() {
+        let (spec, mut seen) = (script(Some("0-9")), std::collections::BTreeSet::new());
+        for ids in (1..9000).flat_map(|job| [(JobId(job), 0), (JobId(job), 9)]) {
+            let id = job_id(&spec, ids);
+            assert!(i32::try_from(id).is_ok() && seen.insert(id), "{ids:?}");
         }
     }
 

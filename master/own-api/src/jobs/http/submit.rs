@@ -8,6 +8,7 @@ use caprock_http::problem::{self, ErrorCode};
 use caprock_http::{Reply, reply};
 use caprock_job_file::Found;
 use caprock_job_runner::access::Judge;
+use caprock_job_runner::scripts;
 use caprock_jobs::api::Submitted;
 use caprock_jobs::spec::say_unknown;
 use caprock_jobs::view::dry_run::DryRun;
@@ -50,6 +51,14 @@ impl Request {
         }
         self.check_revision()?;
         Ok(specs)
+    }
+
+    /// Applies the partitions of scripts, and returns the warnings about each job.
+    fn match_agents(&self, specs: &mut [Spec]) -> Vec<Vec<String>> {
+        let registry = self.master.published.registry();
+        let agents = || registry.agents().map(|it| (&*it.info, &it.total));
+        let of_job = |spec| scripts::match_agents(spec, agents);
+        specs.iter_mut().map(of_job).collect()
     }
 
     /// Gives each update that names no user the one that its service or schedule has.
@@ -106,6 +115,7 @@ impl Request {
         body: Definitions,
     ) -> Answer<Json<Vec<DryRun>>> {
         let mut specs = self.admit(body.bytes()).await?;
+        let notes = self.match_agents(&mut specs);
         specs.iter_mut().for_each(Spec::hide_environment);
         let forecast = self.ask(|jobs, now| Ok(jobs.forecast(now))).await?;
         let network = |spec: &Spec| spec.own_network().map(str::to_owned);
@@ -122,10 +132,10 @@ impl Request {
         let mut plans = planned.map_err(|it| rejected(&it))?;
         let request = (&*self.master, &self.caller, &*self.parts);
         Box::pin(networks::check(request, &mut plans, &networks)).await;
-        for (plan, spec) in plans.iter_mut().zip(&submitted) {
+        for ((plan, spec), notes) in plans.iter_mut().zip(&submitted).zip(notes) {
             let agents = plan.starts.iter().map(|agent| agent.agent_id.as_str());
             let note = limits::note(&self.master, spec, agents);
-            plan.notes.extend(note);
+            plan.notes.extend(notes.into_iter().chain(note));
         }
         Ok(Json::of(&plans))
     }
@@ -138,10 +148,14 @@ impl Request {
         body: Definitions,
     ) -> Answer<Json<Submitted>> {
         let mut specs = self.admit(body.bytes()).await?;
+        let unmatched = self.match_agents(&mut specs);
         let stored = environments::store(&secrets, self.caller.principal(), &mut specs).await?;
         let teams = self.caller.teams();
         let lost_output = specs.iter().find_map(|it| warning_about_output(teams, it));
         let mut warnings = Vec::from_iter(stored.warning.iter().cloned().chain(lost_output));
+        if let Some((spec, texts)) = specs.iter().zip(unmatched).find(|it| !it.1.is_empty()) {
+            warnings.push(format!("job '{}': {}", spec.name, texts.join("; ")));
+        }
         warnings.extend(json_keys::repeated(&String::from_utf8_lossy(body.bytes())));
         let edit = self.edit(precondition)?;
         self.change(move |jobs, now| {

@@ -5,7 +5,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use caprock_jobs::spec::constraint::{Constraints, attribute};
+use caprock_jobs::spec::constraint::{self, Constraints};
 
 use super::effort::Effort;
 use crate::cluster::{Host, Hosts};
@@ -72,7 +72,7 @@ impl<'a> Partitions<'a> {
             self.effort.add_each(self.usable().len(), 3);
             let mut index = Values::new();
             for (at, host) in self.usable().iter().enumerate() {
-                if let Some(value) = attribute(&host.stock.info, name) {
+                for value in constraint::values(&host.stock.info, name) {
                     index.entry(value).or_default().push(at);
                 }
             }

@@ -2,9 +2,20 @@
 # that it also works in images. Its variables begin with '_', because the tasks inherit any that
 # the script has exported.
 set +eu
+[ -z "$BASH_VERSION" ] || command set +p 2>/dev/null
 _me=${0##*/} _dir=${0%/bin/*}
 _fail() { printf '%s: error: %s\n' "$_me" "$1" >&2; exit 1; }
 _whole() { case $2 in ''|0*|*[!0-9]*) _fail "$1: '$2' is not a positive number";; esac; }
+_pause() { command -p sleep 0.2 2>/dev/null || command -p sleep 1; }
+# MPICH's mpiexec closes the standard input, which could then not be passed to a task.
+{ true 8<&0; } 2>/dev/null || exec </dev/null
+true 8>&2 || exec 2>/dev/null
+# Restores what the script has removed from its environment.
+while IFS= read -r _line; do
+  case ${_line%%=*} in ''|*[!A-Z_]*) continue;; esac
+  eval "_value=\$${_line%%=*}"
+  [ -n "$_value" ] || [ -z "${_line#*=}" ] || export "$_line"
+done <"$_dir/job"
 
 if [ "$_me" = scontrol ]; then
   case "$1 $2" in
@@ -16,7 +27,7 @@ if [ "$_me" = scontrol ]; then
   exit
 fi
 
-_tasks= _per_node= _cpus=${SRUN_CPUS_PER_TASK:-$SLURM_CPUS_PER_TASK} _gpus=$SLURM_GPUS_PER_TASK
+_tasks= _per_node= _cpus=$SRUN_CPUS_PER_TASK _gpus=$SLURM_GPUS_PER_TASK
 _out= _err= _in= _mode= _label= _kill=$SLURM_KILL_BAD_EXIT _waits= _overlap= _overcommit= _chdir=
 _mpi=$SLURM_MPI_TYPE _export=ALL _name=$SLURM_JOB_NAME _own_cpus=1 _own_gpus= _step_gpus=0
 while [ $# -gt 0 ]; do
@@ -80,7 +91,10 @@ while [ $# -gt 0 ]; do
 done
 [ $# -gt 0 ] || _fail "no command given"
 for _word; do [ "$_word" != : ] || _fail "Caprock does not support heterogeneous steps (':')"; done
-_tasks=${_tasks:-${_per_node:-${SLURM_NTASKS:-1}}} _cpus=${_cpus:-1}
+# A job with a whole agent has more CPUs for each task than it has asked for.
+[ -n "$_cpus" ] || [ -z "$_waits" ] || [ ! -f "$_dir/step-cpus" ] ||
+  read -r _cpus <"$_dir/step-cpus"
+_tasks=${_tasks:-${_per_node:-${SLURM_NTASKS:-1}}} _cpus=${_cpus:-${SLURM_CPUS_PER_TASK:-1}}
 _whole --ntasks "$_tasks"
 _whole --cpus-per-task "$_cpus"
 _all=${SLURM_CPUS_ON_NODE:-$_tasks}
@@ -136,7 +150,7 @@ if [ $((_needed + _step_gpus)) -gt 0 ] && [ -z "$_overlap$SLURM_OVERLAP$SLURM_ST
           _used=$((_used + _count)) _taken=$_taken,$_held
       done
       { [ "$_used" = 0 ] || [ $((_used + _needed)) -le "$_all" ]; } && _choose "$_taken" && break
-      command -p sleep 0.2 2>/dev/null || command -p sleep 1
+      _pause
     done
     echo "$_needed $_devices" >"$_dir/held.$$"
   } 9>"$_dir/lock"
@@ -183,7 +197,7 @@ _expand() {
       t) _text=$_rank;;
       n) _text=0;;
       N) _text=$SLURMD_NODENAME _width=;;
-      u) _text=$USER _width=;;
+      u) _text=${SLURM_JOB_USER:-$USER} _width=;;
       x) _text=$_name _width=;;
       %) _text=% _width=;;
       *) _text=%$_width$_letter _width=;;
@@ -213,7 +227,8 @@ _env=$(command -pv env) _signals=--default-signal=INT,QUIT
 "$_env" "$_signals" "$_env" >/dev/null 2>&1 || _signals=
 # `env` would take a program with '=' in its path for a variable.
 case $1 in *=*) set -- "${BASH:-/bin/sh}" -c 'exec "$@"' srun "$@";; esac
-_pids= _rank=0
+command -p mkfifo "$_step/witness"
+_pids= _signalled= _rank=0
 while [ "$_rank" -lt "$_tasks" ]; do
   { (
     export SLURM_PROCID="$_rank" SLURM_LOCALID="$_rank"
@@ -249,33 +264,86 @@ while [ "$_rank" -lt "$_tasks" ]; do
 done
 # Bash would print the source of the subshell above when a signal kills a task.
 exec 8>&2 2>/dev/null
-for _signal in TERM HUP INT USR1 USR2; do
-  trap "_again=1; kill -s $_signal \$_pids 2>/dev/null" "$_signal"
-done
+
+# Sends a signal to tasks and their descendants.
+_kill_trees() {
+  _tree=" $2 " _known= _pairs=
+  # The IDs in /proc may be those of another namespace.
+  if read -r _stat </proc/self/stat && [ "${_stat%% *}" = $$ ]; then
+    for _entry in /proc/[0-9]*/stat; do
+      read -r _stat <"$_entry" || continue
+      _parent=${_stat##*) ? }
+      _pairs="$_pairs ${_stat%% *}:${_parent%% *}"
+    done
+  fi
+  while [ "$_tree" != "$_known" ]; do
+    _known=$_tree
+    for _pair in $_pairs; do
+      case $_tree in *" ${_pair%:*} "*) ;; *" ${_pair#*:} "*) _tree="$_tree${_pair%:*} ";; esac
+    done
+  done
+  kill -s "$1" $_tree
+}
+# The agent signals all processes of a job, so the tasks may already have a signal that arrives
+# here. An idle process shows that by dying of it. Otherwise, it exits when the FIFO is closed.
+_watch() {
+  exec 7<>"$_step/witness"
+  (read -r _line) <"$_step/witness" >/dev/null 7>&- 8>&- &
+  _witness=$!
+}
+_forward() {
+  trap '' "$1"
+  _signalled=1
+  _pause
+  exec 7>&-
+  wait "$_witness"
+  _seen=$?
+  [ "$_seen" -le 128 ] || _seen=$(kill -l "$_seen")
+  # A script's trap may pass the agent's SIGTERM on, so that signal stays ignored.
+  [ "$1 $_seen" = 'TERM TERM' ] || trap "_forward $1" "$1"
+  _watch
+  case $1 in
+    "$_seen") ;;
+    TERM) _kill_trees TERM "$_pids";;
+    *) kill -s "$1" $_pids;;
+  esac
+}
+_watch
+for _signal in TERM HUP INT USR1 USR2; do trap "_forward $_signal" "$_signal"; done
 
 if [ "${_kill:-0}" != 0 ]; then
   _left=$_pids
   while [ "${_left# * }" != "$_left" ]; do
-    command -p sleep 0.2 2>/dev/null || command -p sleep 1
+    _pause
     _alive=
     for _pid in $_left; do
       if kill -0 "$_pid" 2>/dev/null; then _alive="$_alive $_pid"; continue; fi
       wait "$_pid"
-      eval "_status_$_pid=$?; [ $? = 0 ]" || { kill -s KILL $_left 2>/dev/null; break 2; }
+      eval "_status_$_pid=$?; [ $? = 0 ]" || { _kill_trees KILL "$_left"; break 2; }
     done
     _left=$_alive
   done
 fi
+# A trap interrupts `wait`. Bash may then miss an exit, and would wait for the witness instead.
+for _pid in $_pids; do
+  eval "_status=\$_status_$_pid"
+  [ -z "$_status" ] || continue
+  [ -n "$_signalled" ] || { wait "$_pid"; _status=$?; }
+  if [ -n "$_signalled" ] && [ "${_status:-255}" -gt 128 ]; then
+    _status=
+    while kill -0 "$_pid"; do _pause; done
+  fi
+  eval "_status_$_pid=$_status"
+done
+trap '' TERM HUP INT USR1 USR2
+exec 7>&-
+wait "$_witness"
 _highest=0 _rank=0
 for _pid in $_pids; do
   eval "_status=\$_status_$_pid"
-  while [ -z "$_status" ]; do
-    _again=
-    wait "$_pid"
-    _status=$?
-    # A trap interrupts the wait.
-    [ -z "$_again" ] || [ "$_status" -le 128 ] || ! kill -0 "$_pid" 2>/dev/null || _status=
-  done
+  [ -n "$_status" ] || { wait "$_pid"; _status=$?; }
+  # Bash returns -1 for an exit that it has missed.
+  [ "$_status" -ge 0 ] || _status=143
   [ ! -p "$_step/end.$_rank" ] || read -r _line <"$_step/end.$_rank"
   [ "$_status" = 0 ] ||
     echo "srun: error: $SLURMD_NODENAME: task $_rank: Exited with exit code $_status" >&8
