@@ -25,6 +25,13 @@ const SUBNETS: [&str; 8] = [
     "192.168.240.0/20",
 ];
 
+/// All plugins since 0.8 support this version, and the bridge needs nothing from a later one.
+const CNI_VERSION: &str = "0.4.0";
+/// Shorter prefixes are default routes, such as the two halves that a VPN adds.
+const PREFIX_MIN: u8 = 8;
+/// A route with a shorter prefix is too wide for a LAN, even if it has no gateway.
+const LAN_PREFIX_MIN: u8 = 13;
+
 /// The settings of the bridge.
 #[derive(Debug, Clone)]
 pub struct Bridge {
@@ -54,9 +61,16 @@ impl Default for Bridge {
 struct Route {
     device: String,
     subnet: Ipv4Net,
+    has_gateway: bool,
 }
 
 impl Route {
+    /// Returns whether this route leads to remote networks, and a route for `subnet` would win.
+    fn summarizes(&self, subnet: Ipv4Net) -> bool {
+        let length = self.subnet.prefix_len();
+        length < subnet.prefix_len() && (self.has_gateway || length < LAN_PREFIX_MIN)
+    }
+
     /// Returns whether this is the route of a container that has a link of its own.
     fn leads_to_container(&self) -> bool {
         self.subnet.prefix_len() == 32 && self.device.starts_with("veth")
@@ -101,7 +115,7 @@ impl Bridge {
         }
         Ok(Configuration {
             name: BRIDGE.into(),
-            version: Some("1.0.0".into()),
+            version: Some(CNI_VERSION.into()),
             plugins,
         })
     }
@@ -110,7 +124,7 @@ impl Bridge {
     fn choose(&self, routes: &[Route], name_servers: &[IpAddr]) -> Result<Ipv4Net, Error> {
         let (own, others): (Vec<&Route>, Vec<&Route>) = routes
             .iter()
-            .filter(|route| route.subnet.prefix_len() > 0 && !route.leads_to_container())
+            .filter(|route| route.subnet.prefix_len() >= PREFIX_MIN && !route.leads_to_container())
             .partition(|route| route.device == self.device);
         if let Some(route) = own.first() {
             return match self.subnet {
@@ -124,9 +138,17 @@ impl Bridge {
                 _ => Ok(route.subnet),
             };
         }
+        let has_known = |subnet: &Ipv4Net| {
+            let mut known = self.reachable.iter().chain(name_servers);
+            known.any(|address| matches!(address, IpAddr::V4(address) if subnet.contains(address)))
+        };
         let overlapping = |subnet: &Ipv4Net| {
+            // Only the operator knows which part of a wide route is unused.
+            let is_unused = self.subnet.is_some() && !has_known(subnet);
             let overlaps = |other: &Ipv4Net| subnet.contains(other) || other.contains(subnet);
-            others.iter().find(|route| overlaps(&route.subnet))
+            others
+                .iter()
+                .find(|it| overlaps(&it.subnet) && !(is_unused && it.summarizes(*subnet)))
         };
         if let Some(subnet) = self.subnet {
             let subnet = subnet.trunc();
@@ -139,10 +161,6 @@ impl Bridge {
                 None => Ok(subnet),
             };
         }
-        let has_known = |subnet: &Ipv4Net| {
-            let mut known = self.reachable.iter().chain(name_servers);
-            known.any(|address| matches!(address, IpAddr::V4(address) if subnet.contains(address)))
-        };
         let mut subnets = SUBNETS.iter().filter_map(|subnet| subnet.parse().ok());
         subnets
             .find(|subnet| overlapping(subnet).is_none() && !has_known(subnet))
@@ -160,6 +178,7 @@ fn route(entry: RouteEntry) -> Option<Route> {
     Some(Route {
         subnet: Ipv4Net::with_netmask(entry.destination, entry.mask).ok()?,
         device: entry.iface,
+        has_gateway: !entry.gateway.is_unspecified(),
     })
 }
 
@@ -173,6 +192,7 @@ mod tests {
             .map(|(device, subnet)| Route {
                 device: (*device).into(),
                 subnet: subnet.parse().unwrap(),
+                has_gateway: *device == "eth0",
             })
             .collect()
     }
@@ -203,6 +223,8 @@ mod tests {
         };
         let default = ("eth0", "0.0.0.0/0");
         assert_eq!(chosen(&bridge, &[default]).unwrap(), "172.26.0.0/16");
+        let halves = [("vpn", "0.0.0.0/1"), ("vpn", "128.0.0.0/1")];
+        assert_eq!(chosen(&bridge, &halves).unwrap(), "172.26.0.0/16");
         let closed = ("veth0a1b2c3d", "172.26.0.2/32");
         assert_eq!(chosen(&bridge, &[closed]).unwrap(), "172.26.0.0/16");
         // The first two candidates overlap with routes; the next two contain a master and a name
@@ -240,10 +262,17 @@ mod tests {
             chosen(&bridge, &[("eth0", "0.0.0.0/0")]).unwrap(),
             "10.9.0.0/24"
         );
-        let error = chosen(&bridge, &[("vpn", "10.0.0.0/8")])
-            .unwrap_err()
-            .to_string();
-        assert!(error.contains("10.0.0.0/8 on vpn"), "{error}");
+        let wide = [("vpn", "10.0.0.0/8"), ("eth0", "10.9.0.0/16")];
+        assert_eq!(chosen(&bridge, &wide).unwrap(), "10.9.0.0/24");
+        for (device, route) in [("lan", "10.9.0.0/16"), ("eth0", "10.9.0.0/24")] {
+            let error = chosen(&bridge, &[(device, route)]).unwrap_err().to_string();
+            assert!(error.contains(&format!("{route} on {device}")), "{error}");
+        }
+        let hides_a_master = Bridge {
+            reachable: vec!["10.9.0.7".parse().unwrap()],
+            ..bridge.clone()
+        };
+        assert!(chosen(&hides_a_master, &wide).is_err());
         let error = chosen(&bridge, &[("caprock0", "10.1.0.0/16")])
             .unwrap_err()
             .to_string();

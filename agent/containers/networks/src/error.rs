@@ -208,14 +208,17 @@ pub enum Error {
         actual: Ipv4Net,
         configured: Ipv4Net,
     },
-    #[error("the container subnet {subnet} overlaps with {route} on {device}: choose another")]
+    #[error(
+        "the container subnet {subnet} overlaps with {route} on {device}: choose another \
+         --bridge-subnet"
+    )]
     SubnetOverlap {
         subnet: Ipv4Net,
         route: Ipv4Net,
         device: String,
     },
     #[error(
-        "this host has routes into all of {}: configure a free subnet for containers",
+        "this host has routes into all of {}: set --bridge-subnet to a free subnet",
         .0.join(", ")
     )]
     NoFreeSubnet(&'static [&'static str]),

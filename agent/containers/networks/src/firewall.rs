@@ -243,7 +243,7 @@ async fn iptables(plugins: &Plugins, family: Family, arguments: &str) -> Result<
     require_success(program, &run(plugins, program, arguments, "").await?)
 }
 
-fn require_success(program: &'static str, output: &Output) -> Result<String, Error> {
+pub(crate) fn require_success(program: &'static str, output: &Output) -> Result<String, Error> {
     if !output.status.success() {
         let stderr = String::from_utf8_lossy(&output.stderr).trim().into();
         return Err(Error::Iptables { program, stderr });
@@ -275,12 +275,17 @@ impl Networks {
         let containers =
             containers.map_err(|error| Error::io("list attached containers", error))?;
         foreign.retain(|container| containers.contains(container));
-        let mut rules = BTreeMap::new();
+        let (mut rules, mut subnets) = (BTreeMap::new(), BTreeSet::new());
         for container in containers.difference(&foreign.clone()) {
             let dir = self.dir(container)?;
             let Some(record) = restorable(&dir) else {
                 continue;
             };
+            if let Some(subnet) = self.built_in_subnet(&record)
+                && subnets.insert(subnet)
+            {
+                self.pass_firewalld(subnet).await;
+            }
             if is_complete(&record, &self.shared.plugins, &mut rules).await? {
                 continue;
             }

@@ -21,12 +21,14 @@ mod default_dns;
 mod error;
 mod etc;
 mod firewall;
+mod firewalld;
 mod names;
 pub mod namespace;
 mod options;
 mod plugin;
 mod ports;
 mod record;
+mod rehearsal;
 mod released;
 mod request;
 mod result;
@@ -65,7 +67,7 @@ pub use teams::Peers;
 pub const PLUGIN_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 
 /// Maximum number of attempts to detach a container.
-const REMOVALS_MAX: u32 = 3;
+pub const REMOVALS_MAX: u32 = 3;
 /// Number of containers that are detached concurrently after a reboot.
 const CONCURRENT_REMOVALS: usize = 8;
 /// The name of the file on which the namespace is mounted.
@@ -164,6 +166,8 @@ struct Shared {
     names: Mutex<Names>,
     /// Whether rules that separate teams may exist. It is locked while they are changed.
     has_team_rules: tokio::sync::Mutex<bool>,
+    /// Held while firewalld is changed.
+    assigning_zone: tokio::sync::Mutex<()>,
 }
 
 impl Networks {
@@ -193,29 +197,25 @@ impl Networks {
                 busy: Mutex::default(),
                 names: Mutex::new(names),
                 has_team_rules: has_team_rules.into(),
+                assigning_zone: tokio::sync::Mutex::default(),
             }),
         })
     }
 
-    /// Lists the problems that will prevent containers from joining networks, to log at
-    /// startup.
+    /// Lists the configuration files that cannot be used, to log at startup.
     pub fn problems(&self) -> Vec<Error> {
-        if !rustix::process::geteuid().is_root() {
-            return vec![Error::NotRoot];
-        }
-        let mut problems = configuration::read(&self.shared.settings.config_dirs).problems;
-        problems.extend(
-            self.missing(&["bridge", "host-local", "portmap", "ptp"])
-                .err(),
-        );
-        problems.extend(require_iptables().err());
-        problems
+        configuration::read(&self.shared.settings.config_dirs).problems
+    }
+
+    /// Returns the names of the networks that the operator has configured.
+    pub fn configured(&self) -> Vec<String> {
+        let found = configuration::read(&self.shared.settings.config_dirs);
+        found.networks.into_iter().map(|one| one.name).collect()
     }
 
     /// Returns the names of the networks that a container can request now.
     pub fn available(&self) -> Vec<String> {
-        let found = configuration::read(&self.shared.settings.config_dirs);
-        let mut names: Vec<String> = found.networks.into_iter().map(|one| one.name).collect();
+        let mut names = self.configured();
         names.extend([BRIDGE, DEFAULT].map(str::to_owned));
         names.sort();
         names.dedup();
@@ -461,6 +461,9 @@ impl Networks {
             }
         } else {
             written.await?.map_err(failed)?;
+        }
+        if let Some(subnet) = self.built_in_subnet(&record) {
+            self.pass_firewalld(subnet).await;
         }
         let outcomes = record.networks.iter().map(|attachment| {
             let mut outcome = attachment.outcome();

@@ -113,7 +113,8 @@ fn missing_plugin_or_network_is_reported_with_advice() {
                 .unwrap_err()
                 .to_string();
             assert!(error.contains("bridge, host-local"), "{error}");
-            assert_eq!(fixture.networks.problems().len(), 1);
+            let rehearsed = fixture.networks.rehearse_bridge().await;
+            assert_eq!(rehearsed.unwrap_err().to_string(), error);
             fixture.settings.namespace_command = vec!["false".into()];
             fixture.restart();
             let error = fixture

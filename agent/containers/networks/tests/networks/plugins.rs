@@ -275,3 +275,20 @@ fn requested_address_is_assigned_or_the_attach_fails() {
         },
     );
 }
+
+#[test]
+fn rehearsal_runs_the_plugins_and_leaves_no_trace() {
+    let name = "plugins::rehearsal_runs_the_plugins_and_leaves_no_trace";
+    on_own_host(name, async {
+        let fixture = Fixture::new();
+        let before = fixture.traces();
+        fixture.networks.rehearse_teams_and_ports().await.unwrap();
+        // Plugins before 1.0 refuse that version of the specification.
+        fixture.install("firewall", r#"! grep -q '"cniVersion":"1' && echo {}"#);
+        fixture.networks.rehearse_bridge().await.unwrap();
+        fixture.install("bridge", "echo no such module; exit 1");
+        let error = fixture.networks.rehearse_bridge().await.unwrap_err();
+        assert!(error.to_string().contains("no such module"), "{error}");
+        assert_eq!(fixture.traces(), before);
+    });
+}
