@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!  entry points   recover, statistics, lifecycle, nested, exec_session, canary, image_collector
-//!                 disk_report
+//!                 disk_report, self_test ─► canary
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► description ─► home ─► container_config
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, identity, namespaces
@@ -59,6 +59,7 @@ pub mod protections;
 mod recover;
 mod registry_login;
 mod rootfs;
+mod self_test;
 mod settings;
 mod state;
 mod statistics;
@@ -72,5 +73,6 @@ mod unused_images;
 pub use error::Error;
 pub use exits::ContainerPath;
 pub use recover::Survivors;
+pub use self_test::LaunchCheck;
 pub use settings::{CollectionPolicy, Settings};
 pub use state::Containerizer;

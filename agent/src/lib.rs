@@ -57,6 +57,7 @@ mod volumes;
 pub use self::http::table::api_reference;
 pub use caprock_agent_core::config::{ReconfigurationPolicy, Recover};
 pub use config::AgentConfig;
+pub use containerizer::LaunchCheck;
 pub use containerizer::cgroups::can_limit_containers;
 pub use node::run;
 pub use signals::Signals;

@@ -11,6 +11,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
+use caprock_agent_core::launch_subject::Subject;
 use caprock_agent_core::shortage::{Scarce, Shortage};
 use caprock_agent_core::view::ExecutorView;
 use caprock_agent_core::{ContainerUsage, Input, Volume};
@@ -264,7 +265,8 @@ impl Monitor {
         };
         loop {
             let name = format!("the OCI runtime {}", runtime.program.display());
-            self.report_runtime(&name, try_runtime(runtime).await).await;
+            let (subject, result) = (Subject::Containers.to_string(), try_runtime(runtime).await);
+            self.report_runtime(&subject, &name, result).await;
             tokio::time::sleep(RUNTIME_INTERVAL).await;
         }
     }
@@ -275,17 +277,18 @@ impl Monitor {
         };
         loop {
             let answered = engine.ping().await.map_err(io::Error::other);
-            self.report_runtime("the Docker engine", answered).await;
+            let name = "the Docker engine";
+            self.report_runtime(name, name, answered).await;
             tokio::time::sleep(ENGINE_INTERVAL).await;
         }
     }
 
-    async fn report_runtime(&self, name: &str, result: io::Result<()>) {
+    async fn report_runtime(&self, subject: &str, name: &str, result: io::Result<()>) {
         let finding = match result {
             Ok(()) => Finding::Good,
             Err(error) => Finding::Bad(format!("{name} does not work: {error}")),
         };
-        let readings = vec![reading(Kind::RuntimeBroken, name, finding)];
+        let readings = vec![reading(Kind::RuntimeBroken, subject, finding)];
         self.inbox.input(Input::Measured(readings)).await;
     }
 }

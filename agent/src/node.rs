@@ -30,8 +30,8 @@ use crate::auth::Authenticator;
 use crate::checkpoint_store::CheckpointStore;
 use crate::config::{AgentConfig, Launcher};
 use crate::container::run_dir::RunDir;
-use crate::containerizer::Containerizer;
 use crate::containerizer::tools::Tools;
+use crate::containerizer::{Containerizer, LaunchCheck};
 use crate::driver::{Driver, Ended};
 use crate::helpers::Helpers;
 use crate::http::{Audit, Context as HttpContext, Guard, Permission};
@@ -120,16 +120,41 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         messages,
         masters,
     };
+    // An agent that had tasks a moment ago must not keep them and the leader waiting.
+    let is_idle = restored.rebooted || restored.containers.is_empty();
     let thread = driver.spawn(restored).context("cannot start the driver")?;
     containerizer.attach(survivors);
     start_monitor(&http, &resources, &mut tasks).await?;
     http.recovered.store(true, Ordering::Release);
     libmesos::reconnect_all(&http)
         .context("cannot read the drivers directory in the work directory")?;
+    if is_idle {
+        containerizer.try_at_startup().await;
+    }
     let refusal = start_links(&http, certificate, followed, &mut tasks);
     let signals = handle_signals(signals, http);
     tasks.spawn(supervise::essential("signals", signals));
     wait_for_exit(thread, refusal, &inbox).await
+}
+
+/// Tries each way of launching with these settings, in an empty directory. An agent may be running.
+pub fn check_launches(
+    mut config: AgentConfig,
+    scratch: PathBuf,
+) -> BoxFuture<'static, anyhow::Result<Vec<LaunchCheck>>> {
+    config.work_dir = scratch;
+    config.containers.docker_store_dir = None;
+    config.containers.fetcher_cache_dir = None;
+    Box::pin(async move {
+        let tools = find_tools(&mut config).await?;
+        // No canary has secrets, and no state machine receives the reports.
+        let unused = AgentConfig::default().tls.start()?.link(Role::Master);
+        let secrets = Resolver::new(MasterList::new(Vec::new()), unused);
+        let (inbox, _) = Inbox::new();
+        let (address, authenticator) = (config.listen.to_string(), Authenticator::default());
+        let settings = settings::containerizer(&config, &address, tools, secrets, &authenticator);
+        Ok(Containerizer::new(settings, inbox)?.check_launches().await)
+    })
 }
 
 fn start_server(listener: TcpListener, http: &HttpContext, tasks: &mut JoinSet<()>) {

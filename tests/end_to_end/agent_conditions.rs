@@ -143,10 +143,18 @@ fn launches_that_fail_raise_a_condition_only_if_the_machine_is_at_fault() -> Res
 
         fs::write(&fault, "")?;
         ensure!(submit(&["--count=6"]));
-        wait_for_output(&cluster, "agents", "unhealthy (launches_failing)").await;
         wait_for_output(&cluster, "status", "cannot start containers").await;
+        let plain = ["submit", "--name=plain", "--command=true", "--wait"];
+        ensure!(try_job(&cluster, &plain).status.success());
+
+        // A new agent finds the fault without a task.
+        cluster.start_agent(&[&flag, "--condition-recovery-period=1secs"])?;
+        wait_for_output(&cluster, "status", "2 agents cannot start some tasks").await;
+        let held = ["submit", "--name=held", "--command=true", &image];
+        ensure!(try_job(&cluster, &held).status.success());
+        wait_for_output(&cluster, "job status held", "crun or runc").await;
         fs::write(&fault, "nothing")?;
-        wait_for_output(&cluster, "agents", " active ").await;
+        ensure!(try_job(&cluster, &["wait", "held"]).status.success());
         Ok(())
     })
 }

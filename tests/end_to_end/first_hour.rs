@@ -212,6 +212,7 @@ async fn memory_limit_is_enforced_by_default_or_reported() -> Result<()> {
     says(&masters, "doctor agent", false, &["not enforced on 1 of 1"]).await?;
 
     let doctor = run(&["doctor", "agent", "--offline"]).await?.stdout;
+    ensure!(doctor.contains("commands can start"), "{doctor}");
     if !doctor.contains("limits can be enforced") {
         caprock_process::prerequisites::skip("this user cannot create cgroups");
         return Ok(());

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
-use caprock_agent_core::conditions::{Finding, Kind, Reading};
-use caprock_agent_core::{ContainerResources, Input};
+use caprock_agent_core::ContainerResources;
+use caprock_agent_core::launch_subject::Subject;
 use caprock_model::{Confinement, ContainerId};
 use caprock_process::pauses;
 use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo};
@@ -16,7 +16,6 @@ use super::container_config::ContainerConfig;
 use super::error::Error;
 use super::launch::SLOW_START;
 use super::state::Containerizer;
-use super::subject::Subject;
 use super::templates::Templates;
 use super::{cgroups, environment, supported};
 use crate::container::run_dir::{GroupRecord, RunDir};
@@ -26,48 +25,43 @@ use crate::container::sandbox::Sandbox;
 const SHELL: &str = "/bin/sh";
 
 impl Containerizer {
-    /// Launches a canary, and reports the result to the state machine.
-    pub fn probe_launch(&self, subject: String) {
-        let this = self.clone();
-        tokio::spawn(async move {
-            let finding = match this.try_launch(&subject).await {
-                Ok(()) => Finding::Good,
-                Err(error) => Finding::Bad(format!("cannot start {subject}: {error}")),
-            };
-            let reading = Reading {
-                kind: Kind::LaunchesFailing,
-                subject,
-                finding,
-            };
-            this.notify(Input::Measured(vec![reading])).await;
-        });
-    }
-
-    async fn try_launch(&self, text: &str) -> Result<(), Error> {
-        let (subject, tools) = (Subject::parse(text), &self.settings().tools);
-        // An agent is not broken because it lacks a feature.
-        let is_available = match &subject {
-            Subject::Commands => true,
-            Subject::Containers => tools.runtime.is_ok(),
-            Subject::Network(name) => {
-                let networks = tools.networks.as_ref();
-                networks.is_ok_and(|it| it.available().contains(name))
-            }
-        };
-        if !is_available || !Path::new(SHELL).exists() {
-            return Ok(());
+    /// Launches a canary, and waits until it is removed.
+    pub(super) async fn try_launch(&self, subject: &Subject) -> Result<(), Error> {
+        if *subject != Subject::Commands {
+            self.settings().tools.runtime.as_ref().map_err(Arc::clone)?;
         }
-        if !self.canaries().insert(text.to_owned()) {
+        if !Path::new(SHELL).exists() {
+            return Err(Error::NoShell);
+        }
+        let (this, text, subject) = (self.clone(), subject.to_string(), subject.clone());
+        if !self.canaries().insert(text.clone()) {
             return Err(Error::LaunchHangs);
         }
-        let (this, text) = (self.clone(), text.to_owned());
         let launch = tokio::spawn(async move {
-            let result = this.run_canary(subject).await;
+            let result = match subject {
+                Subject::Images => this.mount_empty_image().await,
+                subject => this.run_canary(subject).await,
+            };
             this.canaries().remove(&text);
             result
         });
         let result = pauses::timeout(SLOW_START, launch).await;
         result.map_err(|_| Error::LaunchHangs)??
+    }
+
+    /// Performs the step that an image adds to a launch, because the agent has no image to run.
+    async fn mount_empty_image(&self) -> Result<(), Error> {
+        let dir = self.canaries_dir().join("canary-image");
+        let attempt = move || {
+            let remove = || {
+                let removed = caprock_process::tree::remove(&dir);
+                removed.map_err(|error| Error::io("remove a test image", error.into()))
+            };
+            remove()?;
+            let mounted = caprock_runtime::try_overlay(&dir);
+            mounted.map_err(Error::from).and(remove())
+        };
+        tokio::task::spawn_blocking(attempt).await?
     }
 
     async fn run_canary(&self, subject: Subject) -> Result<(), Error> {

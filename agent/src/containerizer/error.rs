@@ -156,6 +156,8 @@ pub enum Error {
     LauncherSilent,
     #[error("the launch does not return")]
     LaunchHangs,
+    #[error("this machine has no /bin/sh")]
+    NoShell,
     /// The error that the launcher or the fetcher printed. They are separate processes.
     #[error("{0}")]
     Reported(String),

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::process::Command;
 use std::time::Duration;
 
+use caprock_agent_core::launch_subject::Subject;
 use caprock_agent_core::{Input, LaunchSpec, Limitation};
 use caprock_model::ContainerId;
 use caprock_model::exit::{ExitReport, PrologueFailure};
@@ -20,7 +21,7 @@ use super::launchers::{Launcher, Request};
 use super::prepare::Prepared;
 use super::rootfs::Provided;
 use super::state::Containerizer;
-use super::subject::Subject;
+use super::subject;
 use super::templates::Templates;
 use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
@@ -49,7 +50,7 @@ impl Containerizer {
     /// Launches the container of an executor or a task, and waits for it to exit.
     pub(super) async fn run(self, spec: LaunchSpec, signals: Signals) {
         let container = spec.container.clone();
-        let needed = Subject::of_launch(&spec, self.settings().tools.engine.is_some());
+        let needed = subject::of_launch(&spec, self.settings().tools.engine.is_some());
         // The launch is boxed, because its future is much larger than that of the wait.
         let started = match Box::pin(self.with_secrets(spec, signals.clone())).await {
             Ok((spec, templates)) => {
@@ -79,7 +80,7 @@ impl Containerizer {
                 self.live().remove(&container);
                 self.settings().tools.gpus.release(&container);
                 tracing::warn!(%container, %error, "cannot launch container");
-                if let Some(subject) = needed.suspected_of(&error) {
+                if let Some(subject) = subject::suspected(needed, &error) {
                     self.notify(Input::LaunchSuspect(subject.to_string())).await;
                 }
                 let message = error.to_string();

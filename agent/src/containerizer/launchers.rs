@@ -111,6 +111,11 @@ impl ForkServer {
         Err(Error::LauncherSilent)
     }
 
+    /// Lets the server exit once it has taken the orders that it has received.
+    pub async fn stop(&self) {
+        *self.0.lock().await = None;
+    }
+
     async fn attempt(
         &self,
         request: &Request,

@@ -1,5 +1,6 @@
 //! `caprock doctor`: checks whether this machine is fit for production, and says what to change.
 
+mod launches;
 mod limits;
 mod machine;
 mod network;
@@ -57,7 +58,8 @@ pub fn run(flags: &DoctorFlags) -> anyhow::Result<ExitCode> {
     let mut checks = machine::disk(&flags.data_dir, runs(Purpose::Master));
     checks.push(machine::open_files());
     if runs(Purpose::Agent) {
-        checks.extend([machine::cgroups(), machine::runtime()]);
+        checks.push(machine::cgroups());
+        checks.extend(launches::check(&flags.data_dir));
     }
     if !flags.offline {
         let masters = &flags.query.target.masters;

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::checkpoint;
-use caprock_proto::caprock::session::Condition;
+use caprock_proto::caprock::session::{Condition, LaunchProblem};
+
+use crate::launch_subject::Subject;
 
 /// The recovery period doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 5;
@@ -32,7 +34,7 @@ pub enum Kind {
     DiskUnresponsive,
     /// No file system is mounted on the root of a MOUNT disk.
     DiskNotMounted,
-    /// Launches fail, and so does one that the agent has made up itself.
+    /// A launch that the agent has made up itself fails.
     LaunchesFailing,
 }
 
@@ -69,6 +71,14 @@ impl Kind {
     /// Returns the name that masters and operators see.
     pub fn name(self) -> &'static str {
         self.metric().trim_start_matches("agent/conditions/")
+    }
+
+    /// Describes a condition that affects only some tasks, and so leaves the agent in service.
+    pub(crate) fn launch_problem(self, subject: &str, message: &str) -> Option<LaunchProblem> {
+        match self {
+            Self::LaunchesFailing | Self::RuntimeBroken => Subject::parse(subject).problem(message),
+            _ => None,
+        }
     }
 
     /// Returns whether the condition is checkpointed. The others are found again at every start.
@@ -238,19 +248,25 @@ impl Conditions {
         }
     }
 
-    pub fn to_protos(&self) -> Vec<Condition> {
-        let conditions = self.0.iter().filter_map(|((kind, _), tracked)| {
-            let cause = tracked.message.as_ref()?;
-            Some(Condition {
-                kind: kind.name().to_owned(),
-                // The alarm about a short problem may be raised only after it has passed.
-                message: match tracked.good_since {
-                    Some(_) => format!("{cause} ({RECOVERING})"),
-                    None => cause.clone(),
-                },
-            })
-        });
-        conditions.collect()
+    /// Returns the conditions that affect all tasks, and those that affect only some.
+    pub fn to_protos(&self) -> (Vec<Condition>, Vec<LaunchProblem>) {
+        let (mut conditions, mut problems) = (Vec::new(), Vec::new());
+        for ((kind, subject), tracked) in &self.0 {
+            // The alarm about a short problem may be raised only after it has passed.
+            let message = match (&tracked.message, tracked.good_since) {
+                (None, _) => continue,
+                (Some(cause), Some(_)) => format!("{cause} ({RECOVERING})"),
+                (Some(cause), None) => cause.clone(),
+            };
+            match kind.launch_problem(subject, &message) {
+                Some(problem) => problems.push(problem),
+                None => conditions.push(Condition {
+                    kind: kind.name().to_owned(),
+                    message,
+                }),
+            }
+        }
+        (conditions, problems)
     }
 
     /// Returns the kind, the subject and the message of each condition that holds.
@@ -300,7 +316,7 @@ mod tests {
             conditions.note(reading, Millis(at), DurationMs::from_secs(10));
         }
         let expected = format!("below 100; the agent is offered again at 125 ({RECOVERING})");
-        assert_eq!(conditions.to_protos()[0].message, expected);
+        assert_eq!(conditions.to_protos().0[0].message, expected);
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(crate) struct Health {
 impl Health {
     pub fn has_conditions(&self) -> bool {
         let report = self.report.as_ref();
-        report.is_some_and(|report| !report.conditions.is_empty())
+        report.is_some_and(|it| !it.conditions.is_empty() || !it.launch_problems.is_empty())
     }
 }
 
@@ -106,7 +106,7 @@ impl Agent {
         let problems = self.ledger.problems().take(VOLUMES_MAX);
         self.relief
             .retain(|kind| self.health.conditions.holds(kind));
-        let mut conditions = self.health.conditions.to_protos();
+        let (mut conditions, launch_problems) = self.health.conditions.to_protos();
         for condition in &mut conditions {
             if let Some(culprit) = self.relief.culprit(&condition.kind) {
                 condition.message = format!("{}; {culprit}", condition.message);
@@ -114,6 +114,7 @@ impl Agent {
         }
         let report = session::Health {
             conditions,
+            launch_problems,
             unclaimed_volumes: unclaimed.collect(),
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),
@@ -132,8 +133,11 @@ impl Agent {
         let raised = self.health.conditions.raised();
         let raised: BTreeMap<_, _> = raised.map(|(key, it)| (key.clone(), it.clone())).collect();
         let before = std::mem::replace(&mut self.health.logged, raised.keys().cloned().collect());
-        for ((kind, _), message) in raised.iter().filter(|(key, _)| !before.contains(key)) {
-            let line = LogLine::warn("condition raised; this agent is not offered");
+        for ((kind, subject), message) in raised.iter().filter(|(key, _)| !before.contains(key)) {
+            let line = LogLine::warn(match kind.launch_problem(subject, message) {
+                Some(_) => "condition raised; this agent starts only other kinds of task",
+                None => "condition raised; this agent is not offered",
+            });
             self.log(line.detail(format!("{}: {message}", kind.name())));
         }
         for (kind, subject) in before.iter().filter(|key| !raised.contains_key(key)) {

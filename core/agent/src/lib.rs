@@ -59,6 +59,7 @@ mod in_sync;
 mod kill;
 mod launch;
 mod launch_probes;
+pub mod launch_subject;
 mod lifecycle;
 mod link;
 mod masters;

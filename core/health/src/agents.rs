@@ -45,6 +45,8 @@ pub struct Agents {
     pub mass_loss: Option<usize>,
     /// The hostname and the first condition of each agent that has one.
     pub conditions: Vec<(String, String)>,
+    /// The hostname and the first problem of each agent that cannot start some containers.
+    pub launch_problems: Vec<(String, String)>,
     /// The hostname of each agent that lacks protections which a team has, with those protections.
     pub unconfined: Vec<(String, Confinement)>,
     /// The hostname of each agent that has refused to reload files, with their flags.
@@ -94,6 +96,12 @@ impl Agents {
             let message =
                 format!("{agents} not offered because of a condition; {hostname}: {condition}");
             check.report(Problem::new("agents_unhealthy", Warning, message).times(count));
+        }
+        if let Some((hostname, problem)) = self.launch_problems.first() {
+            let count = self.launch_problems.len();
+            let agents = counted(count, "agent", "agents");
+            let message = format!("{agents} cannot start some tasks; {hostname}: {problem}");
+            check.report(Problem::new("agents_limited", Warning, message).times(count));
         }
         if let Some((hostname, missing)) = self.unconfined.first() {
             let count = self.unconfined.len();

@@ -88,6 +88,13 @@ fn file_that_is_used_despite_a_mistake_is_a_warning() {
     });
 }
 
+#[test]
+fn agent_that_cannot_start_some_tasks_is_a_warning() {
+    expect(Warning, "agents_limited", |it| {
+        it.agents.as_mut().unwrap().launch_problems = vec![("a".to_owned(), "no".to_owned())];
+    });
+}
+
 fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
     Summary {
         id: JobId(1),

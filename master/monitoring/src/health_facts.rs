@@ -235,6 +235,8 @@ pub fn agents(
         let on_host = |text: &String| (agent.info.hostname.clone(), text.clone());
         let condition = health.conditions.first();
         (facts.conditions).extend(condition.map(|it| on_host(&it.message)));
+        let problem = health.launch_problems.first();
+        (facts.launch_problems).extend(problem.map(|it| on_host(&it.message)));
         if !health.refused_files.is_empty() {
             let refusal = (agent.info.hostname.clone(), health.refused_files.clone());
             facts.refused_files.push(refusal);

@@ -43,5 +43,5 @@ pub use bundle::{Bundle, Root};
 pub use container::{Account, Container, LogOptions, Login, Mount, Ownership, WindowSize};
 pub use describe::{Defaults, Request, Resolved, describe};
 pub use error::{DescribeError, Error, ValueError};
-pub use mounts::unshare_mounts;
+pub use mounts::{try_overlay, unshare_mounts};
 pub use runtime::{Created, ExecRequest, Runtime};

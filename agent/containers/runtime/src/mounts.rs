@@ -74,6 +74,23 @@ pub fn overlay(dir: &Path, layers: &[PathBuf]) -> std::result::Result<PathBuf, E
     }
 }
 
+/// Mounts an empty image in a directory, in a mount namespace that is discarded afterwards.
+pub fn try_overlay(dir: &Path) -> std::result::Result<(), Error> {
+    let failed = |error: std::io::Error| Error::io("prepare a test image", error);
+    let attempt = || {
+        let layer = dir.join("layer");
+        fs::create_dir_all(&layer).map_err(failed)?;
+        // This also gives the thread a working directory of its own.
+        unshare_mounts().map_err(|error| failed(error.into()))?;
+        overlay(dir, &[layer]).map(drop)
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, attempt);
+        let result = thread.map_err(failed)?.join();
+        result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
 fn mount_overlay(options: &str) -> Result<()> {
     let options = std::ffi::CString::new(options).map_err(|_| Errno::INVAL)?;
     mount(

@@ -4,7 +4,6 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use caprock_runtime::Runtime;
 use rustix::process::{Resource, getrlimit};
 
 use super::{Check, Health, grade};
@@ -99,25 +98,4 @@ pub(super) fn cgroups() -> Check {
     let advice = "tasks would run without CPU and memory limits. Run the agent and this check as \
                   root, with a writable /sys/fs/cgroup that has the cpu and memory controllers";
     Check::new("cgroups", status, detail.to_owned(), advice)
-}
-
-pub(super) fn runtime() -> Check {
-    let found = Runtime::find(None, PathBuf::new()).map_err(|error| error.to_string());
-    let version = found.and_then(|runtime| {
-        let name = runtime.program.display();
-        let output = std::process::Command::new(&runtime.program)
-            .arg("--version")
-            .output();
-        let output = output.map_err(|error| format!("cannot run {name}: {error}"))?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        match text.lines().next().filter(|_| output.status.success()) {
-            Some(version) => Ok(format!("{version} at {name}")),
-            None => Err(format!("{name} --version failed: {}", output.status)),
-        }
-    });
-    let advice = "tasks with an image cannot start. Install crun or runc";
-    match version {
-        Ok(detail) => Check::new("runtime", Health::Ok, detail, advice),
-        Err(detail) => Check::new("runtime", Health::Warning, detail, advice),
-    }
 }

@@ -123,3 +123,15 @@ fn failed_launches_raise_a_condition_only_if_a_probe_fails_too() {
         assert_eq!(probes(rig.advance(5_000)), usize::from(holds));
     }
 }
+
+#[test]
+fn broken_network_leaves_the_agent_in_service() {
+    let reading = Reading {
+        kind: Kind::LaunchesFailing,
+        subject: "containers in the network lab".into(),
+        finding: Finding::Bad("no".into()),
+    };
+    let health = report(&AgentRig::attached().step(Input::Measured(vec![reading]))).unwrap();
+    assert_eq!(health.conditions, []);
+    assert_eq!(health.launch_problems[0].only_network(), "lab");
+}

@@ -192,6 +192,12 @@ pub const WARNINGS: &[Kind] = &[
         "Remove the cause that `caprock agent list` names. No restart is needed.",
     ),
     kind(
+        "agents_limited",
+        "Some agents [cannot start some containers](../operating/agents.md#test-launches). They \
+         still receive other tasks.",
+        "Run `caprock doctor agent` there, and remove the cause. No restart is needed.",
+    ),
+    kind(
         "agents_unconfined",
         "Some agents run the tasks of teams without a part of their \
          [confinement](../operating/teams.md#teams-that-share-agents).",

@@ -91,11 +91,13 @@ fn bounded(health: &Health) -> Health {
     let conditions = health.conditions.iter().take(CONDITIONS_MAX);
     let volumes = health.unclaimed_volumes.iter().take(VOLUMES_MAX);
     let problems = health.volume_problems.iter().take(VOLUMES_MAX);
+    let launches = health.launch_problems.iter().take(CONDITIONS_MAX);
     let files = |flags: &[String]| Vec::from_iter(flags.iter().take(FILES_MAX).cloned());
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
         unclaimed_volumes: volumes.cloned().collect(),
         volume_problems: problems.cloned().collect(),
+        launch_problems: launches.cloned().collect(),
         refused_files: files(&health.refused_files),
         doubtful_files: files(&health.doubtful_files),
         lending: health
@@ -106,6 +108,10 @@ fn bounded(health: &Health) -> Health {
     for condition in &mut bounded.conditions {
         clip(&mut condition.kind);
         clip(&mut condition.message);
+    }
+    for problem in &mut bounded.launch_problems {
+        problem.only_network.iter_mut().for_each(clip);
+        clip(&mut problem.message);
     }
     for amount in bounded
         .lending

@@ -157,6 +157,7 @@ impl<'a> Cluster<'a> {
             vacancy.borrowed_by_jobs = borrowed(pending + &used_by_jobs);
         }
         let conditions = self.agents.conditions(&agent.id).iter();
+        let health = self.agents.health().get(&agent.id);
         Stock {
             info: Arc::clone(&agent.info),
             address: Arc::clone(&agent.address),
@@ -168,6 +169,7 @@ impl<'a> Cluster<'a> {
                 (_, true) => AgentState::Active,
             },
             conditions: conditions.map(|it| it.kind.clone()).collect(),
+            launch_problems: health.map_or_else(Vec::new, |it| it.launch_problems.clone()),
             is_offerable: free.is_some(),
             vacancy,
             offers,

@@ -7,6 +7,7 @@ use caprock_allocator::{Accounts, Holder, RoleUsage, Vacancy};
 use caprock_model::{
     AgentId, DurationMs, FrameworkId, Millis, Name, OfferId, Quantities, Resources, Role, Scalar,
 };
+use caprock_proto::caprock::session::LaunchProblem;
 use caprock_proto::mesos::v1::{AgentInfo, Unavailability};
 use caprock_registry::{FreedPorts, Map};
 
@@ -60,6 +61,8 @@ pub struct Stock {
     pub state: AgentState,
     /// The kinds of the conditions that it reports.
     pub conditions: Vec<String>,
+    /// The kinds of container that it cannot start.
+    pub launch_problems: Vec<LaunchProblem>,
     /// Whether it may be offered or claimed now.
     pub is_offerable: bool,
     pub freed_ports: FreedPorts,
@@ -137,6 +140,7 @@ impl Stock {
     fn differs_from(&self, old: &Self) -> bool {
         self.state != old.state
             || self.conditions != old.conditions
+            || self.launch_problems != old.launch_problems
             || self.total != old.total
             || !(Arc::ptr_eq(&self.info, &old.info) || self.info == old.info)
             || (self.state == AgentState::Draining && self.is_shared != old.is_shared)

@@ -16,6 +16,7 @@ const PAGES = {
   agents_draining: ["agents", { state: "draining" }],
   agents_unhealthy: ["agents", { state: "unhealthy" }],
   agents_unconfined: ["agents"],
+  agents_limited: ["agents"],
   agents_file_doubtful: ["agents"],
   agents_reload_refused: ["agents"],
   no_active_agent: ["agents"],
