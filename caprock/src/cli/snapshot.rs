@@ -108,7 +108,7 @@ pub struct RestoreFlags {
     /// Snapshot file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Data directory to create; it must be empty or not exist
+    /// Data directory to create; it may contain only scheduled snapshots
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
     /// ID of this member in the restored cluster
