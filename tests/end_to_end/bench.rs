@@ -117,8 +117,8 @@ fn scale_bench_compares_a_full_cluster_with_an_empty_one() -> Result<()> {
     let progress = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{progress}");
     let figures: Vec<Value> = serde_json::from_slice(&output.stdout)?;
-    for stage in ["empty", "60 queued"] {
-        let what = format!("12 agents, {stage}: kill to the first started job");
+    for stage in ["empty: kill", "60 queued: kill", "60 queued: silence"] {
+        let what = format!("12 agents, {stage} to the first started job");
         let figure = figures.iter().find(|it| it["what"] == what.as_str());
         assert!(figure.context(what)?["value"].as_f64() > Some(0.0));
     }

@@ -28,7 +28,7 @@ pub async fn measure(options: Options, flags: &ScaleFlags) -> Result<Figures> {
     let mut figures = Figures::default();
     for &agents in &flags.agents {
         ensure!(
-            agents >= flags.services.max(SAMPLES + flags.kills),
+            agents >= flags.services.max(SAMPLES + 2 * flags.kills),
             "{agents} agents are too few for the services and the timed jobs: raise --agents, or \
              lower --services"
         );
@@ -103,12 +103,17 @@ impl Bench {
             let resident = self.cluster.masters[master].usage()?.resident_mb;
             figures.push(format!("memory of {what}"), resident, "MB");
         }
-        let mut failovers = Times::default();
-        for _ in 0..flags.kills {
-            failovers.record(self.time_failover().await?);
-        }
-        if flags.kills > 0 {
-            figures.push("kill to the first started job", failovers.at(50), "ms");
+        for (name, fault) in [("silence", Fault::Pause), ("kill", Fault::Kill)] {
+            let mut times = Times::default();
+            for _ in 0..flags.kills {
+                let took = self.time_failover(fault).await?;
+                self.say(&format!("a job started {took:.1?} after the {name}"));
+                times.record(took);
+            }
+            if flags.kills > 0 {
+                let what = format!("{name} to the first started job");
+                figures.push(what, times.at(50), "ms");
+            }
         }
         self.say(&format!("measured\n{figures}"));
         Ok(figures)
@@ -145,18 +150,14 @@ impl Bench {
         Ok(figures)
     }
 
-    async fn time_failover(&mut self) -> Result<Duration> {
+    async fn time_failover(&mut self, fault: Fault) -> Result<Duration> {
         sleep(3 * self.options.settle).await;
         let leader = self.cluster.leader().await?;
         let began = Instant::now();
-        self.cluster.harm(leader, Fault::Kill)?;
+        self.cluster.harm(leader, fault)?;
         self.run_small_job().await?;
         let took = began.elapsed();
-        self.say(&format!(
-            "a job started {} ms after the kill",
-            took.as_millis()
-        ));
-        self.cluster.heal(leader, Fault::Kill).await?;
+        self.cluster.heal(leader, fault).await?;
         self.cluster.wait_until_whole().await?;
         self.wait_until_attached().await?;
         Ok(took)
