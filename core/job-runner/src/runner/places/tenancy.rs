@@ -191,7 +191,10 @@ impl Jobs {
                 None => host.stock.state == AgentState::Active,
             })
         };
-        tenancy.held.retain(|it, _| retains && is_possible(it));
+        // One that has left a draining agent may have found room only for a smaller version.
+        let may_return = pin.is_none() && tenancy.agents().any(is_possible);
+        let stays = |it: &AgentId| is_possible(it) || (may_return && self.hosts.get(it).is_some());
+        tenancy.held.retain(|it, _| retains && stays(it));
         tenancy.was_down &= retains;
         // The leader tells the place of a task by its ID, and an inherited one names another job.
         let serving = run.live.iter().chain(&run.previous);
