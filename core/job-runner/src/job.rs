@@ -203,6 +203,8 @@ pub struct Job {
     /// The rules from which `next_start` follows, unless the schedule is in UTC.
     pub zone_rules: Option<Arc<ZoneRules>>,
     pub progress: Progress,
+    /// When a task last failed to start on each agent. A new leader finds that out again.
+    pub failed_launches: BTreeMap<String, Millis>,
 }
 
 impl Job {
@@ -243,6 +245,7 @@ impl Job {
             next_start: None,
             zone_rules: None,
             progress: Progress::default(),
+            failed_launches: BTreeMap::new(),
             spec,
         }
     }

@@ -4,6 +4,7 @@ mod checks;
 mod command;
 mod container;
 pub(crate) mod group;
+mod launch_needs;
 mod resources;
 mod stand_in;
 mod templates;
@@ -24,6 +25,7 @@ use caprock_proto::mesos::v1::{
 use crate::job::{Job, Live};
 use checks::health_check;
 use command::command;
+pub(crate) use launch_needs::LaunchNeeds;
 pub(crate) use resources::{demand, divisible, fixed_ports, take, without_ports};
 pub(crate) use stand_in::{add_routes, stand_in};
 pub(crate) use warning::Warning;

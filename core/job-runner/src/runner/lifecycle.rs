@@ -4,6 +4,7 @@
 mod agents;
 pub(super) mod end;
 pub(super) mod eviction;
+mod failed_launches;
 mod gangs;
 pub(super) mod live;
 pub(super) mod phases;

@@ -165,6 +165,15 @@ impl Queue {
         }
     }
 
+    /// Gives a batch job a class of its own, because it no longer uses the agents of its equals.
+    pub fn separate(&mut self, job: &Job) {
+        if self.has_ready(job.id)
+            && let Some(batch) = self.batch.get_mut(&job.spec.role)
+        {
+            (Arc::make_mut(batch).classes).insert(job, Class::Alone(job.id));
+        }
+    }
+
     /// Removes a run if it is ready.
     pub fn remove(&mut self, jobs: &JobTable, id: JobId, index: Index) {
         if !self.ready.remove(&(id, index)) {

@@ -181,6 +181,10 @@ impl Jobs {
 impl Run {
     pub(crate) fn count_failure(&mut self, agent: &str) {
         self.failures = self.failures.saturating_add(1);
+        self.note_failure_on(agent);
+    }
+
+    pub(super) fn note_failure_on(&mut self, agent: &str) {
         self.failed_on.retain(|other| other != agent);
         if self.failed_on.len() >= FAILED_ON_MAX {
             self.failed_on.remove(0);
@@ -269,6 +273,7 @@ impl Jobs {
 
     /// Gives a run its outcome, or queues it again.
     fn continue_run(&mut self, now: Millis, id: JobId, index: Index, task: &Live, end: &End) {
+        let is_excused = self.excuse_failed_launch(now, (id, index), task, end);
         let job = &self.jobs[&id];
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
         let is_outdated = is_service && task.version != job.goal(index).1;
@@ -283,7 +288,7 @@ impl Jobs {
         // A task that was lost, or killed by a drain, has not failed.
         let failed = match end.state {
             _ if is_outdated || (is_service && task.killed.is_some()) => false,
-            TaskState::TaskFailed if awaits_rank_0 => false,
+            TaskState::TaskFailed if awaits_rank_0 || is_excused => false,
             TaskState::TaskFailed | TaskState::TaskError => true,
             TaskState::TaskFinished => is_service,
             // The agent killed it because of its health check.

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_jobs::JobId;
-use caprock_jobs::spec::Spec;
 use caprock_model::Quantities;
 
 use super::estimates;
@@ -26,6 +25,7 @@ pub(crate) enum Class {
         /// The resources of which it takes all that an agent has.
         whole: Vec<&'static str>,
         constraints: Vec<String>,
+        launch: task::LaunchNeeds,
         preemptible: bool,
         /// The declared duration, the time limit and the grace period.
         durations: [Option<i64>; 3],
@@ -36,8 +36,10 @@ pub(crate) enum Class {
 
 impl Class {
     /// Returns whether more than its size and its constraints decides where a task can run.
-    pub fn is_special(spec: &Spec) -> bool {
+    pub fn is_special(job: &Job) -> bool {
+        let spec = &job.spec;
         spec.gang
+            || !job.failed_launches.is_empty()
             || spec.one_per_agent
             || spec.every_agent
             || spec.is_stateful()
@@ -48,7 +50,7 @@ impl Class {
 
     pub fn of(job: &Job, is_measured: bool) -> Self {
         let spec = &job.spec;
-        if Self::is_special(spec) {
+        if Self::is_special(job) {
             return Self::Alone(job.id);
         }
         Self::Shared {
@@ -57,6 +59,7 @@ impl Class {
             demand: task::demand(spec),
             whole: spec.whole_resources().collect(),
             constraints: spec.constraints.clone(),
+            launch: task::LaunchNeeds::of(spec),
             preemptible: spec.preemptible,
             durations: [spec.duration, spec.time_limit, spec.stop_grace]
                 .map(|span| Some(span?.0.0)),

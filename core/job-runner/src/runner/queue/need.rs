@@ -108,9 +108,12 @@ pub(crate) struct Need<'a> {
     /// Whether its volumes have yet to be renamed, after a move to another team.
     awaits_volumes: bool,
     pub constraints: Constraints,
+    pub launch: task::LaunchNeeds,
     pub siblings: Siblings<'a>,
     /// The agents on which earlier attempts have failed, the oldest first.
     avoided: Vec<&'a str>,
+    /// The agents on which tasks of the job could not start.
+    pub excluded: BTreeSet<&'a str>,
     /// The size of the agents that it uses, in the resources that it takes whole.
     whole: Option<Quantities>,
     /// Set if it takes any resource whole.
@@ -160,8 +163,10 @@ impl<'a> Need<'a> {
             without_its_ports: BTreeMap::new(),
             awaits_volumes: false,
             constraints: Constraints::of(&spec.constraints),
+            launch: task::LaunchNeeds::of(spec),
             siblings: Siblings::default(),
             avoided: Vec::new(),
+            excluded: jobs.excluded_agents(job),
             whole: None,
             residents: spec.whole_resources().next().map(|_| residents()),
         };
@@ -233,6 +238,7 @@ impl<'a> Need<'a> {
         let hosts = jobs.hosts.iter();
         let hosts =
             hosts.filter(|it| it.accepts_tasks() && self.constraints.matches(&it.stock.info));
+        let hosts = hosts.filter(|it| self.can_start_on(*it));
         let sizes = hosts.filter_map(|host| {
             let size = self.demand_on(host)?;
             let is_busy = !host.unused().regular(&self.role).counts().contains(&size);
@@ -312,6 +318,11 @@ impl<'a> Need<'a> {
         }
     }
 
+    /// Returns false if a launch on this agent is expected to fail.
+    pub fn can_start_on(&self, host: Host<'_>) -> bool {
+        !self.excluded.contains(host.id.as_str()) && self.launch.problem_on(host.stock).is_none()
+    }
+
     /// Returns whether the job's constraints and volumes allow an agent.
     pub fn suits(&self, host: Host<'_>) -> bool {
         let would_displace = self.is_exclusive()
@@ -319,6 +330,7 @@ impl<'a> Need<'a> {
             && self.siblings.awaited.contains(host.id.as_str());
         self.only.is_none_or(|only| only == host.id.as_str())
             && !would_displace
+            && self.can_start_on(host)
             && !self.without_its_ports.contains_key(host.id.as_str())
             && (self.whole.as_ref()).is_none_or(|size| {
                 self.demand_on(host)

@@ -132,6 +132,7 @@ impl Jobs {
             self.reopen(id, phase);
         }
         self.jobs[&id].note_action(key, &mut self.changed);
+        self.jobs[&id].failed_launches.clear();
         for index in runs {
             let run = &mut self.jobs[(id, index)];
             // A run that was cancelled right after a failover may have had a task of which the

@@ -4,6 +4,7 @@ use caprock_jobs::spec::{Port, Span, Spec};
 use caprock_jobs::view::{RolloutState, State};
 use caprock_leader::AgentState;
 use caprock_model::{Quantities, Resources, Scalar};
+use caprock_proto::caprock::session::LaunchProblem;
 
 use super::service;
 use super::world::{World, host};
@@ -58,6 +59,49 @@ fn retries_avoid_agents_on_which_they_failed() {
     let mut agents: Vec<String> = earlier.chain(run.agent.map(|agent| agent.id)).collect();
     agents.sort();
     assert_eq!(agents, ["a1", "a2", "a3"]);
+}
+
+#[test]
+fn agent_on_which_a_job_cannot_start_fails_none_of_its_tasks() {
+    let mut world = World::new(&[8, 2]);
+    world.agent("a1").fails_launches = true;
+    let id = world.submit("sweep", "ok 10", |spec| spec.count = 20);
+    world.run(8);
+    assert_eq!(world.starts("sweep"), 10);
+    let reason = world.reason(id);
+    assert!(reason.contains("could not start on a1"), "{reason}");
+    world.elect();
+    world.run_until_over(id);
+    assert_eq!(world.state(id), State::Succeeded);
+}
+
+#[test]
+fn agent_with_a_failed_launch_serves_other_jobs_and_is_tried_again() {
+    let mut world = World::new(&[1, 1]);
+    world.agent("a1").fails_launches = true;
+    world.submit("sweep", "ok 9000", |spec| spec.count = 3);
+    world.run(5);
+    world.agent("a1").fails_launches = false;
+    let other = world.submit("other", "ok 5", |_| {});
+    world.run(60);
+    assert_eq!(world.state(other), State::Succeeded);
+    assert_eq!(world.places("sweep"), ["a2"]);
+    world.run(300);
+    assert_eq!(world.places("sweep").len(), 2);
+}
+
+#[test]
+fn job_that_can_start_nowhere_fails_after_at_most_three_agents() {
+    for agents in 1..6 {
+        let mut world = World::new(&vec![1; agents + 1]);
+        world.submit("db", "ok 9000", service);
+        world.run(5);
+        (world.agents.values_mut()).for_each(|it| it.fails_launches = true);
+        let id = world.submit("typo", "ok 1", |_| {});
+        world.run(20);
+        assert_eq!(world.state(id), State::Failed);
+        assert_eq!(world.starts("typo"), agents.min(3));
+    }
 }
 
 #[test]
@@ -246,4 +290,34 @@ fn max_running_limits_an_array_and_blocks_nothing() {
         assert!(world.serving("array").len() <= 2);
     }
     assert_eq!(world.state(id), State::Succeeded);
+}
+
+#[test]
+fn launch_problem_keeps_away_only_the_jobs_that_it_affects() {
+    for (only_images, network, expected) in [
+        (false, None, [0, 0, 1]),
+        (true, None, [0, 0, 1]),
+        (false, Some("bridge"), [0, 1, 1]),
+        (false, Some("lab"), [1, 1, 1]),
+    ] {
+        let mut world = World::new(&[8]);
+        world.agent("a1").launch_problems.push(LaunchProblem {
+            only_images,
+            only_network: network.map(str::to_owned),
+            message: "it is broken".into(),
+        });
+        world.run(1);
+        let id = world.submit("bridged", "ok 900", |spec| {
+            (spec.image, spec.network) = (Some("app".into()), Some("bridge".into()));
+        });
+        world.submit("image", "ok 900", |spec| spec.image = Some("app".into()));
+        world.submit("plain", "ok 900", |_| {});
+        world.run(5);
+        let names = ["bridged", "image", "plain"];
+        assert_eq!(names.map(|it| world.starts(it)), expected);
+        assert!(expected[0] == 1 || world.reason(id).contains("a1: it is broken"));
+        world.agent("a1").launch_problems.clear();
+        world.run(5);
+        assert_eq!(names.map(|it| world.starts(it)), [1; 3]);
+    }
 }

@@ -16,8 +16,10 @@ use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::job_task::JobTaskId;
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, Millis, Name, Quantities, Resources, Scalar};
+use caprock_proto::caprock::session::LaunchProblem;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{AgentInfo, TaskInfo, TaskState, TaskStatus};
 
 use crate::runner::{Action, Effects, Jobs, KnownTask, Refusal, Submission};
@@ -49,8 +51,10 @@ pub struct Host {
     pub attributes: BTreeMap<String, String>,
     pub state: AgentState,
     pub conditions: Vec<String>,
+    pub launch_problems: Vec<LaunchProblem>,
     pub silent_since: Option<Millis>,
     pub maintenance: Option<Window>,
+    pub fails_launches: bool,
 }
 
 pub struct World {
@@ -297,6 +301,7 @@ impl World {
             state: host.state,
             maintenance: host.maintenance,
             conditions: host.conditions.clone(),
+            launch_problems: host.launch_problems.clone(),
             is_shared: !host.foreign.is_empty(),
             is_offerable: !self.lost.contains(id)
                 && host.state == AgentState::Active
@@ -476,6 +481,9 @@ impl World {
             }
             let before = task.state;
             match (task.state, task.ends) {
+                (TaskState::TaskStaging, _) if self.agents[&task.agent].fails_launches => {
+                    task.state = TaskState::TaskFailed;
+                }
                 (TaskState::TaskStaging, _) => {
                     task.state = TaskState::TaskRunning;
                     task.running_since = Some(self.now);
@@ -498,7 +506,10 @@ impl World {
                 let uuid = Some(self.serial);
                 let mut status = status(id, &task.agent, task.state, uuid, &task.message);
                 status.healthy = task.healthy.filter(|_| !is_terminal(task.state));
-                exit_of(task.state).write(&mut status);
+                match self.agents[&task.agent].fails_launches {
+                    true => status.set_reason(Reason::ContainerLaunchFailed),
+                    false => exit_of(task.state).write(&mut status),
+                }
                 news.push(status);
             }
         }

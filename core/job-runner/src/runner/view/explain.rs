@@ -17,9 +17,18 @@ use crate::job::Job;
 use crate::runner::queue::need::{Form, Need, used_by_batch};
 use crate::runner::queue::outlook::{Obstacle, Outlook, Outlooks};
 use crate::runner::{Jobs, runs_of};
+use crate::task::LaunchNeeds;
 
 /// Jobs with equal values here wait for the same reason.
-type Shape = (Quantities, Ranges, Vec<String>, Role, [bool; 3], usize);
+type Shape = (
+    Quantities,
+    Ranges,
+    Vec<String>,
+    LaunchNeeds,
+    Role,
+    [bool; 3],
+    usize,
+);
 /// Why no agent suits a run, as an error, or else what the suitable agents lack at present. They
 /// lack nothing if only the backfill plan keeps the run from starting.
 type Finding = Result<Option<String>, String>;
@@ -184,6 +193,12 @@ impl<'a> Explainer<'a> {
         if let Some(reason) = self.why_waiting_at_volumes(job, *index, &need) {
             return Some(reason);
         }
+        if let Some(host) = need.excluded.iter().find_map(|id| self.jobs.hosts.get(id)) {
+            return Some(format!(
+                "waiting for another agent, because a task could not start on {}",
+                host.hostname()
+            ));
+        }
         let is_special = (spec.one_per_agent && !spec.gang) || spec.every_agent;
         if is_special || spec.resource_pool.is_some() || !need.without_its_ports.is_empty() {
             return Some(self.describe(job, self.examine(&need)));
@@ -192,6 +207,7 @@ impl<'a> Explainer<'a> {
             need.demand.clone(),
             need.fixed_ports.clone(),
             spec.constraints.clone(),
+            need.launch.clone(),
             need.role.clone(),
             [spec.preemptible, spec.gang, spec.one_per_agent],
             need.tasks,
@@ -360,6 +376,19 @@ impl<'a> Explainer<'a> {
             let example = unhealthy.into_inner().unwrap_or_default();
             return Err(format!(
                 "every suitable agent is draining, deactivated, unhealthy or unreachable{example}"
+            ));
+        }
+        let broken = OnceCell::new();
+        if leaves_none(&|host| {
+            let problem = need.launch.problem_on(host.stock);
+            if let Some(problem) = problem {
+                broken.get_or_init(|| format!("{}: {}", host.hostname(), problem.message));
+            }
+            problem.is_none()
+        }) {
+            let example = broken.into_inner().unwrap_or_default();
+            return Err(format!(
+                "no suitable agent can start its container; {example}"
             ));
         }
         if spec.one_per_agent && leaves_none(&|host| need.is_apart(host)) {

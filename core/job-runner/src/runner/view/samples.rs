@@ -58,6 +58,7 @@ fn amounts(host: Host<'_>) -> Option<[Quantities; 2]> {
     let stock = host.stock;
     let is_plain = |it: &Resource| it.is_unreserved() && !it.is_indivisible() && !it.is_revocable();
     let is_ordinary = host.is_usable()
+        && stock.launch_problems.is_empty()
         && stock.offers.is_empty()
         && stock.vacancy.lending == Default::default()
         && stock.total.iter().all(is_plain);

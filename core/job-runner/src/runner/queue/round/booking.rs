@@ -39,6 +39,7 @@ pub(super) struct Shape<'a> {
     /// The resources that it takes whole.
     pub whole: Amounts,
     pub constraints: &'a [String],
+    launch: task::LaunchNeeds,
     /// The job if it is unlike any other, and the run if that is tied to an agent.
     special: Option<(JobId, Option<Index>)>,
 }
@@ -86,7 +87,7 @@ impl Choice<'_> {
 impl<'a> Round<'a> {
     pub(super) fn shape(&self, job: &'a Job, index: Index) -> Shape<'a> {
         let spec = job.target(index).0;
-        let is_special = job.is_service() || Class::is_special(spec);
+        let is_special = job.is_service() || Class::is_special(job);
         Shape {
             role: self.jobs.roles.role_of(spec),
             priority: spec.priority,
@@ -94,6 +95,7 @@ impl<'a> Round<'a> {
             demand: Amounts::of(&task::demand(spec)),
             whole: Amounts::whole(spec),
             constraints: &spec.constraints,
+            launch: task::LaunchNeeds::of(spec),
             special: is_special.then(|| (job.id, self.jobs.pin(job, index).map(|_| index))),
         }
     }

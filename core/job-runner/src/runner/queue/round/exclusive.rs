@@ -53,7 +53,8 @@ impl<'a> Round<'a> {
             let mut sizes = BySize::new();
             for host in self.nodes.partitions.hosts(&need.spec.constraints) {
                 self.effort.add(1);
-                let is_allowed = need.only.is_none_or(|only| only == host.id.as_str());
+                let is_allowed = need.only.is_none_or(|only| only == host.id.as_str())
+                    && need.can_start_on(host);
                 if let Some(size) = need.demand_on(host).filter(|_| is_allowed) {
                     sizes.entry(size).or_default().push(host);
                 }

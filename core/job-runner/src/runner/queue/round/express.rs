@@ -168,7 +168,7 @@ fn is_simple(jobs: &Jobs, new: &[&Job], arrivals: &BTreeSet<JobId>) -> bool {
         let batch = jobs.queue.batch.get(&job.spec.role);
         let equals = batch.and_then(|it| it.classes.equals_of(job));
         equals.is_some_and(|ids| ids.is_subset(arrivals))
-            && !Class::is_special(&job.spec)
+            && !Class::is_special(job)
             && Amounts::whole(&job.spec).is_zero()
             && jobs.roles.is_subscribed(jobs.roles.role_of(&job.spec))
     };

@@ -30,6 +30,7 @@ struct Kind {
     /// Whether it needs any, and whether it needs only, what its role's guarantee lacks.
     is_owed: [bool; 2],
     whole: Amounts,
+    launch: task::LaunchNeeds,
 }
 
 /// The rejected runs by role and constraints. Those without a role stand for all roles.
@@ -43,6 +44,7 @@ impl<'a> Round<'a> {
             priority_if_preemptible: job.spec.preemptible.then_some(job.spec.priority),
             is_owed: [is_owed, is_owed && self.is_within_guarantee(role, demand)],
             whole: Amounts::whole(&job.spec),
+            launch: task::LaunchNeeds::of(&job.spec),
         }
     }
 
@@ -66,7 +68,7 @@ impl<'a> Round<'a> {
 
     pub(super) fn note_rejected(&mut self, role: &'a Role, search: &Search<'a>) {
         let (job, barrier) = (search.need.job, search.barrier.borrow());
-        if job.is_service() || Class::is_special(&job.spec) {
+        if job.is_service() || Class::is_special(job) {
             return;
         }
         // A costly round does not repeat the search for each role. The later roles have higher
