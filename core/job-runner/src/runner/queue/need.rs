@@ -452,6 +452,8 @@ impl<'a> Need<'a> {
         if self.whole.is_some() {
             spec.to_mut().cpus = self.demand.get("cpus").to_f64();
             spec.to_mut().mem.0 = self.demand.get("mem").to_f64();
+            let gpus = self.demand.get("gpus").0 / 1000;
+            spec.to_mut().gpus = u32::try_from(gpus).ok()?;
         }
         let resources = task::take(&mut free, &spec, failures, &host.stock.freed_ports)?;
         Some(Allotment {
