@@ -192,7 +192,9 @@ impl Jobs {
             })
         };
         // One that has left a draining agent may have found room only for a smaller version.
-        let may_return = pin.is_none() && tenancy.agents().any(is_possible);
+        tenancy.used = resources_of(job, run.tasks());
+        let has_moved = tenancy.agents().chain(tenancy.used.keys()).any(is_possible);
+        let may_return = pin.is_none() && has_moved;
         let stays = |it: &AgentId| is_possible(it) || (may_return && self.hosts.get(it).is_some());
         tenancy.held.retain(|it, _| retains && stays(it));
         tenancy.was_down &= retains;
@@ -207,7 +209,6 @@ impl Jobs {
             let is_due = retains && running.is_none() && (next.is_secured || is_queued);
             !(std::mem::take(&mut next.is_requested) || is_due) || !is_possible(&next.agent)
         });
-        tenancy.used = resources_of(job, run.tasks());
         tenancy.is_launching = false;
         tenancy.settled = only_task(run).filter(|_| !retains && tenancy.next.is_none());
         tenancy
