@@ -106,7 +106,7 @@ impl From<&Uri> for Item {
 /// Fetches all items in order, and stops at the first failure.
 pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
     let failed = |item: &Item, source| FetchError {
-        uri: source::without_password(checksum::split(&item.uri).1),
+        uri: source::without_secrets(checksum::split(&item.uri).1),
         source,
     };
     for item in &spec.items {

@@ -54,20 +54,24 @@ pub fn base_name(uri: &str) -> Result<&str, Error> {
 /// Returns the last path component without a URL's query, which would hide the suffix of an
 /// archive.
 pub fn plain_name(uri: &str) -> Result<&str, Error> {
+    base_name(without_query(uri))
+}
+
+fn without_query(uri: &str) -> &str {
     let query = uri
         .find(['?', '#'])
         .filter(|_| uri.contains("://") && !uri.starts_with("file:"));
-    base_name(query.map_or(uri, |at| &uri[..at]))
+    query.map_or(uri, |at| &uri[..at])
 }
 
-/// Returns the URI without its user name and password.
-pub fn without_password(uri: &str) -> String {
+/// Returns the URI without its user name, its password and its query, which may hold a signature.
+pub fn without_secrets(uri: &str) -> String {
     let named = uri.split_once("://").and_then(|(scheme, rest)| {
         let end = rest.find('/').unwrap_or(rest.len());
         let at = rest[..end].rfind('@')?;
         Some(format!("{scheme}://{}", &rest[at + 1..]))
     });
-    named.unwrap_or_else(|| uri.to_string())
+    without_query(named.as_deref().unwrap_or(uri)).to_owned()
 }
 
 fn local(path: &str, frameworks_home: Option<&Path>) -> Result<Source, Error> {
@@ -136,10 +140,10 @@ mod tests {
 
     #[test]
     fn passwords_are_not_shown() {
-        let shown = without_password("http://user:p@ss@host/a@b");
+        let shown = without_secrets("http://user:p@ss@host/a@b?sig=secret");
         assert_eq!(shown, "http://host/a@b");
         for uri in ["http://host/a@b", "/a/b@c"] {
-            assert_eq!(without_password(uri), uri);
+            assert_eq!(without_secrets(uri), uri);
         }
     }
 }
