@@ -140,12 +140,23 @@ impl Jobs {
         let mut homeless = Homeless::default();
         let is_movable = !job.spec.every_agent && !job.proven().0.is_stateful();
         let ready = self.queue.ready.range(runs_of(job.id));
-        for (_, index) in ready.filter(|run| job.fallback.is_some() && !self.has_place(**run)) {
+        let lacks_room = |run: RunId| !self.has_place(run) || self.is_stranded(job, run.1);
+        for (_, index) in ready.filter(|run| job.fallback.is_some() && lacks_room(**run)) {
             let is_new = job.target(*index).1 == job.version;
             homeless.new |= is_new && !job.spec.every_agent;
             homeless.proven |= !is_new && is_movable && !job.stops_first();
         }
         homeless
+    }
+
+    /// Returns whether a run that can move holds resources only on agents that it has had to leave.
+    fn is_stranded(&self, job: &Job, index: Index) -> bool {
+        let is_active = |agent: &AgentId| {
+            let host = self.hosts.get(agent);
+            host.is_some_and(|it| it.stock.state == AgentState::Active)
+        };
+        let tenancy = self.places.tenancies.get(&(job.id, index));
+        self.pin(job, index).is_none() && tenancy.is_some_and(|it| !it.agents().any(is_active))
     }
 
     /// Returns whether a run holds resources beyond those of the tasks that keep running.
@@ -191,10 +202,12 @@ impl Jobs {
                 None => host.stock.state == AgentState::Active,
             })
         };
-        // One that has left a draining agent may have found room only for a smaller version.
         tenancy.used = resources_of(job, run.tasks());
+        // One that leaves a draining agent may find room only for a smaller version. If that
+        // version is broken, it stops or crashes before it has another place.
         let has_moved = tenancy.agents().chain(tenancy.used.keys()).any(is_possible);
-        let may_return = pin.is_none() && has_moved;
+        let is_on_trial = job.stops_first() && job.has_joined(index);
+        let may_return = pin.is_none() && (has_moved || is_on_trial);
         let stays = |it: &AgentId| is_possible(it) || (may_return && self.hosts.get(it).is_some());
         tenancy.held.retain(|it, _| retains && stays(it));
         tenancy.was_down &= retains;

@@ -193,6 +193,27 @@ fn smaller_update_that_leaves_a_draining_agent_keeps_the_room_for_its_rollback()
 }
 
 #[test]
+fn drain_of_a_smaller_broken_version_keeps_the_room_for_its_rollback() {
+    let mut world = World::new(&[2]);
+    deploy(&mut world, changed(writer(), |it| it.cpus = 2.0));
+    world.agents.insert("a2".to_owned(), host(2));
+    deploy(&mut world, named("other", web("ok 90000", 1)));
+    world.submit("batch", "ok 90000", |it| it.cpus = 2.0);
+    let broken = changed(writer(), |it| it.command = "sick 90000".into());
+    let id = world.submit_all(vec![broken]).unwrap()[0];
+    world.run(10);
+    world.agent("a1").state = AgentState::Draining;
+    world.run(10);
+    assert_eq!(world.lives(), ["other.2.0.1", "web.1.0.3"]);
+    world.elect();
+    world.agent("a1").state = AgentState::Active;
+    world.run(3);
+    world.act(id, Action::Rollback(None)).unwrap();
+    world.run(30);
+    assert_eq!(world.commands("web"), ["ok 90000"]);
+}
+
+#[test]
 fn maintenance_waits_for_no_successor_and_a_single_writer_waits_for_the_exit() {
     let mut world = World::new(&[8]);
     deploy(&mut world, named("db", stateful("ok 90000", 2)));
