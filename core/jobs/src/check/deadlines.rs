@@ -12,7 +12,8 @@ pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
         return Vec::new();
     };
     let has_fixed_port = spec.named_ports.values().any(|it| it.fixed().is_some());
-    let waits_for_exit = service.stop_first || spec.is_stateful() || has_fixed_port;
+    let is_exclusive = spec.every_agent || spec.one_per_agent || has_fixed_port;
+    let waits_for_exit = service.stop_first || spec.is_stateful() || is_exclusive;
     let checks = spec.sidecars.iter().filter_map(|it| it.health.as_ref());
     let graces = checks.chain(&service.health).map(|it| it.grace);
     let grace = graces
@@ -75,6 +76,16 @@ mod tests {
                 json!({"name": "a", "command": "b", "stop_grace": stop_grace, "service": service});
             let spec = crate::read(job).unwrap().0;
             assert_eq!(warnings(&spec).len(), expected, "{stop_grace} {service}");
+        }
+    }
+
+    #[test]
+    fn stop_grace_counts_if_an_agent_takes_only_one_instance() {
+        for field in ["every_agent", "one_per_agent"] {
+            let mut job = json!({"name": "a", "command": "b", "stop_grace": "2h", "service": {}});
+            job[field] = json!(true);
+            let spec = crate::read(job).unwrap().0;
+            assert_eq!(warnings(&spec).len(), 1, "{field}");
         }
     }
 }
