@@ -150,6 +150,8 @@ features! {
         KeptRoom,
         /// `on_behalf_of` in the record of a job.
         OnBehalf,
+        /// The `--partition` of a batch script is a constraint.
+        Partitions,
         /// The task of a batch script has placeholders instead of its shell code.
         ScriptPlaceholders,
     }

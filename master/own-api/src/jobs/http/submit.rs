@@ -57,7 +57,8 @@ impl Request {
     fn match_agents(&self, specs: &mut [Spec]) -> Vec<Vec<String>> {
         let registry = self.master.published.registry();
         let agents = || registry.agents().map(|it| (&*it.info, &it.total));
-        let of_job = |spec| scripts::match_agents(spec, agents);
+        let revision = self.master.store.common_revision();
+        let of_job = |spec| scripts::match_agents(spec, revision, agents);
         specs.iter_mut().map(of_job).collect()
     }
 
