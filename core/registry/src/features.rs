@@ -148,6 +148,8 @@ features! {
         HeldJobs,
         /// An instance of a service keeps its resources between two tasks.
         KeptRoom,
+        /// A job keeps the host names and ports of the team from which it has moved.
+        MovedAssignments,
         /// `on_behalf_of` in the record of a job.
         OnBehalf,
         /// The `--partition` of a batch script is a constraint.

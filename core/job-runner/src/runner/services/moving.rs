@@ -23,6 +23,7 @@ use crate::cluster::Hosts;
 use crate::job::{Job, Phase};
 use crate::runner::limits::sizes::Change;
 use crate::runner::outbox::Outbox;
+use crate::runner::requests::assignments::check_assignments;
 use crate::runner::{Changed, FormerVolumes, JobTable, Jobs, Refusal, VolumeBinding};
 use crate::task::volumes;
 
@@ -210,6 +211,11 @@ impl Jobs {
         if let Some(obstacle) = obstacle {
             let text = format!("cannot move '{}': {obstacle}", spec.name);
             return Err(Refusal::Conflict(text));
+        }
+        // An older leader would never start an instance on a port of another team.
+        if check_assignments(&spec, &self.teams).is_err() {
+            let what = "moving a job with a host name or a port of another team";
+            self.mode.require(Feature::MovedAssignments, what)?;
         }
         self.roles
             .check((&self.jobs, &self.teams), std::slice::from_ref(&spec), None)?;
