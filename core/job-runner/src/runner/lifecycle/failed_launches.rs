@@ -52,8 +52,14 @@ impl Jobs {
         self.jobs[&id].failed_launches.insert(agent.clone(), now);
         self.jobs[(id, index)].note_failure_on(agent);
         self.queue.separate(&self.jobs[&id]);
-        self.jobs[(id, index)].failed_on.len() < AGENTS_MAX
-            && !self.excluded_agents(&self.jobs[&id]).is_empty()
+        let (job, failed_on) = (&self.jobs[&id], &self.jobs[(id, index)].failed_on);
+        // Old failures count too, or a run whose launches are far apart would alternate for ever.
+        let is_tried = |other: &str| {
+            job.failed_launches.contains_key(other) && failed_on.iter().any(|it| it == other)
+        };
+        failed_on.len() < AGENTS_MAX
+            && !self.excluded_agents(job).is_empty()
+            && self.has_other_agents(job, 1, is_tried)
     }
 
     /// Returns the agents that a job does not use at present. There are none if too few others
@@ -67,6 +73,20 @@ impl Jobs {
             1..AGENTS_MAX => 1,
             many => many,
         };
+        if !self.has_other_agents(job, needed, |agent| failed.contains(agent)) {
+            failed.clear();
+        }
+        failed
+    }
+
+    /// Returns whether this many agents that have not failed could run a task of the job, once
+    /// their batch tasks have finished.
+    fn has_other_agents(
+        &self,
+        job: &Job,
+        needed: usize,
+        has_failed: impl Fn(&str) -> bool,
+    ) -> bool {
         let role = Role::from(self.roles.role_of(&job.spec));
         let constraints = Constraints::of(&job.spec.constraints);
         let demand = task::demand(&job.spec);
@@ -76,14 +96,11 @@ impl Jobs {
             let mut attainable = host.unused();
             attainable.give(&used_by_batch(*host, &services), Holder::Jobs);
             host.is_usable()
-                && !failed.contains(host.id.as_str())
+                && !has_failed(host.id.as_str())
                 && launch.problem_on(host.stock).is_none()
                 && constraints.matches(&host.stock.info)
                 && attainable.regular(&role).counts().contains(&demand)
         });
-        if others.take(needed).count() < needed {
-            failed.clear();
-        }
-        failed
+        others.take(needed).count() == needed
     }
 }

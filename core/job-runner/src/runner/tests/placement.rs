@@ -105,6 +105,26 @@ fn job_that_can_start_nowhere_fails_after_at_most_three_agents() {
 }
 
 #[test]
+fn job_that_can_start_nowhere_fails_although_its_launches_are_far_apart() {
+    let fail_launches = |world: &mut World, fails: bool| {
+        (world.agents.values_mut()).for_each(|it| it.fails_launches = fails);
+    };
+    let mut world = World::new(&[1, 1]);
+    world.submit("first", "ok 400", |_| {});
+    world.run(5);
+    fail_launches(&mut world, true);
+    let id = world.submit("typo", "ok 1", |_| {});
+    world.run(5);
+    fail_launches(&mut world, false);
+    world.submit("second", "ok 9000", |_| {});
+    world.run(5);
+    fail_launches(&mut world, true);
+    world.run(420);
+    assert_eq!(world.starts("typo"), 2);
+    assert_eq!(world.state(id), State::Failed);
+}
+
+#[test]
 fn job_that_cannot_fit_names_the_cause_and_blocks_nothing() {
     type Case = (fn(&mut World), fn(&mut Spec), &'static str);
     let cases: [Case; 8] = [
