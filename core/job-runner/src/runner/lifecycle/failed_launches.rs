@@ -10,7 +10,7 @@ use caprock_allocator::Holder;
 use caprock_jobs::spec::constraint::Constraints;
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::{Index, JobId};
-use caprock_model::{DurationMs, Millis, Role};
+use caprock_model::{DurationMs, Millis, Resources, Role};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::end::End;
@@ -89,7 +89,14 @@ impl Jobs {
     ) -> bool {
         let role = Role::from(self.roles.role_of(&job.spec));
         let constraints = Constraints::of(&job.spec.constraints);
-        let demand = task::demand(&job.spec);
+        let (demand, ports) = (task::demand(&job.spec), task::fixed_ports(&job.spec));
+        let suffices = |all: Resources| {
+            let usable = match job.spec.resource_pool {
+                Some(pool) => pool.select(&all),
+                None => all,
+            };
+            usable.counts().contains(&demand) && usable.ports().contains(&ports)
+        };
         let launch = task::LaunchNeeds::of(&job.spec);
         let services = self.services.used_by_agent(&self.jobs);
         let others = self.hosts.iter().filter(|host| {
@@ -99,7 +106,7 @@ impl Jobs {
                 && !has_failed(host.id.as_str())
                 && launch.problem_on(host.stock).is_none()
                 && constraints.matches(&host.stock.info)
-                && attainable.regular(&role).counts().contains(&demand)
+                && suffices(attainable.regular(&role))
         });
         others.take(needed).count() == needed
     }

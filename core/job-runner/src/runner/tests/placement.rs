@@ -125,6 +125,20 @@ fn job_that_can_start_nowhere_fails_although_its_launches_are_far_apart() {
 }
 
 #[test]
+fn job_that_cannot_start_does_not_wait_for_an_agent_without_its_port() {
+    let mut world = World::new(&[1, 1]);
+    world.agent("a1").fails_launches = true;
+    let total = "cpus:1;mem:1000000;disk:1000;ports:[200-209]";
+    world.agent("a2").total = Resources::parse(total, "*").unwrap();
+    world.run(1);
+    let id = world.submit("typo", "ok 1", |spec| {
+        spec.named_ports = [("http".into(), Port::Fixed(105))].into();
+    });
+    world.run(20);
+    assert_eq!(world.state(id), State::Failed);
+}
+
+#[test]
 fn job_that_cannot_fit_names_the_cause_and_blocks_nothing() {
     type Case = (fn(&mut World), fn(&mut Spec), &'static str);
     let cases: [Case; 8] = [
