@@ -15,7 +15,7 @@ use caprock_agent_core::config::{ReconfigurationPolicy, Recover};
 pub use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::sizes::RelayFlags;
-use caprock_model::{DurationMs, format_duration, parse_duration};
+use caprock_model::{DurationMs, Resources, format_duration, parse_duration};
 use caprock_proto::MesosMessage as _;
 use caprock_proto::mesos::v1::DomainInfo;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -220,6 +220,8 @@ impl AgentConfig {
                 value: self.gc_disk_headroom,
             });
         }
+        let resources = self.resources.as_deref().unwrap_or_default();
+        Resources::parse(resources, &self.default_role).map_err(ConfigError::Resources)?;
         Ok(())
     }
 

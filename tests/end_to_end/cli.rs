@@ -70,6 +70,7 @@ fn invalid_setting_has_the_exit_status_that_prevents_a_restart() -> Result<()> {
         ("gateway", "tls = require", "not valid TOML"),
         ("gateway", "log = 'caprock=loud'", "invalid --log"),
         ("agent", "gc-disk-headroom = 2", "between 0 and 1"),
+        ("agent", "resources = 'cpus=4'", "invalid --resources"),
     ] {
         std::fs::write(&file, line)?;
         let output = caprock(&[role, &format!("--config={}", file.display())]);

@@ -9,7 +9,7 @@ use caprock_model::ResourceError;
 pub enum ConfigError {
     #[error("--masters must name at least one master")]
     NoMasters,
-    #[error("bad --resources")]
+    #[error("invalid --resources")]
     Resources(#[source] ResourceError),
     #[error("bad --attributes")]
     Attributes(#[source] ResourceError),
