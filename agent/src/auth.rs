@@ -8,6 +8,7 @@ use caprock_auth::credentials::{self, Passwords};
 use caprock_auth::policy::{self, Flag, Realm};
 use caprock_auth::token::{Claims, Key};
 use caprock_http::Reply;
+use caprock_process::invalid_setting::InvalidSetting;
 use caprock_process::{doubtful_files, source};
 use caprock_tls::{Mode, Peer};
 use http::{Extensions, HeaderMap};
@@ -80,7 +81,8 @@ impl Authenticator {
         let key = key.map(|value| source::read_bytes(value).map(|key| Key::new(&key)));
         let key = key.transpose().context("--jwt-secret-key")?;
         if config.authenticate_http_executors && key.is_none() {
-            bail!("--authenticate-http-executors needs --jwt-secret-key");
+            let text = "--authenticate-http-executors needs --jwt-secret-key";
+            bail!(InvalidSetting(text.into()));
         }
         let tls = config.tls.tls == Mode::Require;
         let flags = [

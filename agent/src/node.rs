@@ -16,6 +16,7 @@ use caprock_http::server;
 use caprock_model::Confinement;
 use caprock_pki::keeper::Start;
 use caprock_pki::{IdentityError, Keeper, MasterList};
+use caprock_process::invalid_setting::InvalidSetting;
 use caprock_process::{doubtful_files, hangup, open_files, supervise};
 use caprock_proto::mesos::v1::Resource;
 use caprock_tls::Role;
@@ -301,7 +302,10 @@ async fn find_tools(config: &mut AgentConfig) -> anyhow::Result<Tools> {
     let work_dir = config.work_dir.clone();
     let helpers = tokio::task::spawn_blocking(move || Helpers::start(&work_dir)).await??;
     // The message includes its causes, which anyhow would print a second time.
-    let tools = Tools::find(config, helpers).map_err(|error| anyhow!("{error}"))?;
+    let tools = Tools::find(config, helpers).map_err(|error| match error.is_in_settings() {
+        true => anyhow::Error::new(InvalidSetting(error.to_string())),
+        false => anyhow!("{error}"),
+    })?;
     monitor::check_thresholds(&config.health, &config.work_dir, &tools)?;
     mesos_work_dir::adopt_sandboxes(&config.work_dir);
     tools.log_missing();

@@ -2,6 +2,11 @@
 
 use std::fmt;
 
+use caprock_agent::config::ConfigError;
+use caprock_auth::acl::BadAcls;
+use caprock_auth::credentials::BadCredentials;
+use caprock_process::invalid_setting::InvalidSetting;
+
 /// Gives an error its own exit status, and keeps its message.
 #[derive(Debug)]
 pub struct Permanent(pub anyhow::Error);
@@ -18,3 +23,20 @@ impl fmt::Display for Permanent {
 }
 
 impl std::error::Error for Permanent {}
+
+/// Makes the error of a master, an agent or a gateway permanent if a restart cannot help.
+pub fn classify(error: anyhow::Error) -> anyhow::Error {
+    let is_invalid = |acls: &BadAcls| !matches!(acls, BadAcls::Unreadable(_));
+    let is_unusable = |list: &BadCredentials| !matches!(list, BadCredentials::Unreadable(_));
+    let is_permanent = error.is::<InvalidSetting>()
+        || error.is::<ConfigError>()
+        || error.downcast_ref::<BadAcls>().is_some_and(is_invalid)
+        || error
+            .downcast_ref::<BadCredentials>()
+            .is_some_and(is_unusable)
+        || caprock_master::is_permanent(&error);
+    match is_permanent {
+        true => Permanent(error).into(),
+        false => error,
+    }
+}

@@ -17,6 +17,7 @@ use caprock_pki::directory::directory_in;
 use caprock_pki::keeper::Start;
 use caprock_pki::names::names_of;
 use caprock_pki::{Applicant, JoinFlags, Keeper, MasterList};
+use caprock_process::invalid_setting::InvalidSetting;
 use caprock_process::open_files::{self, Rank};
 use caprock_process::supervise;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
@@ -161,7 +162,7 @@ fn boxed(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, an
 
 async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow::Result<()> {
     if config.masters.is_empty() {
-        bail!("no master addresses: set --masters");
+        bail!(InvalidSetting("no master addresses: set --masters".into()));
     }
     open_files::raise()?;
     let listener = server::bind(config.listen)

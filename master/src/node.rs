@@ -21,7 +21,7 @@ use caprock_master_mesos_api::mesos_agents::MesosAgents;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events;
 use caprock_master_state::machine::RegistryStore;
-use caprock_process::{open_files, supervise};
+use caprock_process::{invalid_setting, open_files, supervise};
 use caprock_raft_store::{OpenError, wait_for_free_space};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -117,7 +117,7 @@ async fn run_until_disk_full(
     hangups: &mut Signal,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    let leader_config = leader_config(config)?;
+    let leader_config = leader_config(config).map_err(invalid_setting::mark)?;
     let authenticator = Authenticator::new(config)?;
     let acls = Acls::new(config.acls.as_deref())?;
     open_files::raise()?;

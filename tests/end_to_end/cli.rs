@@ -80,6 +80,28 @@ fn invalid_setting_has_the_exit_status_that_prevents_a_restart() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn setting_that_is_checked_during_startup_prevents_a_restart_too() -> Result<()> {
+    for (role, flag, status) in [
+        ("agent", "--enforce-container-disk-quota", 2),
+        ("agent", "--container-disk-watch-interval=0secs", 2),
+        ("agent", "--authenticate-http-executors", 2),
+        ("agent", "--oversubscribed-resources=gpus:1", 2),
+        ("master", "--role-sorter=best", 2),
+        ("master", "--acls={broken}", 2),
+        ("master", "--credentials=/nonexistent/credentials", 1),
+    ] {
+        let dir = tempfile::tempdir()?;
+        let kind = if role == "agent" { "work" } else { "data" };
+        let place = format!("--{kind}-dir={}", dir.path().display());
+        let output = caprock(&[role, "--listen=127.0.0.1:0", &place, flag]);
+        let (name, said) = (flag.split('=').next().unwrap_or(flag), stderr(&output));
+        assert!(said.contains(name), "{said}");
+        assert_eq!(output.status.code(), Some(status), "{said}");
+    }
+    Ok(())
+}
+
 /// Covers `caprock exec` both in a script and interactively with a terminal.
 #[tokio::test]
 async fn exec_runs_a_command_where_the_task_runs() -> Result<()> {

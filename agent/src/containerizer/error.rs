@@ -48,6 +48,28 @@ pub enum SetupError {
     Config(#[from] ConfigError),
 }
 
+impl SetupError {
+    /// Returns whether the cause is in the agent's settings, so that a restart cannot help.
+    pub fn is_in_settings(&self) -> bool {
+        match self {
+            Self::Required { source, .. } => source.is_in_settings(),
+            Self::PosixLauncher
+            | Self::NotRoot
+            | Self::Resources(_)
+            | Self::DiskQuotaWithoutIsolator
+            | Self::ZeroDiskInterval
+            | Self::Registry(_)
+            | Self::Config(_) => true,
+            Self::Cgroups(_)
+            | Self::Directory { .. }
+            | Self::Images(_)
+            | Self::Gpus(_)
+            | Self::Runtime(_)
+            | Self::Engine(_) => false,
+        }
+    }
+}
+
 /// An operation on a container failed. Messages that start with a capital letter follow Mesos.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -5,7 +5,7 @@ use caprock_agent_core::recovery::{self, Recovered};
 use caprock_model::{Resources, attribute};
 use caprock_pki::keeper::Start;
 use caprock_pki::{Applicant, CertificateDir, MasterList};
-use caprock_process::version;
+use caprock_process::{invalid_setting, version};
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_tls::Role;
 
@@ -59,7 +59,10 @@ pub fn core(
         recover: config.recover,
         strict: config.strict,
         condition_recovery_period: config.health.condition_recovery_period,
-        lending: config.revocable.lending(&resources)?,
+        lending: config
+            .revocable
+            .lending(&resources)
+            .map_err(invalid_setting::mark)?,
         lent_slack: config
             .revocable
             .lend_slack

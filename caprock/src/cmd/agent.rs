@@ -3,12 +3,11 @@
 use std::process::ExitCode;
 
 use caprock_agent::Signals;
-use caprock_agent::config::ConfigError;
 
 use super::resource_names::{meant_by, names_in};
 use crate::cli::{AgentFlags, AgentVerb, Kind};
 use crate::memory::release_after_start;
-use crate::permanent::Permanent;
+use crate::permanent::classify;
 
 pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
@@ -37,9 +36,8 @@ fn serve(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
         crate::systemd::report_start();
         caprock_agent::run(config, signals).await
     });
-    match runtime.block_on(release_after_start(agent)) {
-        Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(error) if error.is::<ConfigError>() => Err(Permanent(error).into()),
-        Err(error) => Err(error),
-    }
+    runtime
+        .block_on(release_after_start(agent))
+        .map_err(classify)?;
+    Ok(ExitCode::SUCCESS)
 }

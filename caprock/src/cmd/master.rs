@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use super::version::{IS_OPTIMIZED, NOT_OPTIMIZED};
 use crate::cli::MasterFlags;
 use crate::memory::release_after_start;
-use crate::permanent::Permanent;
+use crate::permanent::classify;
 use crate::stop::server_stop_signal;
 
 /// Serves until SIGTERM or Ctrl-C. A leader transfers leadership before it exits.
@@ -16,11 +16,10 @@ pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     // The master reloads its files itself.
     let stop = || server_stop_signal(|| {});
     let master = Box::pin(async { caprock_master::run(config, warn_until(stop()?)).await });
-    match runtime.block_on(release_after_start(master)) {
-        Ok(()) => Ok(ExitCode::SUCCESS),
-        Err(error) if caprock_master::is_permanent(&error) => Err(Permanent(error).into()),
-        Err(error) => Err(error),
-    }
+    runtime
+        .block_on(release_after_start(master))
+        .map_err(classify)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Warns about an unoptimized binary, and then waits for `stop`. The master first polls this future

@@ -12,6 +12,7 @@
 //! | [`hangup`] | SIGHUP: reloading files, and closed terminals |
 //! | [`source`] | files and inline values that flags name |
 //! | [`doubtful_files`], [`json_keys`] | mistakes in those files, such as repeated keys |
+//! | [`invalid_setting`] | errors that a restart cannot fix |
 //! | [`atomic_file`] | replaces a file atomically, with a stated durability |
 //! | [`tree`] | removes and measures directory trees, without following links or entering mounts |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
@@ -26,6 +27,7 @@ pub mod doubtful_files;
 pub mod hangup;
 pub mod host;
 pub mod hostname;
+pub mod invalid_setting;
 pub mod json_keys;
 pub mod log_fields;
 mod log_line;

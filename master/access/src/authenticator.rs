@@ -77,8 +77,11 @@ impl Authenticator {
         };
         ensure!(
             config.oidc.is_none() || this.requires(Realm::Identity),
-            "--oidc has no effect while nobody has to authenticate: add --tls require, or the \
-             --authenticate-http flags"
+            caprock_process::invalid_setting::InvalidSetting(
+                "--oidc has no effect while nobody has to authenticate: add --tls require, or the \
+                 --authenticate-http flags"
+                    .into()
+            )
         );
         this.logins.load(config.oidc.as_deref()).context("--oidc")?;
         Ok(this)

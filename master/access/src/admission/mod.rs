@@ -309,7 +309,8 @@ impl Admission {
 fn rate_limits(config: &MasterConfig) -> anyhow::Result<RateLimits> {
     let read = |value: &str| anyhow::Ok(RateLimits::parse(&source::read(value)?)?);
     let limits = config.admission.rate_limits.as_deref().map(read);
-    let limits = limits.transpose().context("--rate-limits")?;
+    let limits = limits.transpose().context("--rate-limits");
+    let limits = limits.map_err(caprock_process::invalid_setting::mark)?;
     Ok(limits.unwrap_or_default())
 }
 

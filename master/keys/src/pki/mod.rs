@@ -116,7 +116,9 @@ impl Keystore {
         let previous = config.previous_unlock_key_file.as_deref();
         ensure!(
             previous.is_none() || config.unlock_key_file.is_some(),
-            "--previous-unlock-key-file needs the new key in --unlock-key-file"
+            caprock_process::invalid_setting::InvalidSetting(
+                "--previous-unlock-key-file needs the new key in --unlock-key-file".into()
+            )
         );
         let previous = previous.map(UnlockKey::from_file).transpose();
         let outside = outside.context("--unlock-key-file")?;
