@@ -105,9 +105,12 @@ impl From<&Uri> for Item {
 
 /// Fetches all items in order, and stops at the first failure.
 pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
-    let failed = |item: &Item, source| FetchError {
-        uri: source::without_secrets(checksum::split(&item.uri).1),
-        source,
+    let failed = |item: &Item, error: Error| {
+        let uri = checksum::split(&item.uri).1;
+        FetchError {
+            uri: source::without_secrets(uri),
+            reason: source::hide_query(uri, error.to_string()),
+        }
     };
     for item in &spec.items {
         let fetched = own_files::keep(&spec.own_files, || fetch_item(spec, item));

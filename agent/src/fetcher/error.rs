@@ -9,11 +9,12 @@ use suppaftp::FtpError;
 
 /// One of a command's URIs cannot be fetched.
 #[derive(Debug, thiserror::Error)]
-#[error("Failed to fetch '{uri}': {source}")]
+#[error("Failed to fetch '{uri}': {reason}")]
 pub struct FetchError {
-    /// The URI without its password.
+    /// The URI without its password and its query.
     pub uri: String,
-    pub source: Error,
+    /// The text of the cause, without the query, which is part of the file's name.
+    pub reason: String,
 }
 
 /// The reason why a URI cannot be fetched.

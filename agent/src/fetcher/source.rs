@@ -74,6 +74,21 @@ pub fn without_secrets(uri: &str) -> String {
     without_query(named.as_deref().unwrap_or(uri)).to_owned()
 }
 
+/// Removes the query of a URI from a message that may name the downloaded file.
+pub fn hide_query(uri: &str, message: String) -> String {
+    const SIGNATURE_MIN: usize = 6;
+    let query = &uri[without_query(uri).len()..];
+    // The file is named after the text that follows the last slash, which may be in the query.
+    let secret = query.rsplit('/').next().unwrap_or(query);
+    // Extracting a `.gz` file creates one without that suffix.
+    let secret = secret.strip_suffix(".gz").unwrap_or(secret);
+    // A shorter text is no signature, and may be a part of any word.
+    match secret.len() < SIGNATURE_MIN {
+        true => message,
+        false => message.replace(secret, "..."),
+    }
+}
+
 fn local(path: &str, frameworks_home: Option<&Path>) -> Result<Source, Error> {
     if path.is_empty() {
         return Err(Error::Empty);

@@ -231,3 +231,19 @@ fn ftp_errors_are_reported() {
         .to_string();
     assert!(text.ends_with("characters that FTP cannot send"), "{text}");
 }
+
+#[test]
+fn errors_do_not_show_the_signature_in_the_name_of_a_file() {
+    for query in ["sig=secret", "sig=secret&f=b.zip", "sig=x/secret.tar.gz"] {
+        let (sandbox, _) = sandbox_and_source();
+        let (address, _) = serve_text("200 OK", "", "not an archive");
+        if query == "sig=secret" {
+            // The download cannot replace a directory.
+            fs::create_dir(sandbox.path().join("a.gz?sig=secret")).unwrap();
+        }
+        let mut wanted = item(format!("http://{address}/a.gz?{query}"));
+        wanted.is_of_job = true;
+        let error = fetch_into(sandbox.path(), &[wanted]).unwrap_err();
+        assert!(!error.to_string().contains("secret"), "{error}");
+    }
+}
