@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib.resources
 import json
 import pathlib
+import re
 import subprocess
 import sys
 
@@ -25,7 +26,19 @@ def flags_of(caprock: str, command: str) -> set[str]:
     return {word for word in shown.split() if word.startswith("--")}
 
 
+def check_task_ports() -> None:
+    """kube-proxy redirects the NodePorts, which include the default ports of tasks."""
+    pods = services.read(KUBERNETES, ["10.77.0.1"] * 9)
+    (agent,) = [pod for pod in pods if pod.arguments[:1] == ["agent"]]
+    ports = re.search(r"ports:\[(.*?)\]", agent.environment.get("CAPROCK_RESOURCES", ""))
+    for span in (ports[1] if ports else "31000-32000").split(","):
+        first, last = map(int, span.split("-"))
+        if first <= 32767 and last >= 30000:
+            sys.exit(f"{KUBERNETES}: the task ports {span} overlap with the NodePorts")
+
+
 def main(caprock: str) -> None:
+    check_task_ports()
     schema = importlib.resources.files("compose").joinpath("config/compose_spec.json").read_text()
     jsonschema.validate(yaml.safe_load(COMPOSE.read_text()), json.loads(schema))
 
