@@ -29,7 +29,9 @@ impl LaunchNeeds {
         agent
             .launch_problems
             .iter()
-            .find(|it| match it.only_network {
+            .find(|it| match it.only_network.as_deref() {
+                // An agent takes `default` for its bridge, unless a network has that name.
+                Some("bridge") => matches!(self.network.as_deref(), Some("bridge" | "default")),
                 Some(_) => it.only_network == self.network,
                 None if it.only_images => self.image,
                 None => self.image || self.mounts || self.network.is_some(),

@@ -355,3 +355,20 @@ fn launch_problem_keeps_away_only_the_jobs_that_it_affects() {
         assert_eq!(names.map(|it| world.starts(it)), [1; 3]);
     }
 }
+
+#[test]
+fn broken_bridge_keeps_away_a_job_in_the_default_network() {
+    let mut world = World::new(&[8]);
+    world.agent("a1").launch_problems.push(LaunchProblem {
+        only_images: false,
+        only_network: Some("bridge".into()),
+        message: "it is broken".into(),
+    });
+    world.run(1);
+    let id = world.submit("web", "ok 900", |spec| {
+        (spec.image, spec.network) = (Some("app".into()), Some("default".into()));
+    });
+    world.run(5);
+    assert_eq!(world.starts("web"), 0);
+    assert!(world.reason(id).contains("a1: it is broken"));
+}
