@@ -8,6 +8,7 @@ use std::rc::Rc;
 use caprock_allocator::{Holder, Vacancy};
 use caprock_jobs::spec::Spec;
 use caprock_jobs::spec::constraint::{Constraints, attribute};
+use caprock_jobs::timeline::EndReason;
 use caprock_jobs::{Index, JobId};
 use caprock_model::lending::as_revocable;
 use caprock_model::{Name, Quantities, Ranges, Resource, Resources, Role, Scalar};
@@ -259,9 +260,12 @@ impl<'a> Need<'a> {
             self.demand = jobs.services.volumes.demand(&jobs.hosts, self.spec, index);
             self.awaits_volumes = binding.is_some_and(|it| it.former.is_some());
         }
-        // A single crash does not justify violating the spread of a service.
-        let run = job.runs.get(index.position());
-        let run = run.filter(|run| !job.is_service() || run.failures > 1);
+        // A single crash does not justify violating the spread of a service, but a failed launch
+        // would be repeated.
+        let run = job.runs.get(index.position()).filter(|run| {
+            let last = run.attempts.last().map(|it| it.cause.reason);
+            !job.is_service() || run.failures > 1 || last == Some(EndReason::LaunchFailure)
+        });
         self.avoided = match self.spec.gang {
             true => job.attempt().avoided,
             false => run

@@ -6,6 +6,7 @@ use caprock_leader::AgentState;
 use caprock_model::{Quantities, Resources, Scalar};
 use caprock_proto::caprock::session::LaunchProblem;
 
+use super::rollouts::{deploy, web};
 use super::service;
 use super::world::{World, host};
 
@@ -73,6 +74,19 @@ fn agent_on_which_a_job_cannot_start_fails_none_of_its_tasks() {
     world.elect();
     world.run_until_over(id);
     assert_eq!(world.state(id), State::Succeeded);
+}
+
+#[test]
+fn instance_tries_no_agent_twice_on_which_it_could_not_start() {
+    let mut world = World::new(&[8, 8, 2]);
+    world.agent("a1").fails_launches = true;
+    world.agent("a2").fails_launches = true;
+    for command in ["ok 9000", "ok 9001"] {
+        deploy(&mut world, web(command, 1));
+        assert_eq!(world.commands("web"), [command]);
+        assert_eq!(world.places("web"), ["a3"]);
+    }
+    assert_eq!(world.starts("web"), 6);
 }
 
 #[test]
