@@ -172,7 +172,13 @@ impl<'a> SuccessorCheck<'a> {
             }
             (None, _) => self.exceeded_limit(&[index]).unwrap_or_else(|| {
                 let place = home.map_or("a suitable agent", Host::hostname);
-                format!("waiting for {} to be free on {place}", self.need.demand)
+                let (volumes, ports) = (&self.jobs.services.volumes, &self.need.fixed_ports);
+                let demand = volumes.demand(&self.jobs.hosts, self.need.spec, index);
+                let ports = match ports.is_empty() {
+                    true => String::new(),
+                    false => format!(", including the ports {ports}"),
+                };
+                format!("waiting for {demand} to be free on {place}{ports}")
             }),
         }
     }

@@ -76,6 +76,27 @@ fn update_that_can_never_start_is_refused_or_stops_nothing() {
 }
 
 #[test]
+fn waiting_update_names_its_new_volume_and_its_fixed_port() {
+    let add_volume = |spec: &mut Spec| {
+        let mut volume = spec.volumes[0].clone();
+        (volume.name, volume.path) = (Some("logs".into()), "logs".into());
+        volume.size = Some(Megabytes(700.0));
+        spec.volumes.push(volume);
+    };
+    let changes: [fn(&mut Spec); 2] = [add_volume, |it| set_port(it, 107)];
+    for (change, expected) in changes.into_iter().zip(["disk:700", "107"]) {
+        let mut world = World::new(&[8]);
+        let other = changed(web("ok 90000", 1), |it| set_port(it, 107));
+        deploy(&mut world, named("other", other));
+        let id = deploy(&mut world, stateful("ok 90000", 1));
+        deploy(&mut world, changed(stateful("ok 90000", 1), change));
+        let reason = world.reason(id);
+        assert!(reason.contains(expected), "{reason}");
+        assert_eq!(world.starts("web"), 1);
+    }
+}
+
+#[test]
 fn update_waits_for_room_through_a_crash_and_a_failover() {
     for spec in kinds() {
         let mut world = World::new(&[2]);
