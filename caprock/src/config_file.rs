@@ -13,8 +13,8 @@ use crate::permanent::Permanent;
 
 /// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
 /// `--quorum` would make the master form a single-member cluster, and ignoring an empty key would
-/// let a repeated command submit twice.
-const NEVER_EMPTY: &[&str] = &["quorum", "idempotency-key"];
+/// let a repeated command submit twice. A drill without its commands would pass without a fault.
+const NEVER_EMPTY: &[&str] = &["quorum", "idempotency-key", "break", "repair"];
 
 /// The reason why parsing produced no command to run.
 #[derive(Debug)]
@@ -387,6 +387,17 @@ mod tests {
             };
             assert!(parses("list") && !parses("cancel"), "{empty}");
         }
+    }
+
+    #[test]
+    fn drill_refuses_empty_commands() {
+        let parses = |command: &str| {
+            let line = [
+                "caprock", "cluster", "drill", "--break", command, "--repair", command,
+            ];
+            parse_with_file(line.map(OsString::from).into_iter()).is_ok()
+        };
+        assert!(parses("true") && !parses(""));
     }
 
     #[test]

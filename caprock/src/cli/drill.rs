@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, value_parser};
 
 use super::{QueryFlags, duration};
@@ -15,9 +16,11 @@ const MAX_GAP: &str = "10secs";
 pub struct DrillFlags {
     /// Shell command that breaks the master in $MASTER_HOST, $MASTER_ADDRESS and $MASTER_ID
     #[arg(long = "break", value_name = "COMMAND", requires = "repair")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub fail: Option<String>,
     /// Shell command that repairs that master; it also runs after a violation or Ctrl-C
     #[arg(long, value_name = "COMMAND", requires = "fail")]
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub repair: Option<String>,
     /// Cause no faults, and judge the failovers that happen within this time or until Ctrl-C
     #[arg(long, value_name = "DURATION", value_parser = duration)]
