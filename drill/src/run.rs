@@ -98,7 +98,8 @@ impl<'a> Drill<'a> {
             let quorum = Quorum::healthy(&settings.masters, settings.timeout)
                 .await
                 .context(UNFIT)?;
-            let framework = Framework::new(&settings);
+            let causes_faults = !matches!(self.faults, Faults::Observed(_));
+            let framework = Framework::new(&settings, causes_faults);
             let cx = Context::new(settings, quorum.leader, quorum.applied_index);
             let aborted = async {
                 interrupts.notified().await;

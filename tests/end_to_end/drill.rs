@@ -218,6 +218,34 @@ async fn drill_repairs_and_cleans_up_after_ctrl_c_or_a_failed_command() -> Resul
 }
 
 #[tokio::test]
+async fn second_drill_may_observe_but_causes_no_faults() -> Result<()> {
+    let cluster = Cluster::start(3, 0).await?;
+    let (masters, hold) = (cluster.addresses(), cluster.dir.path().join("hold"));
+    std::fs::write(&hold, "")?;
+    let fail = format!(
+        "--break=while [ -e {} ]; do sleep 0.1; done; false",
+        hold.display()
+    );
+    let first = start_drill(&cluster, &[&fail, "--repair=true"], "round 1").await?;
+    let second = [
+        "cluster",
+        "drill",
+        "-y",
+        "--timeout=30s",
+        PATIENT,
+        "--masters",
+        &masters,
+    ];
+    let refusal = failure(&second).await?;
+    assert!(refusal.contains("another drill is running"), "{refusal}");
+    let report = drill(&masters, &[PATIENT, "--observe=1s"], "incomplete").await?;
+    assert!(!report.to_string().contains("another drill"), "{report}");
+    std::fs::remove_file(hold)?;
+    prints(&first, "verdict: incomplete").await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn drill_observes_a_failover_and_then_refuses_the_weakened_cluster() -> Result<()> {
     let mut cluster = Cluster::start(3, 0).await?;
     let mut drill = start_drill(&cluster, &["--observe=5m"], "cause the faults now").await?;

@@ -23,6 +23,8 @@ const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(20);
 /// A leader that fails takes its answers with it, so the question is repeated after this time.
 const ECHO_TIMEOUT: Duration = Duration::from_millis(100);
 const LABEL: &str = "write";
+/// The name of the framework of a drill that causes no faults.
+const OBSERVER: &str = "caprock-drill-observer";
 
 pub struct Framework {
     info: RefCell<FrameworkInfo>,
@@ -34,9 +36,9 @@ pub struct Framework {
 }
 
 impl Framework {
-    pub fn new(settings: &Settings) -> Self {
+    pub fn new(settings: &Settings, causes_faults: bool) -> Self {
         let info = FrameworkInfo {
-            name: NAME.to_owned(),
+            name: if causes_faults { NAME } else { OBSERVER }.to_owned(),
             user: settings.user.clone(),
             roles: vec![settings.role.as_deref().unwrap_or("*").to_owned()],
             failover_timeout: Some(FAILOVER_TIMEOUT.max(settings.max_gap).as_secs_f64()),
@@ -141,7 +143,16 @@ impl Framework {
                 returned = labels
                     .find(|it| it.key == LABEL)
                     .and_then(|it| it.value().parse().ok());
-            } else if info.name != NAME && !job_runner::describes(&info) {
+            } else if info.name == NAME {
+                // Both drills read after they have subscribed, so at least one sees the other.
+                let is_rival = framework.connected && self.info.borrow().name == NAME;
+                if is_rival && acknowledged > 0 && cx.record.borrow().rounds.is_empty() {
+                    cx.give_up(format!(
+                        "another drill is running, and both could break two masters at the same \
+                         time: wait until 'caprock framework list' no longer shows '{NAME}'"
+                    ));
+                }
+            } else if info.name != OBSERVER && !job_runner::describes(&info) {
                 let sighting = Sighting {
                     // A line break would let the name forge a line of the report.
                     name: info.name.replace('\n', "\\n"),
