@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use anyhow::Result;
+use caprock_model::job_task::slurm::{FILES, PROLOGUE};
 use caprock_tests::Cluster;
 use caprock_tests::process::binary;
 
@@ -150,5 +151,41 @@ async fn environment_of_a_script_is_shown_to_nobody_and_deleted_with_its_job() -
     fs::write(cluster.path("b.json"), reuse.to_string())?;
     let probe = "caprock job submit --user nobody b.json 2>&1; true";
     cluster.until(probe, "none that you have submitted").await;
+    Ok(())
+}
+
+#[test]
+fn script_is_warned_if_its_sandbox_cannot_provide_srun() -> Result<()> {
+    if caprock_process::prerequisites::skip_without_root() {
+        return Ok(());
+    }
+    let dir = tempfile::tempdir()?;
+    for (name, text) in FILES {
+        fs::write(dir.path().join(name), text)?;
+    }
+    let script = format!(
+        r#"mount -t tmpfs -o "$0" sandbox "$MESOS_SANDBOX" || exit
+        cp .slurm-* "$MESOS_SANDBOX" && . ./{PROLOGUE}; _run 'echo ran'"#
+    );
+    for (name, options, cause) in [
+        ("usual", "exec", None),
+        ("a:b", "exec", Some("colon")),
+        ("hardened", "noexec", Some("noexec")),
+    ] {
+        let sandbox = dir.path().join(name);
+        fs::create_dir(&sandbox)?;
+        let output = Command::new("unshare")
+            .args(["--mount", "sh", "-c", script.as_str(), options])
+            .current_dir(dir.path())
+            .env("MESOS_SANDBOX", &sandbox)
+            .env("TMPDIR", dir.path())
+            .output()?;
+        let said = stderr(&output);
+        assert_eq!(output.stdout, b"ran\n", "{said}");
+        match cause {
+            Some(cause) => assert!(said.contains(cause), "{said}"),
+            None => assert!(!said.contains("srun"), "{said}"),
+        }
+    }
     Ok(())
 }

@@ -19,7 +19,7 @@ mkdir -p "$_dir/bin" &&
   { echo "#!$_first"; cat "$MESOS_SANDBOX/.slurm-commands"; } >"$_dir/bin/srun" &&
   ln -sf srun "$_dir/bin/scontrol" || exit
 # A script may start itself as a step. In an image, its file is read-only.
-chmod u+x "$_dir/bin/srun" "$MESOS_SANDBOX"/script/* 2>/dev/null || [ -x "$_dir/bin/srun" ] || exit
+chmod u+x "$_dir/bin/srun" "$MESOS_SANDBOX"/script/* 2>/dev/null
 
 # `srun` reads these, because a script may change its environment.
 for _name in JOB_ID JOB_NAME JOB_USER JOB_NODELIST JOB_GPUS CPUS_ON_NODE ARRAY_JOB_ID ARRAY_TASK_ID
@@ -80,7 +80,19 @@ _choose_tmpdir() {
     { TMPDIR=$_dir/tmp; command -p mkdir -p "$TMPDIR"; }
 }
 
+# The shell would silently pass over Caprock's `srun`. BusyBox's `test -x` ignores noexec.
+_check_srun() {
+  case $_dir in
+    *:*) set -- 'has a colon in its path';;
+    *) "$_dir/bin/scontrol" show hostnames node >/dev/null 2>&1 && return
+      set -- 'cannot run programs, as on a noexec file system';;
+  esac
+  printf "caprock: warning: Caprock's srun is not available, because the sandbox %s: %s\n" "$1" \
+    "ask an operator to change the agent's --work-dir" >&2
+}
+
 _run() {
+  _check_srun
   _command=$1 PATH=$_path
   [ -z "$_limit" ] || export SLURM_JOB_END_TIME=$((SLURM_JOB_START_TIME + _limit))
   [ -z "$_step_cpus" ] || echo "$_step_cpus" >"$_dir/step-cpus"
