@@ -89,6 +89,7 @@ fn setting_that_is_checked_during_startup_prevents_a_restart_too() -> Result<()>
         ("agent", "--oversubscribed-resources=gpus:1", 2),
         ("master", "--role-sorter=best", 2),
         ("master", "--acls={broken}", 2),
+        ("master", "--tls-extra-names=a b", 2),
         ("master", "--credentials=/nonexistent/credentials", 1),
     ] {
         let dir = tempfile::tempdir()?;

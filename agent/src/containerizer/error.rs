@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
+use caprock_images::PullError;
 use caprock_model::ResourceError;
 use tokio::task::JoinError;
 
@@ -60,9 +61,14 @@ impl SetupError {
             | Self::ZeroDiskInterval
             | Self::Registry(_)
             | Self::Config(_) => true,
+            Self::Images(error) => {
+                let cause = error
+                    .get_ref()
+                    .and_then(|it| it.downcast_ref::<PullError>());
+                matches!(cause, Some(PullError::Config { .. }))
+            }
             Self::Cgroups(_)
             | Self::Directory { .. }
-            | Self::Images(_)
             | Self::Gpus(_)
             | Self::Runtime(_)
             | Self::Engine(_) => false,
@@ -218,5 +224,23 @@ pub enum Error {
 impl Error {
     pub(super) fn io(action: &'static str, source: io::Error) -> Self {
         Self::Io { action, source }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_images::{Images, Settings};
+
+    use super::SetupError;
+
+    #[test]
+    fn invalid_docker_config_prevents_a_restart_but_a_missing_one_does_not() {
+        let dir = tempfile::tempdir().unwrap();
+        for (config, expected) in [("{bad", true), ("/is/not/there", false)] {
+            let mut settings = Settings::new(dir.path());
+            settings.docker_config = Some(config.into());
+            let error = SetupError::Images(Images::open(settings).unwrap_err());
+            assert_eq!(error.is_in_settings(), expected, "{error}");
+        }
     }
 }

@@ -128,7 +128,7 @@ impl Keystore {
             tls,
             directory: directory_in(&config.data_dir),
             member: config.id,
-            names: names::of_master(config)?,
+            names: names::of_master(config).map_err(caprock_process::invalid_setting::mark)?,
             keyring: Arc::new(Keyring::load(&config.data_dir, given)?),
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
