@@ -93,9 +93,9 @@ async fn secrets_reach_tasks_after_failures_and_appear_nowhere_else() -> Result<
     cluster.prints(&restored, "\n1\n").await?;
     let without_key = format!("rm shown/backup.key && {restore} other --new-ca");
     cluster.fails(&without_key, "--without-secrets").await?;
-    cluster
-        .output(&format!("{restore} other --new-ca --without-secrets"))
-        .await?;
+    let without_secrets = format!("{restore} other --new-ca --without-secrets");
+    let warning = "access that was withdrawn since then is valid again";
+    cluster.prints(&without_secrets, warning).await?;
     Ok(())
 }
 
