@@ -83,6 +83,33 @@ fn volumes(rig: &ClusterRig) -> usize {
 }
 
 #[test]
+fn update_that_has_succeeded_since_the_snapshot_is_not_rolled_back() {
+    for has_failed in [false, true] {
+        let mut rig = cluster();
+        let mut fields = database(&[]);
+        fields["service"] = json!({"health": {"command": "true"}});
+        submit(&mut rig, "db", FOREVER, fields.clone());
+        rig.check_health(true);
+        rig.run(30.0);
+        submit(&mut rig, "db", "8000000", fields);
+        rig.run(30.0);
+        if has_failed {
+            rig.check_health(false);
+            rig.run(1.0);
+        }
+        let snapshot = rig.snapshot();
+        rig.check_health(true);
+        rig.run(30.0);
+        let updated = running(&rig);
+        assert_eq!((updated.len(), starts(&rig, "db")), (1, 2));
+
+        rig.restore(&snapshot, Restart::Restore);
+        rig.run(700.0);
+        assert_eq!((running(&rig), starts(&rig, "db")), (updated, 2));
+    }
+}
+
+#[test]
 fn jobs_of_the_snapshot_wait_for_the_operator_and_new_jobs_do_not() {
     let mut rig = cluster();
     let invoices = submit(&mut rig, "invoices", "20", json!({}));

@@ -23,7 +23,8 @@ use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
 use caprock_proto::caprock::session::{from_agent, from_master};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::Event;
-use caprock_proto::mesos::v1::{master, value};
+use caprock_proto::mesos::v1::task_status::Reason;
+use caprock_proto::mesos::v1::{TaskStatus, master, value};
 use caprock_registry::{REVISION, Registry};
 
 use crate::agent::{LINK, standing};
@@ -254,6 +255,19 @@ impl ClusterRig {
     /// Returns the processes that are running.
     pub fn running(&self) -> impl Iterator<Item = &Process> {
         self.running.values().map(|at| &self.processes[*at])
+    }
+
+    /// Gives the health checks of all running processes this result.
+    pub fn check_health(&mut self, is_healthy: bool) {
+        for (container, at) in self.running.clone() {
+            let status = TaskStatus {
+                reason: Some(Reason::TaskHealthCheckStatusUpdated.into()),
+                healthy: Some(is_healthy),
+                ..TaskStatus::default()
+            };
+            let result = agent::Input::CheckResult { container, status };
+            self.on_agent(self.processes[at].agent, |it| it.step(result));
+        }
     }
 
     /// Returns when the next process exits by itself.

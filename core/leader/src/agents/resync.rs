@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Millis, TaskId};
-use caprock_proto::caprock::session::{Attach, Attached, from_master};
+use caprock_proto::caprock::session::{Attach, Attached, StatusUpdate, from_master};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_registry::{Agent, Task};
@@ -146,6 +146,10 @@ impl LeaderState {
         if let Report::Full(attach) = report {
             self.update_frameworks(cx, agent, attach);
             compare_resources(cx, agent, attach);
+            // A repeated report may be older than the updates that followed the first one.
+            if cx.registry.quarantine().is_some() && !is_repeated {
+                self.recover_lost_updates(cx, agent, attach);
+            }
         }
         apply_pending_operations(cx, &self.agents, agent);
         self.catch_up(cx, agent, report);
@@ -155,6 +159,37 @@ impl LeaderState {
             self.clear_machine(cx, known);
         }
         self.advance_drains(cx);
+    }
+
+    /// Records the latest status of each running task whose state or health has changed since the
+    /// snapshot. The lost masters have acknowledged that update, so the agent does not resend it.
+    fn recover_lost_updates(&mut self, cx: &mut StepContext<'_>, agent: &AgentId, attach: &Attach) {
+        // The report of a Mesos agent has no health.
+        if cx.registry.agent(agent).is_none_or(|it| it.is_mesos()) {
+            return;
+        }
+        for reported in &attach.tasks {
+            let Some(status) = reported.sent_status.as_ref() else {
+                continue;
+            };
+            let framework = FrameworkId::from(reported.framework_id.as_str());
+            let known = cx.registry.task(&framework, &TaskId::from(&status.task_id));
+            let is_outdated = known.is_some_and(|task| {
+                let logged = task.statuses.last().map(|it| (it.state, it.healthy));
+                !is_terminal(task.latest_state) && logged != Some((status.state, status.healthy))
+            });
+            // Otherwise the agent still has updates to send.
+            let is_latest = reported.sent_status == reported.latest_status;
+            if is_outdated && is_latest && !is_terminal(status.state()) {
+                let update = StatusUpdate {
+                    framework_id: reported.framework_id.clone(),
+                    status: Some(status.clone()),
+                    latest_state: status.state,
+                    ..StatusUpdate::default()
+                };
+                self.task_handler().status_update(cx, agent, update);
+            }
+        }
     }
 
     /// Notifies a framework that a task has returned with its unreachable agent.
