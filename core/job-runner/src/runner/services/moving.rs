@@ -70,7 +70,7 @@ impl VolumeBindings {
             let Some(host) = host.filter(|it| is_ready && it.accepts_tasks()) else {
                 return Some(format!(
                     "the volumes of instance {index} are not available on {agent}; wait for that \
-                     agent, or detach the instance"
+                     agent, or detach the instance if its data is lost"
                 ));
             };
             if !renames_volumes(&host.stock.address) {
