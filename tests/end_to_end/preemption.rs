@@ -31,6 +31,15 @@ async fn wait_for_lines(cluster: &Cluster, lines: &str) {
     .await;
 }
 
+/// A command can run before its agent has noticed that. Until then, a kill has no grace period.
+async fn wait_until_running(cluster: &Cluster, name: &str) {
+    eventually("a running task", async || {
+        let state = job(cluster, &["status", name])["runs"][0]["state"].clone();
+        (state == "running").then_some(()).ok_or(state)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn urgent_job_evicts_a_task_that_uses_its_grace_period_during_a_failover() -> Result<()> {
     let mut cluster = small_cluster().await?;
@@ -47,6 +56,7 @@ async fn urgent_job_evicts_a_task_that_uses_its_grace_period_during_a_failover()
     std::fs::write(&file, spot.to_string())?;
     job(&cluster, &["submit", &file.display().to_string()]);
     wait_for_lines(&cluster, "spot\n").await;
+    wait_until_running(&cluster, "spot").await;
     submit(&cluster, "urgent", "true", &["--priority=1"]);
     wait_for_lines(&cluster, "spot\nstopping\n").await;
     cluster.kill_leader().await;
@@ -146,6 +156,7 @@ async fn agent_without_masters_takes_back_the_slack_of_a_task_that_grows() -> Re
         ],
     );
     wait_for_lines(&cluster, "owner\nspot\n").await;
+    wait_until_running(&cluster, "spot").await;
     cluster.masters[0].kill();
     assert_eq!(
         std::fs::read_to_string(cluster.dir.path().join("starts"))?,
