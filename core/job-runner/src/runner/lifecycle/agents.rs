@@ -161,6 +161,8 @@ impl Jobs {
             let until = self.downtime.charged_until(now, &task, None);
             self.count_attempt(until, (id, index), &task, Consumption::default());
             self.note_lost_kill(now, (id, index), &task);
+            // The agent may only be looking for a new leader.
+            self.keep_place_of((id, index), &task);
         }
     }
 

@@ -289,11 +289,11 @@ impl Jobs {
         // A service may have an old instance that keeps running after newer attempts have ended.
         let is_abandoned =
             place.number <= run.ended && (!is_service || live.unreachable_since.is_some());
-        // With `stop_first`, no replacement may start before a killed instance has exited.
+        // No replacement may start before such a task has exited.
         let stops_first = spec
             .service
             .as_ref()
-            .is_none_or(|service| service.stop_first || live.has_volumes);
+            .is_none_or(|service| service.stop_first || live.has_volumes || spec.every_agent);
         if is_abandoned {
             self.outbox.kill(task_id, &live.agent.id);
         } else if run.outcome.is_some()

@@ -274,3 +274,40 @@ fn room_that_appears_while_a_drained_writer_exits_starts_no_second_one() {
         assert_eq!(world.lives(), ["web.1.0.2"]);
     }
 }
+
+#[test]
+fn instance_that_is_stopping_keeps_its_place_while_its_agent_seeks_the_new_leader() {
+    for spec in kinds() {
+        let mut world = World::new(&[1]);
+        deploy(&mut world, spec.clone());
+        world.submit("batch", "ok 90000", |it| it.priority = 10);
+        world.stop_time = DurationMs::from_secs(5);
+        let update = changed(spec, |it| it.command = "ok 80000".into());
+        world.submit_all(vec![update]).unwrap();
+        world.run(2);
+        world.agent("a1").silent_since = Some(world.now);
+        world.elect();
+        world.run(5);
+        world.agent("a1").silent_since = None;
+        world.run(10);
+        assert_eq!(world.lives(), ["web.1.0.2"]);
+    }
+}
+
+#[test]
+fn successor_on_every_agent_waits_for_the_exit_after_a_failover() {
+    let mut world = World::new(&[8]);
+    deploy(&mut world, proxy());
+    world.stop_time = DurationMs::from_secs(20);
+    let update = changed(proxy(), |it| it.command = "ok 80000".into());
+    world.submit_all(vec![update]).unwrap();
+    world.run(2);
+    world.agent("a1").silent_since = Some(world.now);
+    world.elect();
+    world.run(1);
+    world.agent("a1").silent_since = None;
+    world.run(10);
+    assert_eq!(world.lives(), ["web.1.0.1"]);
+    world.run(15);
+    assert_eq!(world.lives(), ["web.1.0.2"]);
+}
