@@ -321,11 +321,12 @@ impl Jobs {
         let Some(run) = self.jobs.run_mut(id, index) else {
             return;
         };
-        if place.number <= run.ended || run.outcome.is_some() {
+        if place.number <= run.ended {
             return self.accept_late_success(now, place, &task.end());
         }
-        if run.live.is_some() {
-            // Record the task number so that it is not reused.
+        if run.live.is_some() || run.outcome.is_some() {
+            // Record the task number so that it is not reused. Even a run with an outcome starts
+            // again, after a retry or on a new agent.
             run.ended = place.number;
             self.changed
                 .insert(caprock_jobs::record::Key::Run(id, index));

@@ -311,3 +311,17 @@ fn successor_on_every_agent_waits_for_the_exit_after_a_failover() {
     world.run(15);
     assert_eq!(world.lives(), ["web.1.0.2"]);
 }
+
+#[test]
+fn drained_instance_that_exits_during_a_failover_leaves_its_task_id_used() {
+    let mut world = World::new(&[8]);
+    deploy(&mut world, proxy());
+    world.stop_time = DurationMs::from_secs(5);
+    world.agent("a1").state = AgentState::Draining;
+    world.run(2);
+    world.run_without_leader(10);
+    world.run(2);
+    world.agent("a1").state = AgentState::Active;
+    world.run(5);
+    assert_eq!(world.lives(), ["web.1.0.2"]);
+}
