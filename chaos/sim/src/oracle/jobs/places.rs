@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, Resources, TaskId};
+use caprock_model::{AgentId, Resources, TaskId, marks};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::{JOBS, Slot, parse};
+use crate::agent::AgentHost;
 use crate::world::World;
 
 /// The number of failures after which the manual lets an instance lose its place.
@@ -19,6 +20,9 @@ const FAILURES: usize = 8;
 pub(super) struct Places {
     /// The last task of each instance that has run, with its agent and its resources.
     had: BTreeMap<Slot, (TaskId, AgentId, Resources)>,
+    /// Those of them that have run a working version since they last lost their place. The others
+    /// have had room only for a broken version, and their rollback may need more.
+    proven: BTreeSet<Slot>,
     failed: BTreeMap<Slot, BTreeSet<TaskId>>,
     /// Whether the user has begun to cancel all jobs.
     pub is_closed: bool,
@@ -64,6 +68,13 @@ impl World {
                 && !self.oracles.jobs.stops.had_maintenance(agent);
             is_healthy && places.failed.get(slot).is_none_or(|it| it.len() < FAILURES)
         });
+        places.proven.retain(|slot| places.had.contains_key(slot));
+        for (slot, (task, ..)) in &places.had {
+            if !places.proven.contains(slot) && serving(&self.agents).any(|it| it == task.as_str())
+            {
+                places.proven.insert(*slot);
+            }
+        }
         let mut needed: BTreeMap<&AgentId, Resources> = BTreeMap::new();
         let mut down = places.had.iter().filter(|it| !present.contains(it.0));
         let violation = down.find_map(|(_, (task, id, resources))| {
@@ -79,18 +90,25 @@ impl World {
         }
     }
 
-    /// Checks that each of these instances runs a version that works.
+    /// Checks that each instance that had room for a working version runs one.
     pub(super) fn check_places(&self) -> Result<(), String> {
-        let containers = self.agents.iter().flat_map(|host| host.containers.values());
-        let serving = containers.filter(|it| it.is_alive() && it.command.starts_with("serve"));
-        let serving = serving.filter_map(|it| Some(parse(it.task.as_deref()?)?.1));
-        let (serving, mut had) = (
-            BTreeSet::from_iter(serving),
-            self.oracles.jobs.places.had.iter(),
+        let serving = serving(&self.agents).filter_map(|it| Some(parse(it)?.1));
+        let (serving, places) = (BTreeSet::from_iter(serving), &self.oracles.jobs.places);
+        let mut down = places.had.iter().filter(|it| !serving.contains(it.0));
+        marks::reach_if(
+            "rollback_waits_for_room_that_it_never_had",
+            down.clone().count() > 0,
         );
-        match had.find(|(slot, _)| !serving.contains(slot)) {
+        match down.find(|(slot, _)| places.proven.contains(slot)) {
             Some((_, (task, ..))) => Err(format!("{task} has no successor, although it had room")),
             None => Ok(()),
         }
     }
+}
+
+/// Returns the tasks whose process runs a version that works.
+fn serving(agents: &[AgentHost]) -> impl Iterator<Item = &str> {
+    let containers = agents.iter().flat_map(|host| host.containers.values());
+    let serving = containers.filter(|it| it.is_alive() && it.command.starts_with("serve"));
+    serving.filter_map(|it| it.task.as_deref())
 }
