@@ -1,7 +1,8 @@
 # Alerts for a Caprock cluster. `critical` alerts should page; `warning` alerts can wait for
 # working hours. Cluster metrics are zero on followers, so sums over all masters are correct.
 # `runbook` names a section of the manual, relative to /usr/share/doc/caprock or the repository. To
-# get a link, put the address of your copy before it in the Alertmanager template.
+# get a link, put the address of your copy before it in the Alertmanager template. For the HTML
+# manual, also replace .md with .html.
 #
 # The masters decide what a problem is, and publish it in caprock_health_problems. These rules only
 # decide how long it may last. The other rules cover what the leader cannot see: masters that do not
