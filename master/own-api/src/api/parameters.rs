@@ -57,6 +57,10 @@ fn unknown(name: &str, mut known: Vec<&str>) -> Invalid {
     Invalid(format!("Unknown parameter '{name}': use {known}"))
 }
 
+fn repeated(name: &str) -> Invalid {
+    Invalid(format!("The parameter '{name}' is repeated: give it once"))
+}
+
 /// Parses one value of a parameter, such as an item of a list with commas.
 pub(crate) fn value<T: DeserializeOwned>(name: &str, text: &str) -> Answer<T> {
     Ok(T::deserialize(Values::one(name, text))?)
@@ -117,6 +121,11 @@ impl<'a> Parameters<'a> {
             return Err(unknown(name, [fields, self.others].concat()));
         }
         let mut all = self.by_name();
+        // A client may add its selection to a path that already names the same team.
+        let differ = |teams: &Values<'_>| teams.texts.iter().any(|it| *it != teams.texts[0]);
+        if self.is_strict && all.get(TEAM).is_some_and(differ) {
+            return Err(repeated(TEAM));
+        }
         all.retain(|name, _| is_field(name) || !is_other(name));
         Ok(all)
     }
@@ -164,8 +173,7 @@ impl<'a> Values<'a> {
     fn convert<T>(&self, convert: impl FnOnce(&str) -> Result<T, Invalid>) -> Result<T, Invalid> {
         let (name, text) = (self.name, self.texts.last().copied().unwrap_or_default());
         if self.is_strict && self.texts.len() > 1 {
-            let text = format!("The parameter '{name}' is repeated: give it once");
-            return Err(Invalid(text));
+            return Err(repeated(name));
         }
         convert(text).map_err(|Invalid(why)| {
             Invalid(format!(
@@ -296,6 +304,15 @@ mod tests {
             let error = strict(text).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn team_may_be_repeated_only_with_the_same_value() {
+        assert_eq!(strict("team=shop&team=shop"), Ok(Filter::default()));
+        let error = strict("team=shop&team=lab").unwrap_err();
+        assert_eq!(error, "The parameter 'team' is repeated: give it once");
+        let pairs = Vec::from_iter(query::pairs("team=shop&team=lab"));
+        assert!(Filter::deserialize(Parameters::loose(&pairs)).is_ok());
     }
 
     #[test]
