@@ -95,9 +95,13 @@ fn parse_all(
             Some(advice) => anyhow!("{name}: {advice}"),
             None => anyhow!("{name}{error}"),
         };
+    let files = files
+        .iter()
+        .map(|(name, text)| (name.clone(), literals::empty_json_nulls(text)));
+    let files = Vec::from_iter(files);
     // A misspelled --var is reported first, because it also causes a missing value.
     let mut declarations = Vec::new();
-    for file in files {
+    for file in &files {
         declarations.push(Declarations::find(&file.1).map_err(|it| in_file(file, it.into()))?);
     }
     let names = declarations.iter().flatten().flat_map(Declarations::names);
@@ -227,6 +231,20 @@ mod tests {
     fn job(fields: &str) -> Spec {
         let text = format!("name: a\n{fields}\n");
         parse(&text, "me").unwrap().remove(0)
+    }
+
+    #[test]
+    fn null_in_env_of_a_json_file_is_empty_as_in_the_api() {
+        let text = r#"{"name": "n", "user": "me", "command": "x",
+            "env": {"A": "ä", "B": null, "C": "null", "D":null},
+            "sidecars": [{"name": "s", "command": "y", "env": {"E": null}}]}"#;
+        let of_api: Found = serde_json::from_str(text).unwrap();
+        for file in [format!("[{text}]"), text.to_owned()] {
+            let parsed = parse_text(&file, "me").unwrap();
+            assert_eq!(parsed.specs, std::slice::from_ref(&of_api.spec));
+            assert_eq!(parsed.warnings, [""; 0]);
+        }
+        assert_eq!(serde_json::json!(of_api.spec)["env"]["B"], "");
     }
 
     #[test]

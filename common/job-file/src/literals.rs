@@ -10,6 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
 
 use crate::doubts::NULLS;
+use crate::yaml;
 
 /// The fields of a job in which the type is guessed.
 #[derive(Deserialize)]
@@ -53,23 +54,29 @@ impl Node {
 }
 
 impl Untyped {
+    fn of_sidecars(&self, field: &'static str) -> impl Iterator<Item = &Node> {
+        let sidecars = self.sidecars.iter().flat_map(Node::items);
+        let entries = sidecars.flat_map(Node::entries);
+        entries
+            .filter(move |it| it.0 == field)
+            .map(|it| &it.1.value)
+    }
+
+    /// Returns the values in `env` of the job and its sidecars.
+    fn variables(&self) -> impl Iterator<Item = &Spanned<Node>> {
+        let maps = self.env.iter().chain(self.of_sidecars("env"));
+        maps.flat_map(Node::entries).map(|(_, value)| value)
+    }
+
     /// Returns the places in the file that need quotes.
     fn literals<'a>(&'a self, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
         let fields = [&self.command, &self.after, &self.fetch]
             .into_iter()
             .flatten();
         let fields = fields.filter(|it| matches!(it.value, Node::Literal(_)));
-        let of_sidecars = move |field: &'static str| {
-            let sidecars = self.sidecars.iter().flat_map(Node::items);
-            let entries = sidecars.flat_map(Node::entries);
-            entries
-                .filter(move |it| it.0 == field)
-                .map(|it| &it.1.value)
-        };
-        let maps = self.env.iter().chain(of_sidecars("env"));
-        let variables = maps.flat_map(Node::entries).map(|(_, value)| value);
-        let lists = self.args.iter().chain(of_sidecars("args"));
-        let variables = variables
+        let lists = self.args.iter().chain(self.of_sidecars("args"));
+        let variables = self
+            .variables()
             .chain(lists.flat_map(Node::elements))
             .filter(|it| {
                 let written = place(it).and_then(|range| text.get(range));
@@ -88,6 +95,23 @@ fn place(node: &Spanned<Node>) -> Option<Range<usize>> {
     let span = node.defined.span();
     let start = usize::try_from(span.byte_offset()?).ok()?;
     Some(start..start + usize::try_from(span.byte_len()?).ok()?)
+}
+
+/// Replaces each `null` in `env` of a JSON file with empty text, which is how the API reads it.
+pub(super) fn empty_json_nulls(text: &str) -> String {
+    let mut changed = text.to_owned();
+    if !text.contains("null") || !yaml::is_json(text) {
+        return changed;
+    }
+    // Ignore parse errors here, because the pass that parses typed jobs reports them.
+    let jobs = yaml::parse_untyped::<Untyped>(text).unwrap_or_default();
+    for range in jobs.iter().flat_map(Untyped::variables).filter_map(place) {
+        if text.get(range.clone()) == Some("null") {
+            // The same length keeps the other places valid.
+            changed.replace_range(range, "\"\"  ");
+        }
+    }
+    changed
 }
 
 /// Puts quotes around the values that must stay text. Line numbers do not change.

@@ -80,6 +80,11 @@ fn documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Box<Error>> {
     .map_err(Box::new)
 }
 
+/// Returns whether the whole file is valid JSON.
+pub fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
 /// Returns whether the file is one list of jobs.
 fn is_list(text: &str) -> bool {
     let lines = text.lines().map(str::trim_start);
