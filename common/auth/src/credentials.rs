@@ -113,13 +113,18 @@ impl Credentials {
 
     /// Parses Mesos' JSON format, or its older format with one principal and secret per line.
     pub fn parse(text: &str) -> Result<Self, BadCredentials> {
+        let mut mistakes = Vec::new();
         let entries = match text.trim_start().chars().next() {
-            None => Vec::new(),
+            None => {
+                // A failed write leaves such a file, and a reload would lock out every user.
+                mistakes.push("the file is empty; write [] for no credentials".to_owned());
+                Vec::new()
+            }
             Some('{') => by_principal(serde_json::from_str::<List>(text)?.credentials),
             Some('[') => by_principal(serde_json::from_str(text)?),
             Some(_) => by_line(text)?,
         };
-        let (mut secrets, mut mistakes) = (BTreeMap::new(), Vec::new());
+        let mut secrets = BTreeMap::new();
         for (principal, secret) in entries {
             if secrets
                 .get(&principal)
@@ -142,7 +147,7 @@ impl Credentials {
         Ok(Self { secrets, mistakes })
     }
 
-    /// Describes the entries that a later one has replaced.
+    /// Describes what is doubtful about the file, such as an entry that a later one has replaced.
     pub fn mistakes(&self) -> &[String] {
         &self.mistakes
     }
@@ -246,6 +251,20 @@ mod tests {
         assert!(matches!(refused, Err(BadCredentials::Doubtful(_))));
         let count = |text| Credentials::parse(text).unwrap().mistakes().len();
         assert_eq!([count("ann a\nann b"), count("ann a\nann a")], [1, 0]);
+    }
+
+    #[test]
+    fn empty_file_is_tolerated_at_startup_and_refused_by_a_reload() {
+        let empty = Some("/dev/null");
+        let started = Passwords::read(empty, false).unwrap();
+        assert_eq!(started.current().mistakes().len(), 1);
+        let list = r#"[{"principal": "ann", "secret": "a"}]"#;
+        let passwords = Passwords::read(Some(list), false).unwrap();
+        let refused = passwords.reload(empty);
+        assert!(matches!(refused, Err(BadCredentials::Doubtful(_))));
+        assert!(passwords.current().has("ann", "a"));
+        passwords.reload(Some("[]")).unwrap();
+        assert!(passwords.current().is_empty());
     }
 
     #[test]
