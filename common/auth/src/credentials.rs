@@ -14,6 +14,7 @@ use caprock_process::source;
 use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
+use serde_json::Value;
 
 /// Principals with their secrets.
 #[derive(Default)]
@@ -113,7 +114,7 @@ impl Credentials {
 
     /// Parses Mesos' JSON format, or its older format with one principal and secret per line.
     pub fn parse(text: &str) -> Result<Self, BadCredentials> {
-        let mut mistakes = Vec::new();
+        let mut mistakes = unknown_keys(text);
         let entries = match text.trim_start().chars().next() {
             None => {
                 // A failed write leaves such a file, and a reload would lock out every user.
@@ -175,6 +176,27 @@ impl Credentials {
         let expected = self.secrets.get(principal);
         expected.is_some_and(|expected| same(expected.as_bytes(), secret.as_bytes()))
     }
+}
+
+/// Describes the keys of a JSON file that the parser ignores. With `"disabled": true`, a user could
+/// still log in.
+fn unknown_keys(text: &str) -> Vec<String> {
+    let describe = |object: &Value, known: &[&str]| {
+        let mut keys = object.as_object()?.keys();
+        let key = keys.find(|key| !known.contains(&key.as_str()))?;
+        Some(format!(
+            "unknown key '{key:.100}'; use only '{}'",
+            known.join("' and '")
+        ))
+    };
+    let file: Value = serde_json::from_str(text).unwrap_or_default();
+    let mut mistakes = Vec::from_iter(describe(&file, &["credentials"]));
+    let entries = file.get("credentials").unwrap_or(&file).as_array();
+    for (index, entry) in entries.into_iter().flatten().enumerate() {
+        let mistake = describe(entry, &["principal", "secret"]);
+        mistakes.extend(mistake.map(|text| format!("entry {}: {text}", index + 1)));
+    }
+    mistakes
 }
 
 /// Skips entries without a secret, which would otherwise accept an empty password.
@@ -265,6 +287,31 @@ mod tests {
         assert!(passwords.current().has("ann", "a"));
         passwords.reload(Some("[]")).unwrap();
         assert!(passwords.current().is_empty());
+    }
+
+    #[test]
+    fn unknown_key_is_tolerated_at_startup_and_refused_by_a_reload() {
+        for (file, expected) in [
+            (
+                r#"[ANN, {"principal": "bob", "password": "hunter2"}]"#,
+                "entry 2: unknown key 'password'",
+            ),
+            (
+                r#"{"credentials": [ANN, {"principal": "bob", "secret": "b", "disabled": true}]}"#,
+                "entry 2: unknown key 'disabled'",
+            ),
+            (
+                r#"{"credentials": [ANN], "users": []}"#,
+                "unknown key 'users'",
+            ),
+        ] {
+            let file = file.replace("ANN", r#"{"principal": "ann", "secret": "a"}"#);
+            let passwords = Passwords::read(Some(&file), true).unwrap();
+            assert!(passwords.current().has("ann", "a"));
+            let error = passwords.reload(Some(&file)).unwrap_err().to_string();
+            assert!(error.starts_with(expected), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
     }
 
     #[test]
