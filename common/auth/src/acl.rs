@@ -9,17 +9,18 @@ use caprock_process::{json_keys, source};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Why a value of `--acls` cannot be used.
+/// Why a value of `--acls` cannot be used. The messages include their causes, so those are not
+/// also sources, which a report of the whole chain would print again.
 #[derive(Debug, thiserror::Error)]
 pub enum BadAcls {
     #[error("cannot read --acls: {0}")]
-    Unreadable(#[from] std::io::Error),
+    Unreadable(std::io::Error),
     #[error("invalid --acls: {0}")]
-    Json(#[from] serde_json::Error),
+    Json(serde_json::Error),
     #[error("invalid --acls: the file is empty; write {{}} for no rules")]
     Empty,
     #[error("invalid --acls: {0}")]
-    Doubtful(#[from] Doubtful),
+    Doubtful(Doubtful),
 }
 
 /// Reads the ACLs that the flag names. Without the flag there are none.
@@ -33,7 +34,7 @@ pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadA
 /// restrictions while the previous rules are still at hand.
 pub fn reload<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
     let (acls, mistakes) = with_mistakes(flag)?;
-    doubtful_files::refuse(&mistakes)?;
+    doubtful_files::refuse(&mistakes).map_err(BadAcls::Doubtful)?;
     Ok(acls)
 }
 
@@ -43,14 +44,14 @@ fn with_mistakes<T: DeserializeOwned + Default>(
     let Some(value) = flag else {
         return Ok((T::default(), Vec::new()));
     };
-    let text = source::read(value)?;
+    let text = source::read(value).map_err(BadAcls::Unreadable)?;
     if text.trim().is_empty() {
         return Err(BadAcls::Empty);
     }
-    let unknown = unknown_keys(&text)?.into_iter();
+    let unknown = unknown_keys(&text).map_err(BadAcls::Json)?.into_iter();
     let mut mistakes = json_keys::repeated(&text);
     mistakes.extend(unknown.map(|key| format!("unknown key '{key}'; correct or remove it")));
-    let file: Value = serde_json::from_str(&text)?;
+    let file: Value = serde_json::from_str(&text).map_err(BadAcls::Json)?;
     for action in Action::ALL {
         let entries = file[action.name()].as_array().into_iter().flatten();
         for (index, entry) in entries.enumerate() {
@@ -58,7 +59,8 @@ fn with_mistakes<T: DeserializeOwned + Default>(
             mistakes.extend(ignored_in(entry).map(place));
         }
     }
-    Ok((serde_json::from_str(&text)?, mistakes))
+    let acls = serde_json::from_str(&text).map_err(BadAcls::Json)?;
+    Ok((acls, mistakes))
 }
 
 /// Describes a part of an entry that the parser ignores. With `value` for `values`, a ban would
@@ -100,6 +102,14 @@ mod tests {
                 is_accepted,
                 "{users}"
             );
+        }
+    }
+
+    #[test]
+    fn cause_is_reported_once() {
+        for flag in [r#"{"run_task": []}"#, "{", "/dev/null/acls"] {
+            let error = reload::<Common>(Some(flag)).unwrap_err();
+            assert!(std::error::Error::source(&error).is_none(), "{error}");
         }
     }
 

@@ -248,6 +248,13 @@ mod tests {
     }
 
     #[test]
+    fn repeated_key_in_json_gets_no_advice_about_yaml() {
+        let error = parse(r#"{"name": "a", "command": "x", "command": "y"}"#, "me");
+        let error = error.unwrap_err().to_string();
+        assert!(error.contains("twice") && !error.contains("---"), "{error}");
+    }
+
+    #[test]
     fn user_may_be_left_to_the_team() {
         assert_eq!(parse("name: a\ncommand: x\n", "").unwrap()[0].user, "");
         assert!(parse("name: a\ncommand: x\ncpus: 0\n", "").is_err());

@@ -176,6 +176,9 @@ fn explain(text: &str, error: &Error) -> Mistake {
             let text = "the file is too large or too deeply nested: split it".to_owned();
             return Mistake { line, text };
         }
+        Error::DuplicateMappingKey { .. } if is_json(text) => {
+            "this field is set twice: remove one".to_owned()
+        }
         Error::DuplicateMappingKey { .. } => {
             "this field is set twice: remove one, or write '---' between two jobs".to_owned()
         }

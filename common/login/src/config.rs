@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use caprock_auth::jwt::Rejected;
 use caprock_auth::names::PIPELINE;
 use caprock_process::source;
@@ -13,6 +13,7 @@ use rustls::pki_types::pem::PemObject;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use serde_saphyr::UserMessageFormatter;
 
 use crate::claims::{claim, is_name, text_of, texts_of, time};
 use crate::{Caller, Refusal, fetch};
@@ -90,10 +91,9 @@ pub(crate) struct Pipeline {
 fn patterns<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
-    BTreeMap::deserialize(deserializer).map_err(|error| {
-        let advice = "a claim takes one value; repeat the pipeline for another";
-        D::Error::custom(format!("{advice}: {error}"))
-    })
+    // The parser's own message would give advice to programmers.
+    let advice = "each claim takes exactly one value; repeat the pipeline for another";
+    BTreeMap::deserialize(deserializer).map_err(|_| D::Error::custom(advice))
 }
 
 /// An empty list could mean everybody or nobody, so it is refused.
@@ -123,7 +123,8 @@ impl Config {
         let text = source::read(flag)?;
         let advice = "the file is empty; write {} to trust no issuer";
         ensure!(!text.trim().is_empty(), advice);
-        let mut config: Self = serde_saphyr::from_str(&text)?;
+        let mut config: Self = serde_saphyr::from_str(&text)
+            .map_err(|error| anyhow!(error.render_with_formatter(&UserMessageFormatter)))?;
         config.validate()?;
         let strict = serde_saphyr::options! { reject_unsupported_tags: true };
         if let Err(error) = serde_saphyr::from_str_with_options::<Self>(&text, strict) {

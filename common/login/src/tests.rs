@@ -96,6 +96,28 @@ async fn yaml_tag_is_tolerated_at_startup_and_refused_by_a_reload() {
     logins.reload(Some(&file.replace("!env ", ""))).unwrap();
 }
 
+#[test]
+fn error_in_the_file_has_its_line_and_no_advice_for_programmers() {
+    let pipeline = "pipelines:\n- name: a\n  claims:\n    ref:";
+    for (file, expected) in [
+        ("provider:\n  issuer: a\n  issuer: b", "line 3"),
+        ("provider:\n  issuer: null", "line 2"),
+        ("{}\n---\n{}", "single YAML document"),
+        (&format!("{pipeline} null"), "line 4"),
+        (&format!("{pipeline} a\n    ref: b"), "exactly one value"),
+    ] {
+        let path = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&path, file).unwrap();
+        let error = Logins::default().load(path.path().to_str()).unwrap_err();
+        let error = format!("{error:#}");
+        assert!(error.contains(expected), "{error}");
+        assert!(
+            !error.contains("Option") && !error.contains("from_str"),
+            "{error}"
+        );
+    }
+}
+
 #[tokio::test]
 async fn claims_decide_the_principal_or_the_refusal() {
     let fake = Fake::start().await;
