@@ -16,6 +16,7 @@
 //! | `view`, `dry_run` | what a reader sees, and what a request would do |
 //! | `registry` | reads the leader's tasks, and its contact with agents |
 //! | `table`, `roles`, `clock`, `mode` | the jobs, their roles, the time, the available features |
+//! | `paged` | the map that lets a view share the jobs |
 //! | `record`, `changes`, `outbox` | the [`Effects`] of the current step |
 
 pub mod access;
@@ -28,6 +29,7 @@ mod lifecycle;
 mod limits;
 mod mode;
 mod outbox;
+mod paged;
 mod places;
 mod queue;
 mod record;
@@ -122,7 +124,8 @@ pub struct Jobs {
     services: services::Services,
     places: places::Places,
     schedules: schedules::Schedules,
-    history: history::History,
+    /// A [`View`] drops its reference, so that the next finished job does not copy it.
+    history: Arc<history::History>,
     evictions: lifecycle::eviction::Evictions,
     pub(crate) quarantine: recovery::quarantine::Quarantine,
     pub(crate) roles: roles::Roles,
@@ -351,7 +354,7 @@ impl Jobs {
                 common_revision: self.mode.common_revision,
             };
             let now = self.clock.now();
-            (self.history).limit(now, limits, &mut self.jobs, &mut self.changed);
+            Arc::make_mut(&mut self.history).limit(now, limits, &mut self.jobs, &mut self.changed);
         }
     }
 

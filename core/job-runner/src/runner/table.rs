@@ -6,23 +6,22 @@
 //!
 //! A clone shares the jobs with the original until they change, which keeps a reader's copy cheap.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::{self, Deref, RangeBounds};
+use std::ops::{self, RangeBounds};
 use std::sync::Arc;
 
 use caprock_jobs::{Index, JobId};
 use caprock_model::job_task::JobTaskId;
 use rpds::RedBlackTreeSetSync;
 
+use super::paged::Paged;
 use crate::job::{Job, Run};
 use crate::task::Place;
 
-type Values<'a> = std::iter::Map<btree_map::Values<'a, JobId, Arc<Job>>, fn(&Arc<Job>) -> &Job>;
-
 #[derive(Clone, Default)]
 pub(crate) struct JobTable {
-    all: BTreeMap<JobId, Arc<Job>>,
+    all: Paged<Arc<Job>>,
     /// Pairs of the qualified name of a job and the job.
     names: RedBlackTreeSetSync<(String, JobId)>,
     /// Pairs of the idempotency key of a job's last submission and the job.
@@ -47,7 +46,7 @@ impl JobTable {
     /// Removes a job, which must exist.
     #[track_caller]
     pub fn remove(&mut self, id: JobId) -> Job {
-        let Some(job) = self.all.remove(&id) else {
+        let Some(job) = self.all.remove(id) else {
             missing_job(id)
         };
         self.keys.remove_mut(&(job.key.clone(), id));
@@ -60,10 +59,19 @@ impl JobTable {
     }
 
     pub fn get(&self, id: &JobId) -> Option<&Job> {
-        self.all.get(id).map(Arc::as_ref)
+        self.all.get(*id).map(Arc::as_ref)
     }
 
-    pub fn values(&self) -> Values<'_> {
+    pub fn contains_key(&self, id: &JobId) -> bool {
+        self.get(id).is_some()
+    }
+
+    #[cfg(test)]
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = &Job> {
         self.all.values().map(Arc::as_ref)
     }
 
@@ -75,7 +83,7 @@ impl JobTable {
     }
 
     pub fn get_mut(&mut self, id: &JobId) -> Option<&mut Job> {
-        self.all.get_mut(id).map(Arc::make_mut)
+        self.all.get_mut(*id).map(Arc::make_mut)
     }
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Job> {
@@ -172,20 +180,12 @@ impl fmt::Debug for JobTable {
     }
 }
 
-impl Deref for JobTable {
-    type Target = BTreeMap<JobId, Arc<Job>>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.all
-    }
-}
-
 impl ops::Index<&JobId> for JobTable {
     type Output = Job;
 
     #[track_caller]
     fn index(&self, id: &JobId) -> &Job {
-        let Some(job) = self.all.get(id) else {
+        let Some(job) = self.all.get(*id) else {
             missing_job(*id)
         };
         job

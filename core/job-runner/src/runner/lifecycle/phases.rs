@@ -128,7 +128,7 @@ impl Jobs {
             self.changes.failed(job);
         }
         self.evictions.forget(job);
-        self.history.add(now, job);
+        Arc::make_mut(&mut self.history).add(now, job);
         self.occupancy.note(job);
         (self.schedules).note_result(id, &mut self.jobs, &mut self.changed);
     }

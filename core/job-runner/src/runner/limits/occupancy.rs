@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use caprock_jobs::JobId;
 use caprock_jobs::queue::QueueLimits;
 use caprock_model::account::{self, Share, Work};
 
 use crate::job::Job;
+use crate::runner::paged::Paged;
 use crate::runner::{Jobs, Refusal};
 
 /// What the unfinished jobs take of the limits. It is kept up to date, so that the cost of a
@@ -15,13 +15,18 @@ use crate::runner::{Jobs, Refusal};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Occupancy {
     /// The owner and the number of runs with which each job is counted.
-    counted: BTreeMap<JobId, (String, usize)>,
+    counted: Paged<(String, usize)>,
     /// The numbers of jobs and of runs by owner.
     owners: BTreeMap<String, (usize, usize)>,
     runs: usize,
 }
 
 impl Occupancy {
+    /// Returns the number of unfinished jobs.
+    pub fn jobs(&self) -> usize {
+        self.counted.len()
+    }
+
     /// Returns the number of runs of all unfinished jobs.
     pub fn runs(&self) -> usize {
         self.runs
@@ -30,7 +35,7 @@ impl Occupancy {
     /// Counts a job again. Call it when a job is added or finishes, and when its owner or the
     /// number of its runs may have changed.
     pub fn note(&mut self, job: &Job) {
-        if let Some((owner, runs)) = self.counted.remove(&job.id) {
+        if let Some((owner, runs)) = self.counted.remove(job.id) {
             self.runs -= runs;
             if let Some((jobs, all)) = self.owners.remove(&owner).filter(|(jobs, _)| *jobs > 1) {
                 self.owners.insert(owner, (jobs - 1, all - runs));
@@ -65,7 +70,7 @@ impl Jobs {
         more_jobs: usize,
         more_runs: usize,
     ) -> Result<(), Refusal> {
-        let (jobs, runs) = (self.occupancy.counted.len(), self.occupancy.runs);
+        let (jobs, runs) = (self.occupancy.jobs(), self.occupancy.runs);
         let own = self.occupancy.owners.get(owner);
         let (own_jobs, own_runs) = own.copied().unwrap_or_default();
         let limits = self.limits;

@@ -1,6 +1,7 @@
 //! Builds the state from the records in the log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use caprock_jobs::JobId;
 use caprock_jobs::record::{Key, Stored};
@@ -46,7 +47,7 @@ impl Jobs {
                 .map_err(|error| RestoreError::new(&key, &error))?;
         }
         for job in jobs.jobs.values().filter(|job| job.phase.is_finished()) {
-            jobs.history.add(now, job);
+            Arc::make_mut(&mut jobs.history).add(now, job);
         }
         let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();

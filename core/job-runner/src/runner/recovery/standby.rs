@@ -4,6 +4,7 @@
 //! decision, so [`Standby::promote`] has the same result as [`Jobs::restore`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use caprock_jobs::JobId;
 use caprock_jobs::record::{Key, Stored};
@@ -134,7 +135,9 @@ impl Standby {
         }
         match self.jobs.jobs.get(&id) {
             None => {}
-            Some(job) if job.phase.is_finished() => self.jobs.history.add(now, job),
+            Some(job) if job.phase.is_finished() => {
+                Arc::make_mut(&mut self.jobs.history).add(now, job);
+            }
             Some(job) if only_needs_queueing(job) => {
                 self.jobs.enqueue(id);
                 self.jobs.dequeue_prepared(id);
@@ -153,7 +156,7 @@ impl Jobs {
         self.dequeue_job(id);
         let mut job = self.jobs.remove(id);
         if job.phase.is_finished() {
-            return self.history.remove(&job);
+            return Arc::make_mut(&mut self.history).remove(&job);
         }
         // The indexes drop a job that has finished.
         job.phase = Phase::Cancelled;

@@ -105,9 +105,8 @@ impl Jobs {
             let text = format!("is not an active {kind}: see 'caprock job status {id}'");
             return Err(job.conflict(&text));
         }
-        let mut newest = self.jobs.values().rev();
         if !key.is_empty()
-            && let Some(done) = newest.find(|other| other.action_key == key)
+            && let Some(done) = self.jobs.values().rfind(|other| other.action_key == key)
         {
             return Ok(done.id);
         }

@@ -1,5 +1,7 @@
 //! Requests that change single tasks of a batch job: cancelling them, and running them again.
 
+use std::sync::Arc;
+
 use caprock_jobs::record::Key;
 use caprock_jobs::spec::IndexSet;
 use caprock_jobs::{Index, JobId};
@@ -200,7 +202,7 @@ impl Jobs {
     /// Makes a finished job unfinished.
     pub(crate) fn reopen(&mut self, id: JobId, phase: Phase) {
         let mut job = self.jobs.remove(id);
-        self.history.remove(&job);
+        Arc::make_mut(&mut self.history).remove(&job);
         (job.phase, job.ended_at) = (phase, None);
         job.reason.clear();
         job.is_unneeded = false;

@@ -21,7 +21,9 @@ pub struct View(Jobs);
 impl View {
     /// Takes a copy of the runner. It may share the outlooks of an earlier view.
     pub fn new(now: Millis, mut jobs: Jobs, earlier: Option<&Self>) -> Self {
-        if jobs.jobs.unfinished().nth(EXACT_JOBS_MAX).is_some() && jobs.queue.is_open() {
+        // It only decides which finished jobs are deleted next.
+        jobs.history = Arc::default();
+        if jobs.occupancy.jobs() > EXACT_JOBS_MAX && jobs.queue.is_open() {
             let mut shared = earlier.and_then(|it| it.0.shared_outlooks.clone());
             // A slow computation must not be started again while it is still running.
             if let Some(pending) = shared.as_mut().filter(|it| it.all.get().is_none()) {
@@ -55,7 +57,7 @@ impl SharedOutlooks {
         }
         let all = self.all.get_or_init(|| {
             let outlooks = Outlooks::new(jobs);
-            let ids = jobs.jobs.keys();
+            let ids = jobs.jobs.values().map(|job| &job.id);
             ids.filter_map(|id| Some((*id, outlooks.of(*id)?)))
                 .collect()
         });

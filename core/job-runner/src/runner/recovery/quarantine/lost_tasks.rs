@@ -76,7 +76,7 @@ impl Jobs {
     pub(super) fn add_lost_job(&mut self, id: JobId, mut job: Job) {
         if self.jobs.contains_key(&id) {
             let old = self.jobs.remove(id);
-            self.history.remove(&old);
+            Arc::make_mut(&mut self.history).remove(&old);
             let runs = Index::first(old.runs.len()).map(|index| Key::Run(id, index));
             let versions = old.history.keys().map(|number| Key::Version(id, *number));
             self.changed.extend(runs.chain(versions));
