@@ -150,7 +150,7 @@ pub struct Jobs {
     /// Whether this is a copy in which a `dry_run::Simulation` runs.
     is_dry_run: bool,
     /// Set only in the [`View`] of a long queue.
-    shared_outlooks: Option<view::published::SharedOutlooks>,
+    shared_forecast: Option<view::published::SharedForecast>,
 }
 
 impl Jobs {

@@ -5,6 +5,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use caprock_jobs::JobId;
 use caprock_model::{Millis, Role};
@@ -64,7 +65,7 @@ impl<'a> Outlooks<'a> {
     }
 
     /// Returns only what the order of the queue says about a job.
-    pub fn without_forecast(&self, id: JobId) -> Option<Outlook> {
+    fn without_forecast(&self, id: JobId) -> Option<Outlook> {
         let (jobs, now) = (self.jobs, self.jobs.clock.now());
         let (_, index) = jobs.queue.ready.range(runs_of(id)).next()?;
         let job: &'a Job = &jobs.jobs[&id];
@@ -85,7 +86,12 @@ impl<'a> Outlooks<'a> {
         let (jobs, now) = (self.jobs, self.jobs.clock.now());
         let mut outlook = self.without_forecast(id)?;
         let mut forecast = self.forecast.borrow_mut();
-        if outlook.position <= round::PLAN_DEPTH && jobs.queue.is_open() {
+        let shared = jobs.shared_forecast.as_ref().map(|it| &*it.forecast);
+        let is_planned = outlook.position <= round::PLAN_DEPTH && jobs.queue.is_open();
+        if let Some(shared) = shared.filter(|_| is_planned) {
+            // A forecast for a newer job would cost each of its readers as much as the shared one.
+            shared.get_or_init(|| round::forecast(jobs, now, None));
+        } else if is_planned {
             // The first forecast ends at its job, because most requests are about one job.
             match &*forecast {
                 None => *forecast = Some(round::forecast(jobs, now, Some(id))),
@@ -95,7 +101,7 @@ impl<'a> Outlooks<'a> {
                 Some(_) => {}
             }
         }
-        if let Some(forecast) = &*forecast
+        if let Some(forecast) = shared.map_or(forecast.as_ref(), OnceLock::get)
             && let Some((start, obstacle)) = forecast.starts.get(&id)
         {
             (outlook.expected_start, outlook.obstacle) = (*start, obstacle.clone());

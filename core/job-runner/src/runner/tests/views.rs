@@ -49,8 +49,8 @@ fn list_explains_only_the_jobs_that_are_asked_for() {
 }
 
 #[test]
-fn only_the_outlooks_of_a_long_queue_lag() {
-    for (length, position) in [(3, 1), (EXACT_JOBS_MAX + 1, 2)] {
+fn states_and_positions_are_current_even_in_a_long_queue() {
+    for length in [3, EXACT_JOBS_MAX + 1] {
         let mut world = World::new(&[]);
         let ids = world
             .submit_all(vec![spec("work", "ok 1"); length])
@@ -69,10 +69,7 @@ fn only_the_outlooks_of_a_long_queue_lag() {
             (State::Cancelled, None)
         );
         assert_eq!(status(&second, new).position, Some(length));
-        assert_eq!(status(&second, ids[1]).position, Some(position));
-        let later = world.now + DurationMs::from_secs(5);
-        let third = View::new(later, world.jobs.clone(), Some(&second));
-        assert_eq!(status(&third, ids[1]).position, Some(1));
+        assert_eq!(status(&second, ids[1]).position, Some(1));
     }
 }
 
@@ -93,6 +90,19 @@ fn new_job_in_a_long_queue_waits_for_the_next_shared_forecast() {
         assert_eq!(shown.position, Some(1));
         assert_eq!(shown.expected_start.is_some(), is_forecast);
     }
+}
+
+#[test]
+fn status_of_a_job_behind_the_plan_needs_no_forecast() {
+    let mut world = World::new(&[1]);
+    let work = vec![spec("work", "ok 100"); EXACT_JOBS_MAX + 1];
+    let ids = world.submit_all(work).unwrap();
+    world.run(2);
+    let view = View::new(world.now, world.jobs.clone(), None);
+    assert_eq!(status(&view, ids[500]).position, Some(500));
+    assert!(!view.has_forecast());
+    status(&view, ids[1]);
+    assert!(view.has_forecast());
 }
 
 #[test]

@@ -87,12 +87,7 @@ impl<'a> Explainer<'a> {
         if self.jobs.mode.is_copy {
             return None;
         }
-        let Some(shared) = &self.jobs.shared_outlooks else {
-            return self.outlooks.of(job.id);
-        };
-        // A forecast for a newer job would cost each of its readers as much as the shared one.
-        let shared = shared.of(self.jobs, job.id);
-        shared.or_else(|| self.outlooks.without_forecast(job.id))
+        self.outlooks.of(job.id)
     }
 
     pub fn may_name_job(&self, id: JobId) -> bool {

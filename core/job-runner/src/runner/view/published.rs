@@ -1,16 +1,14 @@
 //! A copy of the runner's state, which any number of threads list and explain while it continues.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use caprock_jobs::JobId;
 use caprock_model::{DurationMs, Millis};
 
+use crate::runner::Jobs;
 use crate::runner::access::{Guarded, Judge};
-use crate::runner::queue::outlook::Outlooks;
-use crate::runner::{Jobs, Outlook};
+use crate::runner::queue::round::Forecast;
 
-/// With more unfinished jobs than this, positions and expected starts may be [`OUTLOOK_LAG`] old.
+/// With more unfinished jobs than this, expected starts and obstacles may be [`OUTLOOK_LAG`] old.
 pub(crate) const EXACT_JOBS_MAX: usize = 1_000;
 const OUTLOOK_LAG: DurationMs = DurationMs::from_secs(5);
 
@@ -19,21 +17,26 @@ const OUTLOOK_LAG: DurationMs = DurationMs::from_secs(5);
 pub struct View(Jobs);
 
 impl View {
-    /// Takes a copy of the runner. It may share the outlooks of an earlier view.
+    /// Takes a copy of the runner. It may share the forecast of an earlier view.
     pub fn new(now: Millis, mut jobs: Jobs, earlier: Option<&Self>) -> Self {
         // It only decides which finished jobs are deleted next.
         jobs.history = Arc::default();
         if jobs.occupancy.jobs() > EXACT_JOBS_MAX && jobs.queue.is_open() {
-            let mut shared = earlier.and_then(|it| it.0.shared_outlooks.clone());
+            let mut shared = earlier.and_then(|it| it.0.shared_forecast.clone());
             // A slow computation must not be started again while it is still running.
-            if let Some(pending) = shared.as_mut().filter(|it| it.all.get().is_none()) {
+            if let Some(pending) = shared.as_mut().filter(|it| it.forecast.get().is_none()) {
                 pending.since = now;
             }
             let shared = shared.filter(|it| now.since(it.since) < OUTLOOK_LAG);
-            let (since, all) = (now, Arc::default());
-            jobs.shared_outlooks = shared.or(Some(SharedOutlooks { since, all }));
+            let (since, forecast) = (now, Arc::default());
+            jobs.shared_forecast = shared.or(Some(SharedForecast { since, forecast }));
         }
         Self(jobs)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn has_forecast(&self) -> bool {
+        (self.0.shared_forecast.iter()).any(|it| it.forecast.get().is_some())
     }
 
     /// Reads the jobs as a caller may see them.
@@ -42,25 +45,9 @@ impl View {
     }
 }
 
-/// The outlooks of a long queue. The first reader computes them for all others.
+/// The forecast of a long queue. The first reader that needs it computes it for all others.
 #[derive(Clone, Debug)]
-pub(crate) struct SharedOutlooks {
+pub(crate) struct SharedForecast {
     since: Millis,
-    all: Arc<OnceLock<BTreeMap<JobId, Outlook>>>,
-}
-
-impl SharedOutlooks {
-    /// Returns the outlook of a job that was waiting then, and still is.
-    pub fn of(&self, jobs: &Jobs, id: JobId) -> Option<Outlook> {
-        if !jobs.queue.has_ready(id) {
-            return None;
-        }
-        let all = self.all.get_or_init(|| {
-            let outlooks = Outlooks::new(jobs);
-            let ids = jobs.jobs.values().map(|job| &job.id);
-            ids.filter_map(|id| Some((*id, outlooks.of(*id)?)))
-                .collect()
-        });
-        all.get(&id).cloned()
-    }
+    pub forecast: Arc<OnceLock<Forecast>>,
 }
