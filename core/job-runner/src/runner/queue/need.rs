@@ -103,7 +103,7 @@ pub(crate) struct Need<'a> {
     pub only: Option<&'a str>,
     pub fixed_ports: Ranges,
     /// The ports that are assigned to other teams.
-    foreign_ports: Ranges,
+    pub foreign_ports: Ranges,
     /// The agents on which a service of another team keeps one of the fixed ports, and its ID.
     pub without_its_ports: BTreeMap<&'a str, JobId>,
     /// Whether its volumes have yet to be renamed, after a move to another team.

@@ -1,18 +1,18 @@
 //! Tests the copies from which readers list and explain jobs.
 
 use caprock_access::{Common, Rights};
-use caprock_jobs::spec::Span;
+use caprock_jobs::spec::{Span, Spec};
 use caprock_jobs::view::{Filter, State, Summary};
 use caprock_jobs::{Index, JobId};
-use caprock_model::DurationMs;
+use caprock_model::{DurationMs, Resources};
 use caprock_registry::{Limits, Registry};
 
 use super::world::{World, spec};
-use crate::runner::View;
 use crate::runner::access::{Guarded, Judge};
 use crate::runner::queue::need::Need;
 use crate::runner::view::published::EXACT_JOBS_MAX;
 use crate::runner::view::samples::Samples;
+use crate::runner::{Explainer, View};
 
 fn read<T>(view: &View, read: impl FnOnce(&Guarded<'_>) -> T) -> T {
     let file = r#"{"role_bindings": [{"role": "admin", "principals": ["ops"]}]}"#;
@@ -118,4 +118,25 @@ fn explanation_examines_one_agent_of_each_kind_unless_their_number_matters() {
         Samples::default().for_run(&world.jobs, &need).len()
     });
     assert_eq!(examined, [2, 5]);
+}
+
+#[test]
+fn list_examines_the_agents_once_for_all_roles_without_reservations() {
+    let mut world = World::new(&[1]);
+    world.agent("a1").total += Resources::parse("cpus(gold):2", "*").unwrap();
+    let in_role = |role: &str| Spec {
+        role: Some(role.to_owned()),
+        cpus: 3.0,
+        count: 2,
+        ..spec("work", "ok 100")
+    };
+    let ids = world.submit_all(["a", "gold/x", "b"].map(in_role).into());
+    world.run(3);
+    let explainer = Explainer::new(&world.jobs);
+    let reason = |id: JobId| explainer.why_waiting(&world.jobs.jobs[&id]).unwrap();
+    let reasons = Vec::from_iter(ids.unwrap().into_iter().map(reason));
+    assert!(reasons[0].starts_with("no agent is large"), "{reasons:?}");
+    assert!(reasons[1].starts_with("no agent has room"), "{reasons:?}");
+    assert_eq!(reasons[2], reasons[0]);
+    assert_eq!(explainer.samples.requests.get(), 2);
 }

@@ -19,13 +19,12 @@ use crate::runner::queue::outlook::{Obstacle, Outlook, Outlooks};
 use crate::runner::{Jobs, runs_of};
 use crate::task::LaunchNeeds;
 
-/// Jobs with equal values here wait for the same reason.
+/// Jobs of one role with equal values here wait for the same reason.
 type Shape = (
     Quantities,
-    Ranges,
+    [Ranges; 2],
     Vec<String>,
     LaunchNeeds,
-    Role,
     [bool; 3],
     usize,
 );
@@ -41,11 +40,13 @@ pub(crate) struct Explainer<'a> {
     reader: Reader<'a>,
     /// Whether it omits why batch jobs wait for resources.
     is_brief: bool,
-    samples: Samples<'a>,
+    pub samples: Samples<'a>,
     outlooks: Outlooks<'a>,
     accounts: OnceCell<Accounts>,
     services: OnceCell<BTreeMap<&'a str, Resources>>,
-    known: RefCell<BTreeMap<Shape, Finding>>,
+    known: RefCell<BTreeMap<(Role, Shape), Finding>>,
+    /// What the unreserved resources lack for each shape, whatever its role and its quota.
+    unreserved: RefCell<BTreeMap<Shape, Finding>>,
     rivals: OnceCell<Rivals<'a>>,
     victims: OnceCell<BTreeMap<JobId, BTreeMap<JobId, usize>>>,
 }
@@ -61,6 +62,7 @@ impl<'a> Explainer<'a> {
             accounts: OnceCell::new(),
             services: OnceCell::new(),
             known: RefCell::default(),
+            unreserved: RefCell::default(),
             rivals: OnceCell::new(),
             victims: OnceCell::new(),
         }
@@ -200,16 +202,36 @@ impl<'a> Explainer<'a> {
         }
         let shape = (
             need.demand.clone(),
-            need.fixed_ports.clone(),
+            [need.fixed_ports.clone(), need.foreign_ports.clone()],
             spec.constraints.clone(),
             need.launch.clone(),
-            need.role.clone(),
             [spec.preemptible, spec.gang, spec.one_per_agent],
             need.tasks,
         );
         let mut known = self.known.borrow_mut();
-        let reason = known.entry(shape).or_insert_with(|| self.examine(&need));
-        Some(self.describe(job, reason.clone()))
+        let finding = known.entry((need.role.clone(), shape));
+        let finding = finding.or_insert_with_key(|(_, shape)| self.examine_shape(&need, shape));
+        Some(self.describe(job, finding.clone()))
+    }
+
+    /// Has the same result as [`Self::examine`]. Roles without reservations find the same room on
+    /// each agent, so the agents of a full cluster are examined once for all of them.
+    fn examine_shape(&self, need: &Need<'_>, shape: &Shape) -> Finding {
+        if need.spec.gang || self.samples.has_reservations(self.jobs, &need.role) {
+            return self.examine(need);
+        }
+        let mut known = self.unreserved.borrow_mut();
+        let finding = known.entry(shape.clone()).or_insert_with(|| {
+            let hosts = self.suitable_hosts(need)?;
+            Ok(lack_of_room(need, &hosts).filter(|_| !can_borrow(need, &hosts)))
+        });
+        let Some(lack) = finding.clone()? else {
+            return self.examine(need);
+        };
+        let quota = self.accounts().quota(&need.role);
+        Ok(quota
+            .and_then(|_| self.shortage(need, &[]).0)
+            .or(Some(lack)))
     }
 
     /// Explains why an instance does not start on the agent that has its volumes, if any has.
@@ -466,33 +488,42 @@ impl<'a> Explainer<'a> {
 
     /// Names what keeps a run from starting on agents that suit it.
     fn lack(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
-        let lacks = |form| {
-            hosts
-                .iter()
-                .map(move |it| need.lack(&need.room(&it.unused(), form)))
-        };
-        if need.job.forms().contains(&Form::Borrowed)
-            && lacks(Form::Borrowed).any(|it| it.is_empty())
-        {
+        if can_borrow(need, hosts) {
             return self.rival(need, hosts);
         }
         let (limit, headroom) = self.shortage(need, hosts);
-        if limit.is_some() {
-            return limit;
-        }
-        let mut lacking = BTreeSet::new();
-        for lack in lacks(Form::Regular) {
-            if lack.is_empty() {
-                return headroom.or_else(|| self.rival(need, hosts));
-            }
-            lacking.extend(lack.iter().map(|(name, _)| name.to_string()));
-        }
-        let lacking = Vec::from_iter(lacking).join(", ");
-        Some(format!(
-            "no agent has room for {}: not enough free {lacking}",
-            need.demand
-        ))
+        limit
+            .or_else(|| lack_of_room(need, hosts))
+            .or(headroom)
+            .or_else(|| self.rival(need, hosts))
     }
+}
+
+fn lack_on(need: &Need<'_>, host: Host<'_>, form: Form) -> Quantities {
+    need.lack(&need.room(&host.unused(), form))
+}
+
+/// Returns whether a run fits into what one of these agents lends.
+fn can_borrow(need: &Need<'_>, hosts: &[Host<'_>]) -> bool {
+    need.job.forms().contains(&Form::Borrowed)
+        && (hosts.iter()).any(|host| lack_on(need, *host, Form::Borrowed).is_empty())
+}
+
+/// Names the resources that these agents lack for a run, unless one of them has room.
+fn lack_of_room(need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
+    let mut lacking = BTreeSet::new();
+    for host in hosts {
+        let lack = lack_on(need, *host, Form::Regular);
+        if lack.is_empty() {
+            return None;
+        }
+        lacking.extend(lack.iter().map(|(name, _)| name.to_string()));
+    }
+    let lacking = Vec::from_iter(lacking).join(", ");
+    Some(format!(
+        "no agent has room for {}: not enough free {lacking}",
+        need.demand
+    ))
 }
 
 /// Explains why a connected agent does not start the instance whose volumes it holds.

@@ -3,7 +3,7 @@
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::{Quantities, Resource};
+use caprock_model::{Quantities, Resource, Role};
 
 use crate::cluster::Host;
 use crate::runner::Jobs;
@@ -14,11 +14,17 @@ pub(crate) struct Samples<'a> {
     /// Each agent with the position of the first one that is like it.
     kinds: OnceCell<Vec<(Host<'a>, usize)>>,
     by_constraints: RefCell<BTreeMap<Vec<String>, Vec<Host<'a>>>>,
+    /// One resource of each role that has a reservation.
+    reserved: OnceCell<BTreeMap<&'a Role, &'a Resource>>,
+    #[cfg(test)]
+    pub requests: std::cell::Cell<usize>,
 }
 
 impl<'a> Samples<'a> {
     /// Returns agents that lead to the same explanation as all agents.
     pub fn for_run(&self, jobs: &'a Jobs, need: &Need<'_>) -> Vec<Host<'a>> {
+        #[cfg(test)]
+        self.requests.update(|count| count + 1);
         let spec = need.spec;
         let only_amounts_matter = need.only.is_none()
             && !spec.gang
@@ -39,6 +45,16 @@ impl<'a> Samples<'a> {
             firsts.map(|(host, _)| *host).collect()
         });
         sample.clone()
+    }
+
+    /// Returns whether any agent has reserved resources that a role may use.
+    pub fn has_reservations(&self, jobs: &'a Jobs, role: &Role) -> bool {
+        let reserved = self.reserved.get_or_init(|| {
+            let all = jobs.hosts.iter().flat_map(|host| host.stock.total.iter());
+            all.filter_map(|it| Some((it.reservation_role()?, it)))
+                .collect()
+        });
+        reserved.values().any(|it| it.is_available_to(role))
     }
 }
 
