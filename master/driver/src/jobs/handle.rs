@@ -25,7 +25,7 @@ use super::{Answer, Load, Requests, Trace, Work};
 
 /// Capacity of the request channel.
 const QUEUE: usize = 256;
-/// The maximum number of threads that read views.
+/// The maximum number of threads that list jobs, and of those that show one job.
 const READERS: usize = 4;
 
 /// Sends requests from HTTP handlers to the runner.
@@ -36,7 +36,9 @@ pub struct JobsHandle {
     root_submissions: bool,
     last_known: Cache,
     pub(super) views: Arc<Views>,
-    readers: Arc<Semaphore>,
+    list_readers: Arc<Semaphore>,
+    /// One job must not wait for lists, whose cost grows with the queue.
+    job_readers: Arc<Semaphore>,
     pub(super) load: Arc<Load>,
     pub waiters: Arc<Waiters>,
 }
@@ -56,7 +58,8 @@ impl JobsHandle {
             Self {
                 work,
                 views: Views::new(Arc::clone(&published)),
-                readers: Arc::new(Semaphore::new(READERS)),
+                list_readers: Arc::new(Semaphore::new(READERS)),
+                job_readers: Arc::new(Semaphore::new(READERS)),
                 published,
                 root_submissions,
                 last_known: Cache::default(),
@@ -129,8 +132,19 @@ impl JobsHandle {
         last_known: Option<LastKnown>,
         read: impl FnOnce(&Guarded<'_>) -> T + Send + 'static,
     ) -> Option<T> {
+        self.read_view(&self.list_readers, caller, last_known, read)
+            .await
+    }
+
+    async fn read_view<T: Send + 'static>(
+        &self,
+        readers: &Arc<Semaphore>,
+        caller: &Caller,
+        last_known: Option<LastKnown>,
+        read: impl FnOnce(&Guarded<'_>) -> T + Send + 'static,
+    ) -> Option<T> {
         let view = self.view(last_known).await?;
-        let permit = Arc::clone(&self.readers).acquire_owned().await.ok()?;
+        let permit = Arc::clone(readers).acquire_owned().await.ok()?;
         let (caller, registry) = (caller.current(), self.published.registry_to_keep());
         let root_submissions = self.root_submissions;
         let work = tokio::task::spawn_blocking(move || {
@@ -165,7 +179,8 @@ impl JobsHandle {
         if let Some(shown) = cheap.await? {
             return Some(shown);
         }
-        self.view_as(caller, last_known, move |jobs| show(&jobs.find(&name)?))
+        let read = move |jobs: &Guarded<'_>| show(&jobs.find(&name)?);
+        self.read_view(&self.job_readers, caller, last_known, read)
             .await
     }
 
