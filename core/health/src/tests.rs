@@ -308,6 +308,19 @@ fn hidden_jobs_make_their_check_unknown_unless_a_visible_one_has_a_problem() {
 }
 
 #[test]
+fn untroubled_jobs_count_without_being_listed() {
+    let verdict = verdict(|facts| {
+        facts.work = Some(Work {
+            jobs: Some([job("web", State::Running, 0, 0)].into()),
+            untroubled_jobs: vec![(State::Queued, 7), (State::Running, 2)],
+            ..Work::default()
+        });
+    });
+    let check = verdict.checks.iter().find(|it| it.name == "jobs").unwrap();
+    assert!(check.detail.starts_with("3 running, 7 queued"), "{check:?}");
+}
+
+#[test]
 fn backup_is_overdue_after_two_intervals() {
     for (age_ms, uptime_ms, status, kinds) in [
         (200, 999, Ok, ""),

@@ -19,6 +19,8 @@ const NAMED_MAX: usize = 5;
 pub struct Work {
     /// The jobs, oldest first. They are absent if the job runner did not respond.
     pub jobs: Option<Arc<[Summary]>>,
+    /// The numbers of further jobs by state, none of which is troubled.
+    pub untroubled_jobs: Vec<(State, usize)>,
     /// Whether other jobs may exist.
     pub is_filtered: bool,
     /// The member whose job runner has crashed and is disabled.
@@ -78,7 +80,11 @@ impl Work {
     }
 
     fn check_jobs(&self, jobs: &[Summary], now_ms: i64) -> Check {
-        let count = |state| jobs.iter().filter(|job| job.state == state).count();
+        let count = |state| {
+            let untroubled = self.untroubled_jobs.iter().filter(|it| it.0 == state);
+            let untroubled: usize = untroubled.map(|(_, count)| count).sum();
+            untroubled + jobs.iter().filter(|job| job.state == state).count()
+        };
         let newest = || jobs.iter().rev();
         let failed = Vec::from_iter(newest().filter(|job| has_just_failed(job, now_ms)));
         let degraded = Vec::from_iter(newest().filter(|job| is_degraded(job)));

@@ -22,6 +22,7 @@ mod lookups;
 use caprock_jobs::spec::slurm::ENVIRONMENT_PREFIX;
 use caprock_registry::Registry;
 
+pub use super::view::Census;
 pub use edits::Edit;
 pub use forbidden::{Forbidden, Rejection};
 pub use guarded::Guarded;

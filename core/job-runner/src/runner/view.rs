@@ -31,6 +31,15 @@ use task::task;
 const NEXT_STARTS: usize = 3;
 const EXPIRED: &str = "only the outcome is kept, because many jobs have finished since this one";
 
+/// The jobs that have details, without a summary of each job in a long queue.
+#[derive(Debug, Default)]
+pub struct Census {
+    /// The unfinished services, the stalled schedules and the failed jobs, oldest first.
+    pub listed: Vec<Summary>,
+    /// The numbers of the other jobs by state.
+    pub others: Vec<(State, usize)>,
+}
+
 impl Jobs {
     /// Lists the jobs by ID. If `all` is set, the finished jobs that have details are included.
     pub fn list(&self, all: bool) -> Vec<Summary> {
@@ -52,13 +61,30 @@ impl Jobs {
     /// Returns the unfinished services, the stalled schedules and the failed jobs. Unlike
     /// [`Jobs::list`], it does not explain a long queue.
     pub fn services_and_failures(&self) -> Vec<Summary> {
-        let jobs = self.jobs.values().filter(|job| {
-            (job.phase == Phase::Failed && job.expired.is_none())
-                || (job.is_service() && !job.phase.is_finished())
-                || job.skipped_runs().is_some()
-        });
+        let jobs = self.jobs.values().filter(|job| may_be_troubled(job));
         let explainer = Explainer::new(self);
         jobs.map(|job| summary(job, &explainer)).collect()
+    }
+
+    pub(crate) fn census_for(
+        &self,
+        explainer: &Explainer<'_>,
+        is_visible: impl Fn(&Spec) -> bool,
+    ) -> Census {
+        let mut census = Census::default();
+        let jobs = self.jobs.values().filter(|job| job.expired.is_none());
+        for job in jobs.filter(|job| is_visible(&job.spec)) {
+            if may_be_troubled(job) {
+                census.listed.push(summary(job, explainer));
+                continue;
+            }
+            let state = state(job, &counts(job));
+            match census.others.iter_mut().find(|it| it.0 == state) {
+                Some((_, count)) => *count += 1,
+                None => census.others.push((state, 1)),
+            }
+        }
+        census
     }
 
     /// Returns one job with its tasks.
@@ -149,6 +175,12 @@ impl Jobs {
             usage: self.usage(),
         }
     }
+}
+
+fn may_be_troubled(job: &Job) -> bool {
+    (job.phase == Phase::Failed && job.expired.is_none())
+        || (job.is_service() && !job.phase.is_finished())
+        || job.skipped_runs().is_some()
 }
 
 fn add_outlook(summary: &mut Summary, job: &Job, explainer: &Explainer<'_>) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use caprock_health::{is_degraded, is_troubled};
 use caprock_http::{Reply, reply};
-use caprock_job_runner::access::Guarded;
+use caprock_job_runner::access::{Census, Guarded};
 use caprock_jobs::view::{State, Summary, Task};
 use caprock_jobs::{JobId, Spec};
 use caprock_master_access::admission::Kind;
@@ -130,12 +130,18 @@ fn rows<'a>(
 
 /// Returns the jobs' part of the overview, or null if the job runner does not respond.
 pub(super) async fn health(reader: &Reader) -> Value {
-    let health = list(reader, |jobs, explain| {
+    let health = count(reader, |census, explain| {
+        let (jobs, others) = (census.listed, census.others);
         let now_ms = clock::wall().0;
+        let mut states = BTreeMap::<&str, usize>::new();
+        let others = others.into_iter().map(|(it, count)| (name_of(it), count));
+        for (name, count) in jobs.iter().map(|job| (state(job), 1)).chain(others) {
+            *states.entry(name).or_default() += count;
+        }
         let troubled = jobs.iter().rev().filter(|job| is_troubled(job, now_ms));
         let shown = troubled.clone().take(TROUBLED_SHOWN);
         json!({
-            "states": tally(jobs.iter().map(state)),
+            "states": states,
             "troubled_count": troubled.count(),
             "troubled": shown.map(|job| summary_json(&explain(job))).collect::<Value>(),
         })
@@ -153,6 +159,24 @@ async fn list<T: Send + 'static>(
         build(jobs.list(|team| selection.lists(team)), &jobs.explainer())
     });
     built.await.ok_or_else(not_ready)
+}
+
+/// Does the same for a response that shows only the jobs that are in trouble.
+async fn count<T: Send + 'static>(
+    reader: &Reader,
+    build: impl FnOnce(Census, Explain<'_>) -> T + Send + 'static,
+) -> Built<T> {
+    let selection = reader.selection.clone();
+    let built = (reader.console.jobs).view_as(&reader.caller, reader.last_known, move |jobs| {
+        build(jobs.census(|team| selection.lists(team)), &jobs.explainer())
+    });
+    built.await.ok_or_else(not_ready)
+}
+
+/// Counts the jobs, unless the job runner does not respond.
+pub(super) async fn counted_in_time(reader: &Reader) -> Option<Census> {
+    let census = tokio::time::timeout(JOBS_TIMEOUT, count(reader, |census, _| census)).await;
+    census.ok().and_then(Result::ok)
 }
 
 /// Lists the jobs, unless the job runner does not respond.
@@ -177,8 +201,14 @@ fn not_ready() -> Box<Reply> {
 
 /// Returns the job's state as in the API, except that a service in trouble is degraded.
 fn state(job: &Summary) -> &'static str {
-    match job.state {
-        _ if is_degraded(job) => "degraded",
+    match is_degraded(job) {
+        true => "degraded",
+        false => name_of(job.state),
+    }
+}
+
+fn name_of(state: State) -> &'static str {
+    match state {
         State::Blocked => "blocked",
         State::Queued => "queued",
         State::Running => "running",

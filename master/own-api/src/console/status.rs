@@ -3,7 +3,7 @@
 use caprock_auth::acl::Action;
 use caprock_health::{Capacity, Facts, RECENT_MS, Verdict};
 use caprock_http::reply;
-use caprock_jobs::view::Summary;
+use caprock_job_runner::access::Census;
 use caprock_master_api::NO_LEADER;
 use caprock_master_monitoring::health_facts;
 use http::StatusCode;
@@ -25,7 +25,7 @@ pub(super) async fn show(reader: Reader) -> Built<Verdict> {
         }
         return Ok(caprock_health::evaluate(&facts));
     }
-    let jobs = jobs::listed_in_time(&reader).await;
+    let jobs = jobs::counted_in_time(&reader).await;
     let build = move |reader: &Reader| {
         add_costly_facts(reader, jobs, &mut facts);
         Ok(caprock_health::evaluate(&facts))
@@ -33,7 +33,7 @@ pub(super) async fn show(reader: Reader) -> Built<Verdict> {
     reader.build(build).await
 }
 
-fn add_costly_facts(reader: &Reader, jobs: Option<Vec<Summary>>, facts: &mut Facts) {
+fn add_costly_facts(reader: &Reader, jobs: Option<Census>, facts: &mut Facts) {
     let (console, snapshot) = (&reader.console, &reader.snapshot());
     let mut agents = health_facts::agents(&console.health_sources, snapshot, |role| {
         reader.sees_role(role)
@@ -48,7 +48,8 @@ fn add_costly_facts(reader: &Reader, jobs: Option<Vec<Summary>>, facts: &mut Fac
     facts.certificates = Some(console.health_sources.certificates());
 
     let work = facts.work.get_or_insert_default();
-    work.jobs = jobs.map(Into::into);
+    let (listed, others) = jobs.map(|it| (it.listed, it.others)).unzip();
+    (work.jobs, work.untroubled_jobs) = (listed.map(Into::into), others.unwrap_or_default());
     work.is_filtered = reader.selection.is_explicit() || !reader.allows_all(Action::ViewTasks);
     work.failed_tasks = tasks::failures_since(reader, snapshot, facts.now_ms - RECENT_MS);
     let listed = snapshot.frameworks();

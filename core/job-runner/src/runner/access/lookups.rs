@@ -21,7 +21,7 @@ use super::{Forbidden, Guarded, Judge, Rejection};
 use crate::runner::dry_run::Simulation;
 use crate::runner::registry::AgentTracker;
 use crate::runner::view::reason::Reader;
-use crate::runner::view::summary_with_outlook;
+use crate::runner::view::{Census, summary_with_outlook};
 use crate::runner::{Displaced, Explainer, Jobs, Refusal};
 
 impl Guarded<'_> {
@@ -147,6 +147,13 @@ impl Guarded<'_> {
         let is_shown = |spec: &Spec| is_listed(spec.team()) && self.judge().sees(spec);
         let explainer = Explainer::new(self.jobs()).for_reader(self.reader());
         self.jobs().list_for(&explainer.brief(), true, is_shown)
+    }
+
+    /// Covers the same jobs as [`Self::list`], but only counts those that cannot be in trouble.
+    pub fn census(&self, is_listed: impl Fn(Option<&str>) -> bool) -> Census {
+        let is_shown = |spec: &Spec| is_listed(spec.team()) && self.judge().sees(spec);
+        let explainer = Explainer::new(self.jobs()).for_reader(self.reader());
+        self.jobs().census_for(&explainer.brief(), is_shown)
     }
 
     /// Returns a function that adds what [`Self::list`] omits, for the rows that are shown.

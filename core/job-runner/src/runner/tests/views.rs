@@ -1,7 +1,7 @@
 //! Tests the copies from which readers list and explain jobs.
 
 use caprock_access::{Common, Rights};
-use caprock_jobs::spec::{Span, Spec};
+use caprock_jobs::spec::{Service, Span, Spec};
 use caprock_jobs::view::{Filter, State, Summary};
 use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Resources};
@@ -139,4 +139,21 @@ fn list_examines_the_agents_once_for_all_roles_without_reservations() {
     assert!(reasons[1].starts_with("no agent has room"), "{reasons:?}");
     assert_eq!(reasons[2], reasons[0]);
     assert_eq!(explainer.samples.requests.get(), 2);
+}
+
+#[test]
+fn census_lists_services_and_failures_and_only_counts_the_queue() {
+    let mut world = World::new(&[2]);
+    let failed = world.submit("broken", "fail 1", |_| {});
+    let web = world.submit("web", "ok 900", |it| it.service = Some(Service::default()));
+    world.run(3);
+    world.submit_all(vec![spec("work", "ok 100"); 4]).unwrap();
+    world.run(2);
+    let view = View::new(world.now, world.jobs.clone(), None);
+    let census = read(&view, |jobs| jobs.census(|_| true));
+    let listed = Vec::from_iter(census.listed.iter().map(|job| job.id));
+    assert_eq!(listed, [failed, web]);
+    assert_eq!(census.others, [(State::Running, 1), (State::Queued, 3)]);
+    let hidden = read(&view, |jobs| jobs.census(|_| false));
+    assert!(hidden.listed.is_empty() && hidden.others.is_empty());
 }
