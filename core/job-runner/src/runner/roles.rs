@@ -27,12 +27,20 @@ pub(crate) struct Roles {
     user: String,
     /// A set that includes at least every role that an unfinished job names.
     named: BTreeSet<String>,
+    /// Whether a standby has just counted them, so that the subscription need not read all jobs.
+    is_counted: bool,
     /// The roles of the framework.
     subscribed: BTreeSet<String>,
 }
 
 impl Roles {
+    /// Sets exactly the roles that the unfinished jobs name.
+    pub fn set_named(&mut self, roles: impl IntoIterator<Item = String>) {
+        (self.named, self.is_counted) = (roles.into_iter().collect(), true);
+    }
+
     pub fn note(&mut self, job: &Job) {
+        self.outdate();
         if !job.phase.is_finished() {
             self.named
                 .extend(job.specs().filter_map(|it| it.role.clone()));
@@ -66,10 +74,17 @@ impl Roles {
 
     /// Updates the runner's roles, and returns the `FrameworkInfo` with which it subscribes.
     pub fn subscription(&mut self, jobs: &JobTable, framework_id: &str) -> FrameworkInfo {
-        self.named = named_roles(jobs);
+        if !std::mem::take(&mut self.is_counted) {
+            self.named = named_roles(jobs);
+        }
         self.subscribed = self.known().map(str::to_owned).collect();
         let roles = self.subscribed.iter().cloned().collect();
         framework_info(framework_id, &self.user, roles)
+    }
+
+    /// Records that jobs may have changed since the standby has counted their roles.
+    pub fn outdate(&mut self) {
+        self.is_counted = false;
     }
 
     /// Records the roles that the registry has for the framework, in case an update was lost.

@@ -136,6 +136,7 @@ impl Jobs {
 
     /// Queues the runs of all prepared tasks. This must precede any change of the jobs.
     pub(crate) fn discard_prepared(&mut self) {
+        self.roles.outdate();
         let attempts = std::mem::take(&mut self.prepared).attempts;
         for id in BTreeSet::from_iter(attempts.iter().map(|it| it.0)) {
             self.enqueue(id);
@@ -144,6 +145,7 @@ impl Jobs {
 
     /// Reconciles the jobs with the registry's tasks, and decodes only those that are not prepared.
     pub(crate) fn reconcile_with(&mut self, now: Millis, registry: &Registry) {
+        self.roles.outdate();
         let mut rest = std::mem::take(&mut self.prepared)
             .tasks
             .into_values()

@@ -25,6 +25,8 @@ pub struct Standby {
     unloaded: BTreeSet<Key>,
     /// The unfinished jobs that are resumed at the election.
     deferred: BTreeSet<JobId>,
+    /// How many definitions of unfinished jobs name each role.
+    roles: BTreeMap<String, usize>,
     corrupt: BTreeMap<Key, RestoreError>,
 }
 
@@ -36,6 +38,7 @@ impl Default for Standby {
             parts: BTreeSet::new(),
             unloaded: BTreeSet::new(),
             deferred: BTreeSet::new(),
+            roles: BTreeMap::new(),
             corrupt: BTreeMap::new(),
         }
     }
@@ -62,10 +65,12 @@ impl Standby {
         // A name may have passed from one of these jobs to another, so all are removed first.
         for id in &outdated {
             self.deferred.remove(id);
+            self.count_roles(*id, -1);
             self.jobs.unload(*id);
         }
         for id in outdated {
             self.load_job(now, id);
+            self.count_roles(id, 1);
         }
         for task in tasks {
             self.jobs.prepare_task(registry, task);
@@ -93,7 +98,20 @@ impl Standby {
             self.deferred.insert(id);
         }
         jobs.resume(now, self.deferred);
+        jobs.roles.set_named(self.roles.into_keys());
         Ok(jobs)
+    }
+
+    fn count_roles(&mut self, id: JobId, change: isize) {
+        let job = self.jobs.jobs.get(&id).filter(|it| !it.phase.is_finished());
+        let specs = job.into_iter().flat_map(Job::specs);
+        for role in specs.filter_map(|spec| spec.role.as_ref()) {
+            let count = self.roles.entry(role.clone()).or_default();
+            *count = count.saturating_add_signed(change);
+            if *count == 0 {
+                self.roles.remove(role);
+            }
+        }
     }
 
     /// Notes that a record was written or deleted.

@@ -72,6 +72,9 @@ fn standby_equals_a_restore_while_jobs_of_all_kinds_come_and_go() {
     let cron = world.submit("cron", "ok 5", |it| it.schedule = Some("* * * * *".into()));
     world.submit("array", "ok 2", |it| it.count = 3);
     world.submit("flaky", "fail 1", |it| it.retries = 2);
+    for (role, command) in [("dev", "ok 1"), ("dev", "ok 9"), ("ml", "ok 1")] {
+        world.submit("other", command, |it| it.role = Some(role.into()));
+    }
     world.submit("array", "ok 2", |it| (it.count, it.preemptible) = (2, true));
     world.submit("next", "ok 1", |it| it.after = vec!["array".into()]);
     for step in 0..25 {
