@@ -259,6 +259,7 @@ impl Jobs {
             return;
         }
         let (id, index, task_id) = (place.job, place.index, &live.task);
+        self.downtime.note_adopted(&live);
         self.add_surplus_run(id, index);
         if has_lost_launch {
             live.version = self.adopted_version(id, &live);

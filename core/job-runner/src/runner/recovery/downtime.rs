@@ -18,6 +18,8 @@ pub(crate) struct Downtime {
     /// The last time that an earlier leader recorded, and the start of this one.
     between: Option<(Millis, Millis)>,
     checked_at: Option<Millis>,
+    /// A time before which no task of a run was launched, if one is known.
+    first_launch: Option<Millis>,
 }
 
 impl Downtime {
@@ -26,7 +28,13 @@ impl Downtime {
         Self {
             between: led_at.map(|at| (at, now)),
             checked_at: None,
+            first_launch: Some(now),
         }
+    }
+
+    /// Notes a task that another leader may have launched.
+    pub fn note_adopted(&mut self, task: &Live) {
+        self.first_launch = self.first_launch.map(|at| at.min(task.launched_at));
     }
 
     /// Returns the time up to which a task is charged, which is that of its exit if that is known.
@@ -49,7 +57,7 @@ impl Downtime {
         }
         self.checked_at = Some(now);
         let mut tasks = jobs.unfinished().flat_map(|job| job.live());
-        tasks.any(|task| is_old(task.launched_at))
+        self.first_launch.is_none_or(is_old) && tasks.any(|task| is_old(task.launched_at))
     }
 
     /// Returns the time for the common record, unless it must have none.
