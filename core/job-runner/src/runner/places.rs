@@ -114,6 +114,15 @@ impl Jobs {
 
     fn withhold_on(&mut self, agents: BTreeSet<AgentId>) {
         for agent in agents {
+            let first = (agent.clone(), (JobId::MIN, Index::MIN));
+            let unused = self.places.unused.range(first..).next();
+            if unused.is_none_or(|(other, _)| *other != agent)
+                && !self.places.reported.contains_key(&agent)
+                && self.hosts.supply.kept_on(&agent).is_empty()
+            {
+                // Tasks fill all places on this agent.
+                continue;
+            }
             let used_by = |(id, index)| self.places.used(&agent, (JobId(id), Index(index)));
             Arc::make_mut(&mut self.hosts.supply).keep(&agent, &self.places.by_agent, used_by);
         }

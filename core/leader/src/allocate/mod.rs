@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use caprock_allocator::Options;
 use caprock_model::role::is_within;
-use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Quantities, Role};
+use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Quantities, Resources, Role};
 use caprock_registry::Registry;
 
 use crate::agents::Agents;
@@ -149,7 +149,14 @@ impl Allocation {
     ) -> Vec<AgentId> {
         let changed = self.policy.keeping.replace(places);
         for agent in &changed {
-            agents.touch(agent);
+            // A new leader learns all places at once, and tasks fill nearly all of them.
+            let keeps_more = cx.registry.agent(agent).is_none_or(|it| {
+                let kept = (self.policy.keeping).on((cx.registry, &*agents), it, Resources::new);
+                !kept.is_empty()
+            });
+            if keeps_more || !self.supply().kept_on(agent).is_empty() {
+                agents.touch(agent);
+            }
             self.mark_dirty(cx, agent);
         }
         changed
