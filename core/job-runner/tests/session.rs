@@ -1,13 +1,14 @@
-//! The steps of the job runner when it is behind with its events.
+//! The first steps of the job runner, and those when it is behind with its events.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
 use std::sync::Arc;
 
 use caprock_core_testing::ClusterRig;
-use caprock_job_runner::session::{EVENTS_PER_STEP, task_ids};
-use caprock_job_runner::{Jobs, Submission};
+use caprock_job_runner::session::{EVENTS_PER_STEP, Intervals, Session, task_ids};
+use caprock_job_runner::{Jobs, Standby, Submission};
 use caprock_jobs::Spec;
+use caprock_jobs::spec::Service;
 use caprock_leader::Reply;
 use caprock_model::Millis;
 use caprock_model::lending::Lending;
@@ -67,4 +68,43 @@ fn call_on_a_closed_stream_causes_no_reconciliation() {
     assert!(!rig.runner.reconcile_if_due(now, &rig.leader));
     rig.runner.answered(now, &[], &Reply::Conflict(text()));
     assert!(rig.runner.reconcile_if_due(now, &rig.leader));
+}
+
+#[test]
+fn standby_with_prepared_tasks_reconciles_like_a_restore() {
+    let mut rig = ClusterRig::new(&["cpus:8;mem:8192"; 2], &Lending::default());
+    let changes: [fn(&mut Spec); 6] = [
+        |_| {},
+        |it| it.role = Some("ml".to_owned()),
+        |it| it.count = 2,
+        |it| (it.count, it.gang) = (2, true),
+        |it| it.service = Some(Service::default()),
+        |it| it.cpus = 99.0,
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut spec = job(&format!("job{number}"));
+        change(&mut spec);
+        rig.submit(spec);
+    }
+    let cancelled = rig.submit(job("cancelled"));
+    rig.run(1.0);
+    assert_eq!(rig.running().count(), 8);
+    let (now, mut standby) = (rig.now(), Standby::default());
+    standby.follow(now, &rig.snapshot());
+    rig.request(|jobs, now| jobs.cancel_id(now, cancelled, false));
+
+    let registry = rig.snapshot();
+    let records = registry.job_records().map(|(key, it)| (key, &it[..]));
+    let both = [standby.promote(now, &registry), Jobs::restore(now, records)];
+    let [warm, cold] = both.map(|jobs| {
+        let mut session = Session::new(now, jobs.unwrap(), Intervals::default());
+        session.subscription_due(now, &rig.leader);
+        session.subscribed(now, &rig.leader);
+        assert_eq!(session.jobs.check_invariants(), Ok(()));
+        format!("{session:#?}")
+    });
+    let [warm, cold] = [&warm, &cold].map(|text| Vec::from_iter(text.lines()));
+    for (warm, cold) in warm.chunks(30).zip(cold.chunks(30)) {
+        assert_eq!(warm, cold);
+    }
 }

@@ -73,12 +73,17 @@ impl Jobs {
 
     /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
     pub(crate) fn review_agents(&mut self, now: Millis) {
+        self.review_agents_except(now, &BTreeSet::new());
+    }
+
+    /// Does the same, but skips batch jobs that are known to need nothing.
+    pub(crate) fn review_agents_except(&mut self, now: Millis, plain: &BTreeSet<JobId>) {
         (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
         self.queue.wake();
         (self.services.volumes).review(&self.hosts, false, &mut self.changed);
         // After a restore, a job with a task can fail for its dependency, and be deleted.
         let with_tasks = self.live.iter().map(|(id, _)| *id);
-        let with_tasks = with_tasks.filter(|id| self.jobs.contains_key(id));
+        let with_tasks = with_tasks.filter(|id| !plain.contains(id) && self.jobs.contains_key(id));
         let ids: BTreeSet<JobId> = with_tasks
             .chain(self.services.ids().iter().copied())
             .collect();

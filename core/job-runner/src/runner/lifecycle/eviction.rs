@@ -198,12 +198,14 @@ impl Jobs {
 
     /// Continues the evictions that an earlier leader has stored, and kills the tasks that it has
     /// not.
-    pub(crate) fn resume_evictions(&mut self, now: Millis) {
+    pub(crate) fn resume_evictions(&mut self, now: Millis, plain: &BTreeSet<JobId>) {
         self.evictions.since.get_or_insert(now);
-        let evicted = self
-            .live
-            .evicted_tasks(&self.jobs)
-            .map(|(id, index, it)| (id, index, it.for_job));
+        let runs = self.live.iter().filter(|(id, _)| !plain.contains(id));
+        let evicted = runs.filter_map(|run| {
+            let (job, index, live) = self.jobs.batch_task(*run)?;
+            let eviction = job.runs.get(index.position())?.eviction_of(live)?;
+            Some((job.id, index, eviction.for_job))
+        });
         for (id, index, for_job) in evicted.collect::<Vec<_>>() {
             self.evictions.claimants.extend(for_job);
             self.kill_evicted(id, index);

@@ -17,6 +17,7 @@ use crate::faults::{self, Fault};
 use crate::job::{Job, Killed, Live, Phase};
 use crate::runner::outbox::Outbox;
 use crate::runner::recovery::prepared_tasks::Prepared;
+use crate::runner::recovery::standby::job_of;
 use crate::runner::{Changed, JobTable, Jobs};
 use crate::task::{self, Place};
 
@@ -81,7 +82,7 @@ fn sidecar_resources<'a>(
 }
 
 /// Returns whether a lost call or a failover may have interrupted the stop of a job's tasks.
-fn may_have_to_stop(job: &Job) -> bool {
+pub(crate) fn may_have_to_stop(job: &Job) -> bool {
     job.phase == Phase::Cancelling
         || (job.runs.len() > 1 && job.spec.gang)
         || job
@@ -133,6 +134,14 @@ impl JobTable {
         missed
     }
 
+    /// Returns the jobs that may have to stop tasks, among some jobs or among all.
+    fn stopping(&self, among: Option<&BTreeSet<JobId>>) -> Vec<JobId> {
+        let named = among.into_iter().flatten().filter_map(|id| self.get(id));
+        let jobs = named.chain(self.values().take_while(|_| among.is_none()));
+        let jobs = jobs.filter(|job| may_have_to_stop(job));
+        jobs.map(|job| job.id).collect()
+    }
+
     /// Returns the tasks of runs that are not among `seen`.
     fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
         let mut missing = Vec::new();
@@ -162,14 +171,16 @@ impl Jobs {
     /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
     pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
         self.discard_prepared();
-        self.reconcile_tasks(now, tasks, Vec::new());
+        self.reconcile_tasks(now, tasks, Vec::new(), BTreeSet::new());
     }
 
+    /// If tasks are prepared, only the `irregular` jobs and those with tasks can need a repair.
     pub(crate) fn reconcile_tasks(
         &mut self,
         now: Millis,
         tasks: Vec<KnownTask>,
         mut prepared: Vec<Prepared>,
+        mut irregular: BTreeSet<JobId>,
     ) {
         // Tasks are prepared only for a runner that has none yet, and so cannot miss any.
         let may_miss = prepared.is_empty();
@@ -193,6 +204,9 @@ impl Jobs {
         let rank = |place: &Place| (place.job, place.index, u32::MAX - place.number);
         placed.sort_by_key(|(place, _)| rank(place));
         prepared.sort_by_key(|it| rank(&it.place));
+        irregular.extend(placed.iter().map(|(place, _)| place.job));
+        let plain = self.adopt_plain(&mut prepared, &irregular);
+        irregular.extend(prepared.iter().map(|it| it.place.job));
         let mut prepared = prepared.into_iter().peekable();
         for (place, task) in placed {
             while let Some(next) = prepared.next_if(|it| rank(&it.place) <= rank(&place)) {
@@ -234,15 +248,15 @@ impl Jobs {
         for (place, task) in terminal.into_values() {
             self.record_missed_end(now, &place, &task);
         }
-        let stopping = self.jobs.values().filter(|job| may_have_to_stop(job));
-        let stopping = Vec::from_iter(stopping.map(|job| job.id));
+        irregular.extend(self.changed.iter().filter_map(job_of));
+        let stopping = self.jobs.stopping((!may_miss).then_some(&irregular));
         self.repeat_kills(now, &stopping);
         self.repeat_task_cancellations(now, &stopping);
-        self.resume_evictions(now);
+        self.resume_evictions(now, &plain);
         self.stop_partial_gangs(now, &stopping);
         let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
         self.queue.wake_if(has_changed);
-        self.review_agents(now);
+        self.review_agents_except(now, &plain);
         self.resume_places();
         if is_first && let Some(senior) = self.stored_senior() {
             self.queue.backfill_memory.resume(now, senior);

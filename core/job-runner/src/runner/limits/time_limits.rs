@@ -26,7 +26,7 @@ impl Job {
     }
 
     /// Returns the job's limit if the agent of a task does not enforce it.
-    fn shortened_limit(&self, task: &Live) -> Option<DurationMs> {
+    pub(crate) fn shortened_limit(&self, task: &Live) -> Option<DurationMs> {
         let limit = self.spec.time_limit?.0;
         let is_shorter = task.time_limit.is_none_or(|own| limit < own);
         is_shorter.then_some(limit)

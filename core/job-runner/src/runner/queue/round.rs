@@ -50,7 +50,7 @@ use super::need::{Allotment, Form, Need, Residents};
 use super::outlook::Obstacle;
 use crate::job::{Eviction, Job};
 use crate::runner::Jobs;
-use amounts::Amounts;
+pub(crate) use amounts::Amounts;
 use backfill::{BackfillPlan, Party, UNKNOWN};
 use booking::Purpose;
 use effort::Effort;

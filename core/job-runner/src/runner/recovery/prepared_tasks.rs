@@ -12,8 +12,9 @@ use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::{Registry, Task};
 
 use crate::faults::{self, Fault};
-use crate::job::Live;
+use crate::job::{Live, Phase};
 use crate::runner::Jobs;
+use crate::runner::queue::round::Amounts;
 use crate::runner::registry::{known_task, tasks_except};
 use crate::task::Place;
 
@@ -23,6 +24,8 @@ pub(crate) struct Prepared {
     source: Arc<Task>,
     pub place: Place,
     pub live: Box<Live>,
+    /// The amounts of its resources, unless it borrows any or has volumes.
+    amounts: Option<Amounts>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -31,6 +34,8 @@ pub(crate) struct PreparedTasks {
     tasks: BTreeMap<TaskId, Prepared>,
     /// The run and the number of each task.
     attempts: BTreeSet<(JobId, Index, u32)>,
+    /// The unfinished jobs whose records need more than a place in the queue.
+    pub irregular: BTreeSet<JobId>,
 }
 
 impl PreparedTasks {
@@ -109,7 +114,9 @@ impl Jobs {
             live.note_check(id.as_str(), known.healthy, &known.message);
         }
         let source = Arc::clone(task);
+        let is_plain = !live.borrows() && !live.has_volumes;
         Some(Prepared {
+            amounts: is_plain.then(|| Amounts::sum(&live.resources)),
             source,
             place,
             live,
@@ -146,10 +153,8 @@ impl Jobs {
     /// Reconciles the jobs with the registry's tasks, and decodes only those that are not prepared.
     pub(crate) fn reconcile_with(&mut self, now: Millis, registry: &Registry) {
         self.roles.outdate();
-        let mut rest = std::mem::take(&mut self.prepared)
-            .tasks
-            .into_values()
-            .peekable();
+        let all = std::mem::take(&mut self.prepared);
+        let mut rest = all.tasks.into_values().peekable();
         let (mut prepared, mut outdated) = (Vec::new(), BTreeSet::new());
         // Both are in the order of their IDs.
         let tasks = tasks_except(registry, &self.framework_id().into(), |task| {
@@ -171,6 +176,61 @@ impl Jobs {
         for id in outdated {
             self.enqueue(id);
         }
-        self.reconcile_tasks(now, tasks, prepared);
+        self.reconcile_tasks(now, tasks, prepared, all.irregular);
+    }
+
+    /// Adopts the only task of each batch job that simply runs it on an undisturbed agent, and
+    /// removes those from `prepared`, which is ordered by job. Returns these jobs. No other part of
+    /// the reconciliation would change them, so each is read from memory once.
+    pub(crate) fn adopt_plain(
+        &mut self,
+        prepared: &mut Vec<Prepared>,
+        irregular: &BTreeSet<JobId>,
+    ) -> BTreeSet<JobId> {
+        let hosts = self.hosts.iter().take_while(|_| !prepared.is_empty());
+        let disturbed = hosts.filter(|it| it.silent_since.is_some() || it.is_draining());
+        let mut disturbed = BTreeSet::from_iter(disturbed.map(|it| it.id.to_string()));
+        disturbed.extend(self.services.withdrawn().iter().cloned());
+
+        let (mut plain, mut previous) = (Vec::new(), None);
+        let mut all = std::mem::take(prepared).into_iter().peekable();
+        while let Some(task) = all.next() {
+            let (id, index) = (task.place.job, task.place.index);
+            let is_alone = previous.replace(id) != Some(id)
+                && all.peek().is_none_or(|next| next.place.job != id)
+                && !irregular.contains(&id)
+                && !disturbed.contains(&task.live.agent.id);
+            let amounts = task.amounts.filter(|_| is_alone && self.only_lacks(&task));
+            let Some(amounts) = amounts else {
+                prepared.push(task);
+                continue;
+            };
+            self.downtime.note_adopted(&task.live);
+            self.jobs[(id, index)].live = Some(*task.live);
+            self.queue.remove(&self.jobs, id, index);
+            self.live.insert_sized((id, index), amounts);
+            plain.push(id);
+        }
+        plain.into_iter().collect()
+    }
+
+    /// Returns whether a batch job has one run, which lacks nothing but this task.
+    fn only_lacks(&self, task: &Prepared) -> bool {
+        self.jobs.get(&task.place.job).is_some_and(|job| {
+            let [run] = &job.runs[..] else { return false };
+            job.phase == Phase::Active
+                && job.spec.is_batch()
+                && !job.spec.gang
+                && job.pins.is_empty()
+                && job.shortened_limit(&task.live).is_none()
+                && task.place.index.position() == 0
+                && task.place.number > run.ended
+                && run.tasks().next().is_none()
+                && run.outcome.is_none()
+                && run.not_before.is_none()
+                && run.eviction.is_none()
+                && run.extension.is_none()
+                && !run.is_cancelled
+        })
     }
 }

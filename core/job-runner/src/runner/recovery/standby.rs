@@ -12,6 +12,7 @@ use caprock_model::Millis;
 use caprock_registry::{Limits, Registry};
 
 use crate::job::{Job, Phase};
+use crate::runner::lifecycle::reconcile::may_have_to_stop;
 use crate::runner::{Jobs, Learnt, RestoreError};
 
 /// The decoded and indexed jobs of one state of the registry.
@@ -97,7 +98,8 @@ impl Standby {
             jobs.dequeue_job(id);
             self.deferred.insert(id);
         }
-        jobs.resume(now, self.deferred);
+        jobs.resume(now, self.deferred.iter().copied());
+        jobs.prepared.irregular = self.deferred;
         jobs.roles.set_named(self.roles.into_keys());
         Ok(jobs)
     }
@@ -192,15 +194,16 @@ impl Jobs {
     }
 }
 
-/// Returns whether [`Jobs::resume`] would do nothing else with a job.
+/// Returns whether a new leader would do nothing else with a job that has no task.
 fn only_needs_queueing(job: &Job) -> bool {
     job.spec.is_batch()
         && job.phase == Phase::Active
+        && !may_have_to_stop(job)
         && job.runs.iter().all(|run| run.not_before.is_none())
 }
 
 /// Returns the job that has to be loaded again when a record changes.
-fn job_of(key: &Key) -> Option<JobId> {
+pub(crate) fn job_of(key: &Key) -> Option<JobId> {
     match key {
         Key::Job(id) | Key::Run(id, _) | Key::Version(id, _) => Some(*id),
         _ => None,

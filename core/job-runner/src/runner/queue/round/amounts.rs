@@ -11,7 +11,7 @@ const NAMES: [&str; 5] = ["cpus", "mem", "disk", "gpus", "ports"];
 pub(super) const UNLIMITED: i64 = i64::MAX / 4;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Amounts([i64; 5]);
+pub(crate) struct Amounts([i64; 5]);
 
 impl Amounts {
     /// Creates amounts from the thousandths of each resource.

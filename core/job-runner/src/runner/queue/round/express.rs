@@ -48,7 +48,8 @@ fn grain_of(spec: &Spec, demand: Amounts) -> Amounts {
 
 fn agents_with_remainders(jobs: &Jobs, grain: Amounts) -> Vec<AgentId> {
     let mut odd: BTreeMap<&str, Amounts> = BTreeMap::new();
-    for (.., task) in jobs.live.batch_tasks(&jobs.jobs) {
+    let runs = jobs.live.unless_sized(|it| it.remainder(grain).is_zero());
+    for (.., task) in runs.filter_map(|run| jobs.jobs.batch_task(run)) {
         let part = Amounts::sum(&task.resources).remainder(grain);
         if !part.is_zero() {
             *odd.entry(&task.agent.id).or_default() += part;
