@@ -186,6 +186,11 @@ impl Jobs {
         self.queue.close();
     }
 
+    /// Makes the next effects write to the log, even if nothing has changed.
+    pub(crate) fn write_anything(&mut self) {
+        self.changed.insert(Key::Common);
+    }
+
     /// Records why the runner cannot launch tasks, for the status of waiting jobs.
     pub fn set_trouble(&mut self, reason: String) {
         self.mode.trouble = reason;

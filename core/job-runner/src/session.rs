@@ -1,11 +1,12 @@
 //! The job runner during one term as leader: when it subscribes, what it does in one step, and when
 //! it looks at the registry. The master and the simulator add the I/O.
 //!
-//! A caller repeats this sequence, and applies the [`Effects`] after each of the last two calls. It
-//! continues only when the records are written and all calls are answered.
+//! A caller repeats this sequence, and applies the [`Effects`] after each of the last three calls.
+//! It continues only when the records are written and all calls are answered.
 //!
 //! ```text
-//!   subscription_due ──► wait until next_step, or for input ──► step ──► reconcile_if_due
+//!   subscription_due ──► wait until next_step, or for input ──► step
+//!                    ──► write_if_in_doubt ──► reconcile_if_due
 //! ```
 
 mod contact;
@@ -71,6 +72,8 @@ pub struct Session {
     is_subscribed: bool,
     subscribe_at: Millis,
     reconcile_at: Millis,
+    /// Whether a claim that has failed may still be committed.
+    has_claim_in_doubt: bool,
     refresh_at: Millis,
     /// The number of agents that had attached in this term at the last check.
     attached: usize,
@@ -89,6 +92,7 @@ impl Session {
             is_subscribed: false,
             subscribe_at: now,
             reconcile_at: now,
+            has_claim_in_doubt: false,
             refresh_at: now,
             attached: 0,
         }
@@ -213,8 +217,21 @@ impl Session {
             // The stream has closed, and the next subscription reconciles.
             Reply::Forbidden(_) => {}
             // The registry shows what the call has achieved.
-            _ => self.reconcile_at = now,
+            _ => {
+                self.has_claim_in_doubt |= !tasks.is_empty();
+                self.reconcile_at = now;
+            }
         }
+    }
+
+    /// Writes a record if a claim may still be committed, and returns whether it has. The record
+    /// follows the claim in the log, so the registry then shows what has become of the claim.
+    pub fn write_if_in_doubt(&mut self) -> bool {
+        let is_in_doubt = std::mem::take(&mut self.has_claim_in_doubt);
+        if is_in_doubt {
+            self.jobs.write_anything();
+        }
+        is_in_doubt
     }
 
     /// Reconciles the jobs with the registry's tasks if that is due, and returns whether it was. No
@@ -228,7 +245,7 @@ impl Session {
     }
 
     pub fn is_reconciliation_due(&self, now: Millis) -> bool {
-        self.is_subscribed && now >= self.reconcile_at
+        self.is_subscribed && now >= self.reconcile_at && !self.has_claim_in_doubt
     }
 
     /// Returns whether the runner has work, or its framework would count as disconnected.

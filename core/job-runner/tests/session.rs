@@ -71,6 +71,20 @@ fn call_on_a_closed_stream_causes_no_reconciliation() {
 }
 
 #[test]
+fn claim_with_an_unknown_outcome_is_judged_only_after_a_later_write() {
+    let mut rig = cluster();
+    let (now, tasks) = (rig.now(), step(&mut rig, Some(job("next")), 0));
+    assert_eq!(tasks, ["next.2.0.1"]);
+    let reply = Reply::Unavailable("not committed yet".to_owned());
+    rig.runner.answered(now, &tasks, &reply);
+    assert!(!rig.runner.reconcile_if_due(now, &rig.leader));
+    assert!(rig.runner.write_if_in_doubt());
+    let written = rig.runner.take_effects().records;
+    assert_eq!(Vec::from_iter(written.iter().map(|it| &it.key)), ["common"]);
+    assert!(rig.runner.reconcile_if_due(now, &rig.leader));
+}
+
+#[test]
 fn standby_with_prepared_tasks_reconciles_like_a_restore() {
     let mut rig = ClusterRig::new(&["cpus:8;mem:8192"; 2], &Lending::default());
     let changes: [fn(&mut Spec); 6] = [

@@ -220,6 +220,9 @@ impl World {
             .core
             .jobs
             .set_leader_pauses(state.process.clock.paused(self.now));
+        if runner.core.write_if_in_doubt() {
+            return self.begin_write(member, now, None);
+        }
         if std::mem::take(&mut runner.has_stepped) && runner.core.reconcile_if_due(now, &cluster) {
             return self.begin_write(member, now, None);
         }

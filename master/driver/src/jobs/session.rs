@@ -187,6 +187,10 @@ impl<'a> Session<'a> {
                 self.master.jobs.views.outdate();
             }
             self.apply_effects(effects, answers).await?;
+            if self.core.write_if_in_doubt() {
+                let effects = self.core.take_effects();
+                self.apply_effects(effects, Vec::new()).await?;
+            }
             let now = self.read_clock();
             if self.core.is_reconciliation_due(now) {
                 let effects = threads::compute(true, || {
