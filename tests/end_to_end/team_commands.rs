@@ -208,9 +208,10 @@ async fn only_an_administrator_decides_the_confinement() -> Result<()> {
         (format!("caprock run $ANN --name b {look}"), "NoNewPrivs:\t1"),
         (job("c", ""), "NoNewPrivs:\t0"),
         ("! caprock team update shop --relax all $ANN".into(), "authorized"),
-        ("caprock team update shop --relax privileges".into(), "shop"),
+        ("caprock team update shop --relax privileges 2>&1 | grep -c PID || :".into(), "0"),
         (job("d", "$ANN"), "NoNewPrivs:\t0"),
-        ("caprock team update default --relax none".into(), "default"),
+        ("caprock team update shop --relax processes".into(), "PID file"),
+        ("caprock team update default --relax none".into(), "PID file"),
         (job("e", ""), "NoNewPrivs:\t1"),
         ("caprock agent status node-a".into(), "confinement"),
     ];

@@ -34,9 +34,12 @@ async fn act(command: &TeamCommand) -> anyhow::Result<ExitCode> {
         TeamCommand::Update { settings, clear } => {
             let (team, query) = (&settings.team, &settings.query);
             let body = body_of(settings, clear)?;
-            listing(query).await?;
+            let before = listing(query).await?;
             let path = format!("/teams/{team}");
             send(query, Method::PUT, &path, Some(&body)).await?;
+            if body.get("relaxed").is_some() {
+                warn_of_new_process_ids(query, team, &before).await;
+            }
             report(query, team, "updated")?;
         }
         TeamCommand::Delete {
@@ -72,6 +75,24 @@ async fn listing(query: &QueryFlags) -> anyhow::Result<Listing> {
         );
     }
     Ok(listing)
+}
+
+/// Warns if an update has moved the team's new tasks into or out of its PID namespace.
+async fn warn_of_new_process_ids(query: &QueryFlags, team: &str, before: &Listing) {
+    let has_namespace = |listing: &Listing| {
+        let parts = &listing.team(team)?.policy.confinement;
+        Some(parts.iter().any(|it| it == "processes"))
+    };
+    // The update has succeeded, so an error here must not fail the command.
+    if let Ok(Some(after)) = Listing::fetch(&lookup::operator(&query.target)).await
+        && has_namespace(before) != has_namespace(&after)
+    {
+        eprintln!(
+            "warning: new tasks of team {team} do not share process IDs with its running tasks, \
+             so a PID file does not exclude them: stop a server such as PostgreSQL before its \
+             replacement starts, for example with service.stop_first"
+        );
+    }
 }
 
 /// The leader's answer to a change.
