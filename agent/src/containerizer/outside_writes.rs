@@ -33,12 +33,16 @@ pub(super) struct OutsideWrites {
     /// The size of each file by its inode, and the growth that a task has caused.
     files: BTreeMap<u64, (u64, Option<(ContainerId, Space)>)>,
     activity: BTreeMap<ContainerId, Activity>,
+    /// The most that each task has written between two surveys.
+    peak_output: BTreeMap<ContainerId, u64>,
 }
 
 /// Counters of a task's processes, which include the children that they have waited for.
 #[derive(Debug, Clone, Copy, Default)]
 struct Activity {
     written_bytes: u64,
+    /// All writes, including those to pipes and to tmpfs.
+    output_bytes: u64,
     /// This changes whenever a script has run a command.
     faults_of_children: u64,
 }
@@ -92,8 +96,14 @@ impl OutsideWrites {
             surveyed_at: Some((now.tv_sec, now.tv_nsec)),
             files: BTreeMap::new(),
             activity: activity.collect(),
+            peak_output: std::mem::take(&mut self.peak_output),
         };
         let mut last = std::mem::replace(self, next);
+        for id in tasks.keys().filter(|_| last.surveyed_at.is_some()) {
+            let output = self.output_since(&last, id);
+            let peak = self.peak_output.entry(id.clone()).or_default();
+            *peak = output.max(*peak);
+        }
         let mut added: BTreeMap<ContainerId, Space> = BTreeMap::new();
         for (inode, (file, near)) in found {
             let is_new = last.surveyed_at.is_some_and(|at| file.created >= Some(at));
@@ -106,7 +116,9 @@ impl OutsideWrites {
             let mut near = near.into_iter();
             let writer = match holders.get(&inode) {
                 _ if bytes + inodes == 0 => None,
-                Some(pids) => near.find(|id| pids.iter().all(|it| tasks[*id].pids.contains(it))),
+                Some(pids) => near
+                    .find(|id| pids.iter().all(|it| tasks[*id].pids.contains(it)))
+                    .filter(|id| !self.is_other_writer_likely(&last, id, bytes)),
                 None => self.only_active(&last, near, bytes),
             };
             if let Some(id) = writer {
@@ -122,6 +134,19 @@ impl OutsideWrites {
             self.files.insert(inode, (file.bytes, credit));
         }
         added
+    }
+
+    /// Returns what a task has written since the last survey.
+    fn output_since(&self, last: &Self, id: &ContainerId) -> u64 {
+        let output = |survey: &Self| survey.activity.get(id).map_or(0, |it| it.output_bytes);
+        output(self).saturating_sub(output(last))
+    }
+
+    /// Returns whether a task that holds a file open has written too little for its growth, while
+    /// another one writes enough, as with a shared log. Counters can be a survey ahead of files.
+    fn is_other_writer_likely(&self, last: &Self, holder: &ContainerId, bytes: u64) -> bool {
+        let mut others = self.peak_output.iter().filter(|(id, _)| *id != holder);
+        self.output_since(last, holder) <= bytes / 2 && others.any(|(_, peak)| *peak > bytes / 2)
     }
 
     /// Returns the task that can have added so many bytes to a file that is closed again: the one
@@ -155,7 +180,10 @@ impl Activity {
     fn of(task: &Task) -> Self {
         let mut sum = Self::default();
         for process in task.processes() {
-            sum.written_bytes += process.io().map_or(0, |it| it.write_bytes);
+            if let Ok(io) = process.io() {
+                sum.written_bytes += io.write_bytes;
+                sum.output_bytes += io.wchar.max(io.write_bytes);
+            }
             sum.faults_of_children += process.stat().map_or(0, |it| it.cminflt);
         }
         sum

@@ -220,6 +220,27 @@ async fn task_that_keeps_writing_to_its_home_is_stopped_and_an_idle_one_is_not()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn task_that_holds_a_file_open_is_not_stopped_for_the_writes_of_another() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (master, _agent) = beside_a_home(&disk).await;
+    let log = disk.place.path().join("home/log").display().to_string();
+    let holder = format!("exec 3>>{log}; echo $$ > pid; while sleep 0.2; do echo a >&3; done");
+    launch_limited(&master, "holder", &holder);
+    let pid_of = |id| text_of(&super::sandbox(&disk.path().join("work"), id).join("pid"));
+    let pid = pid_of("holder");
+    let script = format!(
+        "head -c 36M /dev/zero >>{log}; \
+         for i in $(seq 30); do head -c 1M /dev/zero >>{log}; sleep 0.2; done"
+    );
+    launch_limited(&master, "script", &script);
+    pid_of("script");
+    assert!(!super::has_exited(pid.trim()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reader_learns_why_a_log_is_gone_although_a_mount_keeps_its_sandbox() {
     if caprock_process::prerequisites::skip_without_root() {
         return;
