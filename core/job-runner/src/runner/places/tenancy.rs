@@ -30,7 +30,7 @@ pub(super) struct Tenancy {
     pub next: Option<Next>,
     /// Whether its claim may still be lost, so that its records have to stay.
     pub is_launching: bool,
-    /// Whether it has been without a task since it last held nothing but its tasks.
+    /// Whether it has lost its last task, or its cover, since it last held nothing but its tasks.
     was_down: bool,
     /// The number of its only task, if it holds nothing else.
     pub settled: Option<u32>,
@@ -227,12 +227,18 @@ impl Jobs {
         tenancy
     }
 
-    /// Keeps the resources of an instance's last task, which may have ended before any review.
+    /// Keeps the resources of an instance's last task, or of its last one in the proven version.
+    /// The task may have ended before any review.
     pub(crate) fn keep_place_of(&mut self, run: RunId, task: &Live) {
         let job = self.jobs.get(&run.0);
         let job = job.filter(|job| job.is_service() && job.phase == Phase::Active);
         let is_down = (self.jobs.run(run.0, run.1)).is_some_and(|it| it.tasks().next().is_none());
-        if let Some(job) = job.filter(|_| is_down && !faults::is(Fault::ForgetPlaces)) {
+        // The new version beside it may be smaller, and may still be rolled back.
+        let was_cover = |job: &Job| {
+            task.killed.is_none() && job.has_joined(run.1) && task.version == job.proven().1
+        };
+        let job = job.filter(|job| is_down || was_cover(job));
+        if let Some(job) = job.filter(|_| !faults::is(Fault::ForgetPlaces)) {
             let mut tenancy = self.places.tenancies.get(&run).cloned().unwrap_or_default();
             for (agent, resources) in resources_of(job, [task]) {
                 tenancy.resume(agent, &resources);

@@ -1,6 +1,6 @@
 //! Instances that have to stop before their successors start.
 
-use caprock_jobs::spec::{Megabytes, Spec};
+use caprock_jobs::spec::{Megabytes, Span, Spec};
 use caprock_jobs::view::RolloutState;
 use caprock_jobs::view::drains::Reason;
 use caprock_leader::AgentState;
@@ -324,4 +324,24 @@ fn drained_instance_that_exits_during_a_failover_leaves_its_task_id_used() {
     world.agent("a1").state = AgentState::Active;
     world.run(5);
     assert_eq!(world.lives(), ["web.1.0.2"]);
+}
+
+#[test]
+fn old_instance_that_crashes_during_an_update_keeps_the_room_for_its_rollback() {
+    let mut world = World::new(&[3]);
+    let id = deploy(&mut world, changed(web("ok 90000", 1), |it| it.cpus = 2.0));
+    let smaller = changed(web("ok 80000", 1), |it| {
+        it.service.as_mut().unwrap().min_healthy_time = Some(Span(DurationMs::from_secs(120)));
+    });
+    world.submit_all(vec![smaller]).unwrap();
+    world.run(5);
+    world.submit("batch", "ok 90000", |it| it.cpus = 2.0);
+    world.crash("web.1.0.1");
+    world.run(5);
+    world.elect();
+    world.run(5);
+    assert_eq!(world.lives(), ["web.1.0.2"]);
+    world.act(id, Action::Rollback(None)).unwrap();
+    world.run(30);
+    assert_eq!(world.commands("web"), ["ok 90000"]);
 }
