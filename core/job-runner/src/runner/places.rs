@@ -184,12 +184,18 @@ impl Jobs {
         self.withhold_on(agents);
     }
 
-    /// Continues with the stored places, once the tasks are known.
+    /// Adjusts the places after a reconciliation. The first one continues with the stored places.
     pub(crate) fn resume_places(&mut self) {
         // The last call may not have reached the leader.
         self.places.is_in_doubt = self.places.has_announced;
         if std::mem::replace(&mut self.places.is_resumed, true) {
-            return;
+            // The end of a task must be written together with the place that it leaves.
+            let changed = self.changed.iter().filter_map(|key| match key {
+                Key::Run(id, _) => self.services.ids().get(id).copied(),
+                _ => None,
+            });
+            let changed = BTreeSet::from_iter(changed);
+            return changed.into_iter().for_each(|id| self.review_places(id));
         }
         let mut ids = self.services.ids().clone();
         for ((agent, run), resources) in self.places.stored.clone() {

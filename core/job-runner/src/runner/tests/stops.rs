@@ -345,3 +345,16 @@ fn old_instance_that_crashes_during_an_update_keeps_the_room_for_its_rollback() 
     world.run(30);
     assert_eq!(world.commands("web"), ["ok 90000"]);
 }
+
+#[test]
+fn crash_that_a_reconciliation_finds_is_written_with_its_place() {
+    let mut world = World::new(&[1]);
+    deploy(&mut world, web("ok 90000", 1));
+    world.submit("batch", "ok 90000", |_| {});
+    world.crash("web.1.0.1");
+    world.run_tasks();
+    world.reconcile();
+    world.elect();
+    world.run(5);
+    assert_eq!(world.lives(), ["web.1.0.2"]);
+}

@@ -473,7 +473,8 @@ impl World {
         self.tasks.get_mut(task).unwrap().ends = Some((self.now, TaskState::TaskFinished));
     }
 
-    fn run_tasks(&mut self) -> Vec<TaskStatus> {
+    /// Advances the tasks, and returns their updates instead of delivering them.
+    pub fn run_tasks(&mut self) -> Vec<TaskStatus> {
         let mut news = Vec::new();
         for (id, task) in &mut self.tasks {
             if self.lost.contains(&task.agent) || self.agents[&task.agent].silent_since.is_some() {
