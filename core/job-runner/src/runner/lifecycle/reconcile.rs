@@ -244,6 +244,8 @@ impl Jobs {
             let ended_at = self.downtime.charged_until(now, &live, ended_at).min(now);
             self.count_attempt(ended_at, run, &live, task.exit.used);
             self.note_other_end(ended_at, run, &live, &task.end());
+            // After a rollback, the last task of an instance is not its newest one.
+            self.keep_place_of(run, &live);
         }
         for (place, task) in terminal.into_values() {
             self.record_missed_end(now, &place, &task);

@@ -358,3 +358,17 @@ fn crash_that_a_reconciliation_finds_is_written_with_its_place() {
     world.run(5);
     assert_eq!(world.lives(), ["web.1.0.2"]);
 }
+
+#[test]
+fn instance_that_outlived_an_update_and_crashes_during_a_failover_keeps_its_place() {
+    let mut world = World::new(&[2]);
+    deploy(&mut world, web("ok 90000", 1));
+    deploy(&mut world, web("fail 8", 1));
+    assert_eq!(world.lives(), ["web.1.0.1"]);
+    world.submit("batch", "ok 90000", |it| (it.count, it.priority) = (2, 10));
+    world.run(2);
+    world.crash("web.1.0.1");
+    world.run_without_leader(2);
+    world.run(10);
+    assert_eq!(world.commands("web"), ["ok 90000"]);
+}
