@@ -54,16 +54,14 @@ impl Jobs {
     ) -> Vec<Summary> {
         let is_listed = |job: &&Job| !job.phase.is_finished() || (all && job.expired.is_none());
         let jobs = self.jobs.values().filter(is_listed);
-        let jobs = jobs.filter(|job| is_visible(&job.spec));
-        jobs.map(|job| summary(job, explainer)).collect()
+        summaries(jobs.filter(|job| is_visible(&job.spec)), explainer)
     }
 
     /// Returns the unfinished services, the stalled schedules and the failed jobs. Unlike
     /// [`Jobs::list`], it does not explain a long queue.
     pub fn services_and_failures(&self) -> Vec<Summary> {
         let jobs = self.jobs.values().filter(|job| may_be_troubled(job));
-        let explainer = Explainer::new(self);
-        jobs.map(|job| summary(job, &explainer)).collect()
+        summaries(jobs, &Explainer::new(self))
     }
 
     pub(crate) fn census_for(
@@ -208,6 +206,13 @@ fn state(job: &Job, tasks: &Counts) -> State {
         Phase::Failed => State::Failed,
         Phase::Cancelled => State::Cancelled,
     }
+}
+
+/// Counts the jobs first, because summaries are large. A list that grew step by step would spend
+/// half of its time on moving them to new memory.
+fn summaries<'a>(jobs: impl Iterator<Item = &'a Job>, explainer: &Explainer<'_>) -> Vec<Summary> {
+    let jobs = Vec::from_iter(jobs);
+    jobs.iter().map(|job| summary(job, explainer)).collect()
 }
 
 fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {

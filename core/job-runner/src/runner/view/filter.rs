@@ -9,7 +9,7 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::view::{Filter, State, Summary};
 
 use super::reason::Reader;
-use super::{counts, state, summary};
+use super::{counts, state, summaries};
 use crate::job::Job;
 use crate::runner::{Explainer, Jobs};
 
@@ -62,8 +62,7 @@ impl Jobs {
             .map(|(_, job)| job);
         let jobs = jobs.filter(|job| matches(filter, job) && is_visible(&job.spec));
         let jobs = jobs.take(filter.limit.map_or(usize::MAX, NonZeroUsize::get));
-        let explainer = Explainer::new(self).for_reader(reader);
-        jobs.map(|job| summary(job, &explainer)).collect()
+        summaries(jobs, &Explainer::new(self).for_reader(reader))
     }
 
     /// Returns the state of a job.
