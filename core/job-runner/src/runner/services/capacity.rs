@@ -23,9 +23,14 @@ pub(crate) struct Capacity<'a> {
 
 impl<'a> Capacity<'a> {
     pub fn new(jobs: &'a Jobs, job: &'a Job, index: Index) -> Self {
+        Self::for_spec(jobs, job, index, job.target(index).0)
+    }
+
+    /// Describes a task with this definition, which need not be that of the run's next one.
+    pub fn for_spec(jobs: &'a Jobs, job: &'a Job, index: Index, spec: &'a Spec) -> Self {
         Self {
             hosts: &jobs.hosts,
-            need: Need::new(jobs, job, index),
+            need: Need::for_spec(jobs, job, index, spec),
             accounts: jobs.hosts.supply.accounts(),
         }
     }
@@ -55,9 +60,14 @@ impl<'a> Capacity<'a> {
             && (!need.spec.one_per_agent || neighbours.nth(leaving.len()).is_none())
     }
 
+    /// Returns whether the run could start on some agent without any task exiting.
+    pub fn has_free_room(&self) -> bool {
+        self.hosts.iter().any(|host| self.has_room(host, &[]))
+    }
+
     /// Looks for room for the run, if necessary in the place of one of these tasks.
     pub fn room_beside(&self, tasks: &BTreeMap<Index, &Live>) -> Room {
-        if self.hosts.iter().any(|host| self.has_room(host, &[])) {
+        if self.has_free_room() {
             return Room::Free;
         }
         if self.need.job.live().any(Live::is_exiting) {

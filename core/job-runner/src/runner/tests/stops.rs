@@ -120,6 +120,57 @@ fn update_waits_for_room_through_a_crash_and_a_failover() {
     }
 }
 
+/// While its agent is unavailable, an instance blocks no agent that its successor could use, so it
+/// joins the update without a stop.
+#[test]
+fn update_that_waits_through_an_outage_of_the_agent_still_replaces_a_crashed_instance() {
+    let outages: [fn(&mut World); 2] = [
+        |world| world.agent("a1").silent_since = Some(world.now),
+        |world| world.agent("a1").state = AgentState::Inactive,
+    ];
+    for (spec, outage) in kinds()
+        .iter()
+        .flat_map(|it| outages.map(|outage| (it, outage)))
+    {
+        let mut world = World::new(&[2]);
+        let id = deploy(&mut world, spec.clone());
+        let other = deploy(&mut world, named("other", web("ok 90000", 1)));
+        let enlarge = |it: &mut Spec| (it.cpus, it.command) = (2.0, "ok 80000".into());
+        deploy(&mut world, changed(spec.clone(), enlarge));
+        outage(&mut world);
+        world.run(3);
+        world.agent("a1").silent_since = None;
+        world.agent("a1").state = AgentState::Active;
+        world.run(3);
+        world.crash("web.1.0.1");
+        world.run(10);
+        assert_eq!(world.commands("web"), ["ok 90000"], "{}", world.reason(id));
+
+        world.act(other, Action::Scale(0)).unwrap();
+        world.run(30);
+        assert_eq!(world.commands("web"), ["ok 80000"]);
+        assert_eq!(world.starts("web"), 3);
+    }
+}
+
+#[test]
+fn crash_during_an_update_that_fits_no_agent_is_replaced_with_the_previous_version() {
+    let [_, _, writer, with_port, apart] = kinds();
+    for spec in [writer, with_port, apart, web("ok 90000", 1)] {
+        let mut world = World::new(&[2]);
+        let id = deploy(&mut world, spec.clone());
+        let mistype = |it: &mut Spec| it.constraints.push("disk == sdd".to_owned());
+        deploy(&mut world, changed(spec, mistype));
+        for task in ["web.1.0.1", "web.1.0.2"] {
+            world.crash(task);
+            world.run(90);
+            let reason = world.reason(id);
+            assert_eq!(world.commands("web"), ["ok 90000"], "{task}: {reason}");
+            assert!(reason.contains("sdd"), "{reason}");
+        }
+    }
+}
+
 #[test]
 fn room_of_evictable_tasks_counts() {
     for spec in kinds() {

@@ -178,8 +178,10 @@ impl<'a> Explainer<'a> {
         if let Some(problem) = self.jobs.roles.problem(spec) {
             return Some(problem);
         }
-        // The supply shows the instance's own place as taken.
-        let secured = self.jobs.places.secured_on((job.id, *index));
+        // The supply shows the instance's own place as taken. If the previous version has started
+        // there again, the place says nothing about the update.
+        let is_down = job.runs[index.position()].kept().next().is_none();
+        let secured = (self.jobs.places.secured_on((job.id, *index))).filter(|_| is_down);
         if let Some(host) = secured.and_then(|agent| self.jobs.hosts.get(agent))
             && host.is_usable()
         {

@@ -68,12 +68,16 @@ impl<'a> Overlap<'a> {
 
     /// Returns whether a run can start the proven version beside the new one.
     pub fn allows_cover(&self, index: Index) -> bool {
+        self.allows_both_versions() && self.scarce_agents(index).is_none()
+    }
+
+    /// Returns whether the proven version may start again after the new one has, given an agent.
+    pub fn allows_both_versions(&self) -> bool {
         let (job, old) = (self.job, self.job.proven().0);
         !job.stops_first()
             && !job.spec.every_agent
             && !old.service.as_ref().is_some_and(|it| it.stop_first)
             && !old.is_stateful()
-            && self.scarce_agents(index).is_none()
     }
 
     /// Returns the agents if none is spare for this run. Each earlier canary keeps one.

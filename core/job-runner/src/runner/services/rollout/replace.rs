@@ -47,7 +47,7 @@ impl Jobs {
         if is_steady(job) {
             return;
         }
-        let (steps, mut turns) = steps(now, job, &Overlap::new(self, job), parallel);
+        let (steps, mut turns) = steps(now, self, job, parallel);
         let mut starting = Vec::new();
         for step in steps {
             let (index, starts_cover) = (step.index, step.starts_cover(now));
@@ -164,7 +164,38 @@ fn is_steady(job: &Job) -> bool {
     job.fallback.is_none() && job.used_runs().all(is_current)
 }
 
-fn steps(now: Millis, job: &Job, overlap: &Overlap<'_>, parallel: usize) -> (Vec<Step>, Turns) {
+/// Returns when a run that needs the proven version may start it.
+///
+/// Without a spare agent, that version would take the agent of the new one. It then starts only if
+/// the run is down and the new version has no room. For example, a run joins without securing room
+/// while its agent is restarting, and its instance may crash later.
+fn cover_at(
+    now: Millis,
+    jobs: &Jobs,
+    lineup: &Lineup<'_>,
+    overlap: &Overlap<'_>,
+) -> Option<Millis> {
+    let Lineup {
+        job, index, run, ..
+    } = *lineup;
+    let after_backoff = run.cover.not_before.unwrap_or(now);
+    if overlap.allows_cover(index) {
+        return Some(after_backoff);
+    }
+    if !overlap.allows_both_versions() || run.tasks().next().is_some() {
+        return None;
+    }
+    let has_room = jobs.places.secured_on((job.id, index)).is_some()
+        || Capacity::for_spec(jobs, job, index, &job.spec).has_free_room();
+    Some(if has_room {
+        now + ROOM_INTERVAL
+    } else {
+        after_backoff
+    })
+}
+
+fn steps(now: Millis, jobs: &Jobs, job: &Job, parallel: usize) -> (Vec<Step>, Turns) {
+    let overlap = Overlap::new(jobs, job);
     let lineups: Vec<Lineup<'_>> = Lineup::all(job).collect();
     let busy = lineups.iter().filter(|it| !it.is_settled()).count();
     let mut turns = Turns { parallel, busy };
@@ -208,15 +239,16 @@ fn steps(now: Millis, job: &Job, overlap: &Overlap<'_>, parallel: usize) -> (Vec
         let needs_cover = lineup.needs_cover()
             && obstacle.is_none()
             && has_working_fallback
-            && job.had_instance(index)
-            && overlap.allows_cover(index);
+            && job.had_instance(index);
         steps.push(Step {
             index,
             kept: lineup.tasks().map(|it| it.number).collect(),
             stop,
             is_settled: lineup.is_settled(),
             starts_goal,
-            cover_at: needs_cover.then(|| run.cover.not_before.unwrap_or(now)),
+            cover_at: needs_cover
+                .then(|| cover_at(now, jobs, &lineup, &overlap))
+                .flatten(),
             was_cover_next: run.cover.is_next,
         });
     }
