@@ -81,7 +81,9 @@ pub enum JobCommand {
     /// Cancel jobs and kill their tasks
     ///
     /// With filters instead of IDs or names, it cancels the unfinished jobs that 'caprock job list'
-    /// shows with the same filters, including services and schedules.
+    /// shows with the same filters, including services and schedules. Like the list, it covers all
+    /// teams that you can see, unless you select one. --state selects a service only together with
+    /// --name, because a service is also queued while it restarts.
     Cancel {
         /// Job IDs or names; ID_INDEX, such as 17_2, is one task of an array
         #[arg(required_unless_present_any = FILTERS, conflicts_with_all = FILTERS)]

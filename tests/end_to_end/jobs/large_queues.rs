@@ -40,6 +40,10 @@ async fn cancel_takes_the_filters_of_list_but_not_from_the_environment() -> Resu
             &["submit", "--command=true", "--name", name, "--user", user],
         );
     }
+    job(
+        &cluster,
+        &["submit", "--command=true", "--name=web", "--service"],
+    );
     let mut bare = Command::new(binary());
     bare.args(["job", "cancel", "--masters", &cluster.addresses()]);
     assert_eq!(
@@ -56,6 +60,7 @@ async fn cancel_takes_the_filters_of_list_but_not_from_the_environment() -> Resu
         (["--name=fit", "--submitter=ann"], json!([])),
         (["--name=fit", "--user=ann"], json!([2, 1])),
         (["--state=queued", "--state=cancelled"], json!([4, 3])),
+        (["--state=queued", "--name=web"], json!([5])),
     ] {
         assert_eq!(
             job(&cluster, &["cancel", filters[0], filters[1]]),

@@ -8,7 +8,7 @@ use caprock_client::ClientError;
 use caprock_jobs::JobId;
 use caprock_jobs::api::{Cancelled, ChangedTasks};
 use caprock_jobs::spec::IndexSet;
-use caprock_jobs::view::{State, Summary};
+use caprock_jobs::view::{JobKind, State, Summary};
 use caprock_model::team;
 use http::Method;
 use serde_json::json;
@@ -45,7 +45,14 @@ pub fn run(
     let client = Client::new(&flags.target);
     let has_filters = jobs.is_empty();
     let jobs = &match has_filters {
-        true => in_order(block_on(list::select(&client, false, submitter, filter))??),
+        true => {
+            let mut jobs = block_on(list::select(&client, false, submitter, filter))??;
+            jobs.retain(|job| !job.state.is_finished());
+            if !filter.states.is_empty() && filter.name.is_none() {
+                spare_services(&mut jobs);
+            }
+            in_order(jobs)
+        }
         false => jobs.to_vec(),
     }[..];
     if jobs.is_empty() {
@@ -91,10 +98,22 @@ pub fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the IDs of the unfinished jobs. Waiting and newer ones are first, so that they do not
-/// start in place of those that are cancelled.
+/// Removes the services from jobs that were selected by their state. A service is `queued` for a
+/// moment whenever it restarts, and a user who clears the queue does not mean to remove it.
+fn spare_services(jobs: &mut Vec<Summary>) {
+    let services = jobs.extract_if(.., |job| job.kind == JobKind::Service);
+    let ids = Vec::from_iter(services.map(|job| job.id.to_string()));
+    if !ids.is_empty() {
+        eprintln!(
+            "note: --state does not select services; to cancel them too, run 'caprock job cancel {}'",
+            ids.join(" ")
+        );
+    }
+}
+
+/// Returns the IDs of jobs. Waiting and newer ones are first, so that they do not start in place of
+/// those that are cancelled.
 fn in_order(mut jobs: Vec<Summary>) -> Vec<String> {
-    jobs.retain(|job| !job.state.is_finished());
     jobs.sort_by_key(|job| (!job.is_scheduled(), job.tasks.running > 0, Reverse(job.id)));
     jobs.iter().map(|job| job.id.to_string()).collect()
 }
