@@ -41,11 +41,15 @@ def version(binary: str) -> str:
 
 
 def alternate(systems: Systems, rounds: int) -> Results:
-    """Measures the systems in turn, so that a temporary slowdown affects all of them."""
+    """Measures the systems in turn, so that a temporary slowdown affects all of them.
+
+    Every other round reverses the order, because a system can slow down the next one. For example,
+    ext4 without a journal creates files more slowly after many have been deleted.
+    """
     results: Results = {}
     for number in range(1, rounds + 1):
-        for system, measure in systems.items():
-            found = measure()
+        for system in systems if number % 2 else reversed(systems):
+            found = systems[system]()
             for row, value in found.items():
                 results.setdefault(row, {}).setdefault(system, []).append(value)
             values = ", ".join(f"{value:.1f}" for value in found.values())
