@@ -232,7 +232,8 @@ impl Jobs {
     pub(crate) fn keep_place_of(&mut self, run: RunId, task: &Live) {
         let job = self.jobs.get(&run.0);
         let job = job.filter(|job| job.is_service() && job.phase == Phase::Active);
-        let is_down = (self.jobs.run(run.0, run.1)).is_some_and(|it| it.tasks().next().is_none());
+        // A predecessor that is still exiting does not count, because its agent may be leaving.
+        let is_down = (self.jobs.run(run.0, run.1)).is_some_and(|it| it.kept().next().is_none());
         // The new version beside it may be smaller, and may still be rolled back.
         let was_cover = |job: &Job| {
             task.killed.is_none() && job.has_joined(run.1) && task.version == job.proven().1

@@ -423,3 +423,19 @@ fn instance_that_outlived_an_update_and_crashes_during_a_failover_keeps_its_plac
     world.run(10);
     assert_eq!(world.commands("web"), ["ok 90000"]);
 }
+
+#[test]
+fn instance_that_crashes_during_a_failover_keeps_its_place_while_its_predecessor_exits() {
+    let mut world = World::new(&[1]);
+    deploy(&mut world, web("ok 90000", 1));
+    world.agents.insert("a2".to_owned(), host(1));
+    world.stop_time = DurationMs::from_secs(60);
+    world.agent("a1").state = AgentState::Down;
+    world.run(5);
+    world.submit("batch", "ok 90000", |it| it.priority = 10);
+    assert_eq!(world.lives(), ["web.1.0.1", "web.1.0.2"]);
+    world.crash("web.1.0.2");
+    world.run_without_leader(2);
+    world.run(10);
+    assert_eq!(world.lives(), ["web.1.0.1", "web.1.0.3"]);
+}
