@@ -100,7 +100,8 @@ mod tests {
     fn filter_for_a_module_of_the_master_applies_in_each_of_its_crates() {
         let filter = in_all_master_crates("info,caprock_master::jobs=debug");
         let filter: Targets = filter.parse().unwrap();
-        let packages = include_str!("../../Cargo.toml").split_whitespace();
+        let manifest = include_str!("../../Cargo.toml").lines();
+        let packages = manifest.filter_map(|it| Some(it.split_once(" = { path")?.0));
         // caprock-master-api is shared with the gateway.
         let packages =
             packages.filter(|it| it.starts_with("caprock-master") && *it != "caprock-master-api");
