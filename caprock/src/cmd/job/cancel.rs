@@ -105,7 +105,7 @@ fn spare_services(jobs: &mut Vec<Summary>) {
     let ids = Vec::from_iter(services.map(|job| job.id.to_string()));
     if !ids.is_empty() {
         eprintln!(
-            "note: --state does not select services; to cancel them too, run 'caprock job cancel {}'",
+            "note: --state does not select services; to cancel them, run 'caprock job cancel {}'",
             ids.join(" ")
         );
     }
