@@ -123,7 +123,7 @@ fn update_waits_for_room_through_a_crash_and_a_failover() {
 /// While its agent is unavailable, an instance blocks no agent that its successor could use, so it
 /// joins the update without a stop.
 #[test]
-fn update_that_waits_through_an_outage_of_the_agent_still_replaces_a_crashed_instance() {
+fn update_that_waits_through_an_outage_of_the_agent_still_replaces_each_crash() {
     let outages: [fn(&mut World); 2] = [
         |world| world.agent("a1").silent_since = Some(world.now),
         |world| world.agent("a1").state = AgentState::Inactive,
@@ -142,14 +142,17 @@ fn update_that_waits_through_an_outage_of_the_agent_still_replaces_a_crashed_ins
         world.agent("a1").silent_since = None;
         world.agent("a1").state = AgentState::Active;
         world.run(3);
-        world.crash("web.1.0.1");
-        world.run(10);
-        assert_eq!(world.commands("web"), ["ok 90000"], "{}", world.reason(id));
+        for task in ["web.1.0.1", "web.1.0.2", "web.1.0.3"] {
+            world.crash(task);
+            world.run(10);
+            let reason = world.reason(id);
+            assert_eq!(world.commands("web"), ["ok 90000"], "{task}: {reason}");
+        }
 
         world.act(other, Action::Scale(0)).unwrap();
         world.run(30);
         assert_eq!(world.commands("web"), ["ok 80000"]);
-        assert_eq!(world.starts("web"), 3);
+        assert_eq!(world.starts("web"), 5);
     }
 }
 
@@ -161,9 +164,9 @@ fn crash_during_an_update_that_fits_no_agent_is_replaced_with_the_previous_versi
         let id = deploy(&mut world, spec.clone());
         let mistype = |it: &mut Spec| it.constraints.push("disk == sdd".to_owned());
         deploy(&mut world, changed(spec, mistype));
-        for task in ["web.1.0.1", "web.1.0.2"] {
+        for task in ["web.1.0.1", "web.1.0.2", "web.1.0.3"] {
             world.crash(task);
-            world.run(90);
+            world.run(10);
             let reason = world.reason(id);
             assert_eq!(world.commands("web"), ["ok 90000"], "{task}: {reason}");
             assert!(reason.contains("sdd"), "{reason}");

@@ -100,6 +100,11 @@ impl<'a> Lineup<'a> {
             && (self.job.awaits_promotion() || !self.is_served())
     }
 
+    /// Returns whether the run has no task, not even one that is exiting.
+    pub fn is_down(&self) -> bool {
+        self.run.tasks().next().is_none()
+    }
+
     fn is_served(&self) -> bool {
         let mut tasks = self.tasks();
         tasks.any(|it| it.may_serve() && self.job.can_stay(self.index, it))

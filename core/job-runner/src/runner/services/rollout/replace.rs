@@ -29,6 +29,8 @@ struct Step {
     starts_goal: bool,
     /// When the run may start the proven version beside the new one, if it has to.
     cover_at: Option<Millis>,
+    /// Whether the run is down, and only the proven version could start now.
+    depends_on_cover: bool,
     was_cover_next: bool,
 }
 
@@ -142,7 +144,8 @@ impl Jobs {
     fn queue_step(&mut self, now: Millis, id: JobId, step: &Step, losses_go_first: bool) {
         let index = step.index;
         let has_joined = self.jobs[&id].has_joined(index);
-        let is_cover = step.starts_cover(now) && (losses_go_first || !step.starts_goal);
+        let prefers_cover = losses_go_first || step.depends_on_cover || !step.starts_goal;
+        let is_cover = step.starts_cover(now) && prefers_cover;
         let run = &mut self.jobs[(id, index)];
         run.cover.is_next = is_cover;
         let at = run.not_before.filter(|_| !is_cover).unwrap_or(now);
@@ -171,27 +174,20 @@ fn is_steady(job: &Job) -> bool {
 /// while its agent is restarting, and its instance may crash later.
 fn cover_at(
     now: Millis,
-    jobs: &Jobs,
     lineup: &Lineup<'_>,
     overlap: &Overlap<'_>,
+    depends_on_cover: bool,
 ) -> Option<Millis> {
-    let Lineup {
-        job, index, run, ..
-    } = *lineup;
-    let after_backoff = run.cover.not_before.unwrap_or(now);
-    if overlap.allows_cover(index) {
-        return Some(after_backoff);
+    let may_follow = overlap.allows_both_versions() && lineup.is_down();
+    if overlap.allows_cover(lineup.index) || (may_follow && depends_on_cover) {
+        return Some(lineup.run.cover.not_before.unwrap_or(now));
     }
-    if !overlap.allows_both_versions() || run.tasks().next().is_some() {
-        return None;
-    }
-    let has_room = jobs.places.secured_on((job.id, index)).is_some()
-        || Capacity::for_spec(jobs, job, index, &job.spec).has_free_room();
-    Some(if has_room {
-        now + ROOM_INTERVAL
-    } else {
-        after_backoff
-    })
+    may_follow.then_some(now + ROOM_INTERVAL)
+}
+
+fn has_room_for_new_version(jobs: &Jobs, job: &Job, index: Index) -> bool {
+    jobs.places.secured_on((job.id, index)).is_some()
+        || Capacity::for_spec(jobs, job, index, &job.spec).has_free_room()
 }
 
 fn steps(now: Millis, jobs: &Jobs, job: &Job, parallel: usize) -> (Vec<Step>, Turns) {
@@ -240,6 +236,8 @@ fn steps(now: Millis, jobs: &Jobs, job: &Job, parallel: usize) -> (Vec<Step>, Tu
             && obstacle.is_none()
             && has_working_fallback
             && job.had_instance(index);
+        let depends_on_cover =
+            needs_cover && lineup.is_down() && !has_room_for_new_version(jobs, job, index);
         steps.push(Step {
             index,
             kept: lineup.tasks().map(|it| it.number).collect(),
@@ -247,8 +245,9 @@ fn steps(now: Millis, jobs: &Jobs, job: &Job, parallel: usize) -> (Vec<Step>, Tu
             is_settled: lineup.is_settled(),
             starts_goal,
             cover_at: needs_cover
-                .then(|| cover_at(now, jobs, &lineup, &overlap))
+                .then(|| cover_at(now, &lineup, &overlap, depends_on_cover))
                 .flatten(),
+            depends_on_cover,
             was_cover_next: run.cover.is_next,
         });
     }
