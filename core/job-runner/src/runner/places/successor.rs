@@ -13,7 +13,7 @@ use caprock_leader::quota_allows;
 use caprock_model::{AgentId, Millis, Quantities, Resources, Role};
 
 use super::RunId;
-use super::tenancy::{Next, holdable, resources_of};
+use super::tenancy::{Next, keepable, resources_of};
 use crate::cluster::Host;
 use crate::job::Eviction;
 use crate::runner::queue::need::{Need, Penalty, used_by_batch};
@@ -338,7 +338,7 @@ impl Jobs {
         self.change_tenancy(run, |tenancy| {
             tenancy.next = Some(Next {
                 agent: agent.clone(),
-                resources: holdable(&used),
+                resources: keepable(&used),
                 is_secured: true,
                 is_requested: false,
             });

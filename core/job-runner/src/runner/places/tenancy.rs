@@ -65,18 +65,18 @@ impl Tenancy {
 
     /// Adds resources that the instance has had before.
     pub fn resume(&mut self, agent: AgentId, resources: &Resources) {
-        self.hold(agent, resources);
+        self.keep(agent, resources);
         self.was_down = true;
     }
 
-    fn hold(&mut self, agent: AgentId, resources: &Resources) {
+    fn keep(&mut self, agent: AgentId, resources: &Resources) {
         let held = self.held.entry(agent).or_default();
-        *held = union(held, &holdable(resources));
+        *held = union(held, &keepable(resources));
     }
 }
 
 /// Leaves out volumes, which belong to their instance anyway, and what is only borrowed.
-pub(super) fn holdable(resources: &Resources) -> Resources {
+pub(super) fn keepable(resources: &Resources) -> Resources {
     resources.filter(|it| !it.is_persistent_volume() && !it.is_revocable())
 }
 
@@ -191,7 +191,7 @@ impl Jobs {
         };
         if retains && run.live.is_none() && run.previous.is_empty() {
             for (agent, resources) in resources_of(job, &run.stopping) {
-                tenancy.hold(agent, &resources);
+                tenancy.keep(agent, &resources);
             }
         }
         // An instance that is tied to its agent also waits for the end of a drain.
@@ -215,7 +215,7 @@ impl Jobs {
         let serving = run.live.iter().chain(&run.previous);
         let serving = serving.filter(|it| !self.jobs.is_inherited(&it.task));
         for (agent, resources) in resources_of(job, serving) {
-            tenancy.hold(agent, &resources);
+            tenancy.keep(agent, &resources);
         }
         let is_queued = self.queue.ready.contains(&(job.id, index));
         tenancy.next.take_if(|next| {

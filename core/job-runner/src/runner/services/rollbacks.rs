@@ -33,7 +33,7 @@ impl Jobs {
         let Rollback {
             spec,
             undoes_routes,
-        } = self.jobs.plan_rollback(job, number)?;
+        } = self.jobs.decide_rollback(job, number)?;
         let ends_update = job.update_ended_by_rollback(number).is_some();
         let spec = Arc::new(spec);
         (self.services.volumes).check(&self.hosts, &spec, self.roles.role_of(&spec))?;
@@ -86,7 +86,7 @@ impl Jobs {
 
 impl JobTable {
     /// Decides what a rollback does, for its authorization and for its execution.
-    pub(crate) fn plan_rollback(
+    pub(crate) fn decide_rollback(
         &self,
         job: &Job,
         number: Option<u32>,
