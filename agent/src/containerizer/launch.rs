@@ -81,7 +81,7 @@ impl Containerizer {
                 self.settings().tools.gpus.release(&container);
                 tracing::warn!(%container, %error, "cannot launch container");
                 if let Some(subject) = subject::suspected(needed, &error) {
-                    self.notify(Input::LaunchSuspect(subject.to_string())).await;
+                    self.notify(Input::LaunchSuspect(subject)).await;
                 }
                 let message = error.to_string();
                 self.notify(Input::ContainerFailed { container, message })
@@ -264,7 +264,7 @@ impl Containerizer {
         loop {
             match pauses::timeout(SLOW_START, start.as_mut()).await {
                 Ok(started) => return started,
-                Err(_) => self.notify(Input::LaunchSuspect(subject.to_string())).await,
+                Err(_) => self.notify(Input::LaunchSuspect(subject.clone())).await,
             }
         }
     }

@@ -49,11 +49,11 @@ impl LaunchCheck {
 
 impl Containerizer {
     /// Launches a canary, and reports the result to the state machine.
-    pub fn probe_launch(&self, text: String) {
+    pub fn probe_launch(&self, subject: Subject) {
         let this = self.clone();
         tokio::spawn(async move {
-            let finding = this.judge_launch(&Subject::parse(&text)).await;
-            this.report_launch(text, finding).await;
+            let finding = this.judge_launch(&subject).await;
+            this.report_launch(&subject, finding).await;
         });
     }
 
@@ -90,7 +90,7 @@ impl Containerizer {
             }
             let finding = self.judge_launch(&subject).await;
             if finding != Finding::Good {
-                self.report_launch(subject.to_string(), finding).await;
+                self.report_launch(&subject, finding).await;
                 return Some(subject);
             }
         }
@@ -105,7 +105,7 @@ impl Containerizer {
             tracing::warn!(%error, "the test of the network 'bridge' has failed");
             // Only a launch on the host itself may keep tasks away.
             if !is_not_set_up(&error.into()) {
-                self.probe_launch(Subject::Network(BRIDGE.into()).to_string());
+                self.probe_launch(Subject::Network(BRIDGE.into()));
             }
         }
     }
@@ -158,10 +158,10 @@ impl Containerizer {
         }
     }
 
-    async fn report_launch(&self, subject: String, finding: Finding) {
+    async fn report_launch(&self, subject: &Subject, finding: Finding) {
         let reading = Reading {
             kind: Kind::LaunchesFailing,
-            subject,
+            subject: subject.to_string(),
             finding,
         };
         self.notify(Input::Measured(vec![reading])).await;

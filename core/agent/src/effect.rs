@@ -64,7 +64,7 @@ pub enum Effect {
     TendVolume(VolumeWork),
     /// Launch a container of the agent's own that needs this part of the machine, and answer with a
     /// reading of [`crate::conditions::Kind::LaunchesFailing`].
-    ProbeLaunch(String),
+    ProbeLaunch(crate::launch_subject::Subject),
     /// A disk is so full that the agent is not offered. Delete what can be downloaded again, old
     /// sandboxes and rotated logs, and answer with [`crate::Input::DiskSurveyed`].
     FreeDiskSpace,

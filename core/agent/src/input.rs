@@ -148,7 +148,7 @@ pub enum Input {
     /// The shell has performed a step for a persistent volume.
     VolumeTended(crate::VolumeWork, crate::VolumeOutcome),
     /// A launch has failed or hangs, possibly because of this part of the machine.
-    LaunchSuspect(String),
+    LaunchSuspect(crate::launch_subject::Subject),
     /// The shell has read its files. It names the flags of those that it has refused to reload, and
     /// of those that it uses despite a mistake.
     FilesRead {

@@ -4,8 +4,9 @@ use std::fmt;
 
 use caprock_proto::caprock::session::LaunchProblem;
 
-/// The part of the machine that a launch needs. Conditions store its text.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The part of the machine that a launch needs. Its text is the stored form of a condition's
+/// subject, so it must not change.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// Sandboxes, cgroups and launchers.
     Commands,
@@ -20,7 +21,8 @@ pub enum Subject {
 const NETWORK: &str = "containers in the network ";
 
 impl Subject {
-    pub fn parse(text: &str) -> Self {
+    /// Decodes the subject of a condition.
+    pub(crate) fn parse(text: &str) -> Self {
         match text.strip_prefix(NETWORK) {
             Some(network) => Self::Network(network.to_owned()),
             None if text == Self::Containers.to_string() => Self::Containers,

@@ -1,6 +1,7 @@
 //! The reports of conditions and unclaimed volumes.
 
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
+use caprock_agent_core::launch_subject::Subject;
 use caprock_agent_core::{Effect, Effects, Input, Volume, VolumeDisk};
 use caprock_core_testing::agent::*;
 use caprock_proto::caprock::session::{Health, from_agent::Message};
@@ -111,7 +112,7 @@ fn failed_launches_raise_a_condition_only_if_a_probe_fails_too() {
         effects.iter().filter(is_probe).count()
     };
     for (finding, holds) in [(Finding::Good, false), (Finding::Bad("no".into()), true)] {
-        let suspect = |_| probes(rig.step(Input::LaunchSuspect("commands".into())));
+        let suspect = |_| probes(rig.step(Input::LaunchSuspect(Subject::Commands)));
         assert_eq!([0; 3].map(suspect), [0, 0, 1]);
         assert!(!rig.agent.has_condition(Kind::LaunchesFailing));
         rig.step(Input::Measured(vec![Reading {
