@@ -48,8 +48,11 @@ async fn check(from: &str, format: Format) -> anyhow::Result<ExitCode> {
         assessment.note(Level::Blocker, "flags", text);
     }
     if from.starts_with("https://") {
-        let text = "for agents that use TLS, the masters need --tls-cert, --tls-key and --tls-ca \
-                    from the same PKI; see docs/mesos/migrating.md";
+        let text = format!(
+            "for agents that use TLS, the masters need --tls-cert, --tls-key and --tls-ca from \
+             the same PKI; see {}",
+            caprock_process::manual::locate("docs/mesos/migrating.md")
+        );
         assessment.note(Level::Warning, "agents", text);
     }
     match format {

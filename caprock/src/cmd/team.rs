@@ -71,7 +71,8 @@ async fn listing(query: &QueryFlags) -> anyhow::Result<Listing> {
     if !listing.enforced {
         eprintln!(
             "warning: teams only separate names and roles, because everyone may do everything in \
-             this cluster: start the masters and agents with --acls (docs/operating/teams.md)"
+             this cluster: start the masters and agents with --acls; see {}",
+            caprock_process::manual::locate("docs/operating/teams.md")
         );
     }
     Ok(listing)

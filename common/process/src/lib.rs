@@ -17,6 +17,7 @@
 //! | [`tree`] | removes and measures directory trees, without following links or entering mounts |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
+//! | [`manual`] | the installed pages that messages refer to |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
 //! | [`log_line!`] | logs a line that a state machine has emitted |
 //! | [`prerequisites`] | for tests: reports those that this process or machine cannot run |
@@ -32,6 +33,7 @@ pub mod json_keys;
 pub mod log_fields;
 mod log_line;
 pub mod log_tail;
+pub mod manual;
 pub mod memory;
 pub mod metrics;
 pub mod open_files;

@@ -51,9 +51,9 @@ impl Flags {
         let tls = Tls::new(self.tls)?;
         if self.tls != Mode::Require {
             tracing::warn!(
+                manual = caprock_process::manual::locate("docs/operating/security.md"),
                 "any client that can reach this port can act as a master, agent or gateway; to \
-                 prevent this, use `caprock token create` and `--tls require` (see \
-                 docs/operating/security.md)"
+                 prevent this, use `caprock token create` and `--tls require`"
             );
         }
         let files = Files {

@@ -200,21 +200,21 @@ fn without_leader(rows: &[MemberRow]) -> String {
     if let Some(problem) = rows.iter().find_map(|row| row.access_problem) {
         return crate::connection::advice(problem);
     }
+    let page = caprock_process::manual::locate("docs/operating/troubleshooting.md");
     if let Some(elected) = rows.iter().find(|row| row.role == LEADER) {
         return format!(
             "member {} was elected, but does not serve: it has lost contact with the majority, or \
-             is taking over or transferring leadership; see docs/operating/troubleshooting.md",
+             is taking over or transferring leadership; see {page}",
             elected.member_id.unwrap_or_default()
         );
     }
-    let text = match rows.iter().any(|row| row.term.is_some()) {
-        true => {
+    if rows.iter().any(|row| row.term.is_some()) {
+        return format!(
             "no member leads: a majority of the members must be running and able to reach each \
-             other; see docs/operating/troubleshooting.md"
-        }
-        false => "cannot reach any master: check --masters, the network, and that the masters run",
-    };
-    text.to_owned()
+             other; see {page}"
+        );
+    }
+    "cannot reach any master: check --masters, the network, and that the masters run".to_owned()
 }
 
 /// Queries the members, and again for a moment if the answers show a change of leader.
