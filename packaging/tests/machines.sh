@@ -63,14 +63,18 @@ in_group() {
   exec "$@"
 }
 
+# Other tests create and remove cgroups meanwhile, so a search may fail although it has removed all of
+# this test's. The kernel also keeps a cgroup busy for a moment after its last process has exited.
+remove_groups() { find /sys/fs/cgroup -depth -path "*/$prefix*" -type d -exec rmdir {} + 2>"$dir/cgroups.log"; }
+
 clean_up() {
-  local space group
+  local space
   [ "${#processes[@]}" = 0 ] || kill "${processes[@]}" 2>/dev/null || true
   wait
   for space in $(ip netns list | cut -d' ' -f1 | grep -e "^$prefix-" || true); do
     ip netns del "$space"
   done
-  find /sys/fs/cgroup -path "*/$prefix*" -depth -type d -exec rmdir {} +
+  until_true 10 remove_groups
   rm -rf --one-file-system "$dir"
 }
 trap clean_up EXIT
