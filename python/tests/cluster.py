@@ -113,7 +113,7 @@ def free_port(masters: int) -> int:
             except OSError:
                 continue
             return first
-    raise AssertionError("no free ports between 40000 and 45000")
+    raise AssertionError("no free ports between 20000 and 24500")
 
 
 def wait_until(condition: Callable[[], bool], what: str, limit_seconds: float = 30) -> None:
