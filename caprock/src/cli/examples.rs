@@ -77,6 +77,15 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     ("agent list", &[("List the agents of another cluster as JSON", "--context prod -o json")]),
     ("agent drain", &[("Stop an agent's tasks, and wait until none is left", "node7 --wait")]),
     ("quorum status", &[("Show the role and the lag of each master", "--masters m1,m2,m3")]),
+    ("quorum recover", &[
+        ("Show what a recovery would lose", "--data-dir /var/lib/caprock/master"),
+        ("Recover, while that master is stopped", "--data-dir /var/lib/caprock/master --yes"),
+    ]),
+    ("team create", &[("Create a team whose tasks run as one Unix user", "shop --users shop")]),
+    ("token create", &[
+        ("Let ten agents join", "--role agent --uses 10"),
+        ("Let a person log in", "--role operator --name ann"),
+    ]),
     ("snapshot save", &[("Back up the state of the cluster", "/backup/caprock.snapshot")]),
 ];
 

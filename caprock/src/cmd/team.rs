@@ -72,7 +72,7 @@ async fn listing(query: &QueryFlags) -> anyhow::Result<Listing> {
         eprintln!(
             "warning: teams only separate names and roles, because everyone may do everything in \
              this cluster: start the masters and agents with --acls; see {}",
-            caprock_process::manual::locate("docs/operating/teams.md")
+            caprock_process::manual::locate("docs/operating/security.md")
         );
     }
     Ok(listing)

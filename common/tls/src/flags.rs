@@ -53,7 +53,7 @@ impl Flags {
             tracing::warn!(
                 manual = caprock_process::manual::locate("docs/operating/security.md"),
                 "any client that can reach this port can act as a master, agent or gateway; to \
-                 prevent this, use `caprock token create` and `--tls require`"
+                 prevent this, use join tokens and `--tls require`"
             );
         }
         let files = Files {

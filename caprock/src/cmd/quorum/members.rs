@@ -168,7 +168,13 @@ pub async fn remove(target: &Target, id: u64, force: bool) -> anyhow::Result<Vec
         }
         admin.remove_member(id, force).await
     });
-    Ok(removed.await?)
+    match removed.await {
+        Err(error) if error.is_retryable() => Err(anyhow::Error::new(error).context(
+            "a removal needs a leader that is not busy with another change, even with --force; \
+             `caprock quorum status` shows what to do",
+        )),
+        removed => Ok(removed?),
+    }
 }
 
 fn is_passing(error: &ClientError) -> bool {

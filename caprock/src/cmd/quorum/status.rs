@@ -123,7 +123,7 @@ impl MemberRow {
             return "its state differs from the others'; see `caprock cluster events`".to_owned();
         }
         if let Some(error) = &self.error {
-            return error.clone();
+            return error.trim_end().to_owned();
         }
         if self.role == DEPOSED {
             return "led an earlier term, and is unaware of the current one".to_owned();

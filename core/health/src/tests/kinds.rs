@@ -22,7 +22,7 @@ pub const CRITICAL: &[Kind] = &[
         "A majority of the masters is down, or they cannot reach each other. Running tasks \
          continue, but nothing new starts.",
         "Start the masters that `caprock quorum status` cannot reach. If their disks are lost, \
-         [recover the cluster](../operating/backup.md).",
+         [recover the cluster](../operating/backup.md#without-a-quorum).",
     ),
     kind(
         "other_epoch",
