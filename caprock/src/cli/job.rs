@@ -288,7 +288,7 @@ pub struct UpdateFlags {
     #[arg(long, allow_negative_numbers = true)]
     pub priority: Option<i32>,
     /// New time limit of each task; only an administrator can extend that of running tasks
-    #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
+    #[arg(long, value_parser = super::values::new_time_limit, value_name = "DURATION")]
     pub time_limit: Option<Span>,
 }
 

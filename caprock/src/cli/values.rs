@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{anyhow, ensure};
 use caprock_client::Masters;
 use caprock_client::masters::without_password;
-use caprock_jobs::spec::{Megabytes, parse_cpus};
+use caprock_jobs::spec::{Megabytes, Span, parse_cpus};
 
 /// The master that a command contacts if nothing names another one.
 pub const LOCAL_MASTER: &str = "127.0.0.1:5050";
@@ -18,6 +18,16 @@ pub fn duration(text: &str) -> anyhow::Result<Duration> {
     let parsed = caprock_model::parse_duration(text)?;
     let ms = u64::try_from(parsed.0).map_err(|_| anyhow!("a duration cannot be negative"))?;
     Ok(Duration::from_millis(ms))
+}
+
+/// Parses the time limit that replaces a job's. In Slurm, `+1h` adds an hour; taking it for a limit
+/// of one hour would stop the tasks that it was meant to extend.
+pub fn new_time_limit(text: &str) -> anyhow::Result<Span> {
+    ensure!(
+        !text.trim_start().starts_with('+'),
+        "a time limit cannot be relative: give the new total, counted from the start of a task"
+    );
+    Ok(Span::parse(text)?)
 }
 
 /// Parses a list of addresses. One without a port has the default port of a master.
@@ -93,6 +103,14 @@ pub fn without_units(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn relative_time_limit_is_refused() {
+        assert_eq!(new_time_limit("1h").unwrap(), Span::secs(3600));
+        for relative in ["+1h", " +01:00:00", "-1h"] {
+            assert!(new_time_limit(relative).is_err(), "{relative}");
+        }
+    }
 
     #[test]
     fn master_without_a_port_has_the_default_port() {
