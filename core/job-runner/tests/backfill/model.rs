@@ -15,6 +15,8 @@ pub struct Step {
     pub job: usize,
     pub from: i64,
     pub tasks: Vec<Use>,
+    /// The agents that a run which waits for its limit has booked against its own role.
+    pub within_role: Vec<Use>,
 }
 
 /// The cluster after the first steps of a plan.

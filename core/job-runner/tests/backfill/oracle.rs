@@ -96,12 +96,14 @@ impl Moment<'_> {
     }
 
     /// Returns whether a job could start without delaying any booking of another job.
-    pub fn could_start(&self, job: usize, backfill: &[&Use]) -> bool {
+    pub fn could_start(&self, job: usize, backfill: &[&Use], within_role: &[&Use]) -> bool {
         let (case, work) = (self.case, &self.case.jobs[job]);
         let backfill = Vec::from_iter(backfill.iter().copied().filter(|it| it.job != Some(job)));
-        let all = |_: &Use| true;
+        let own = within_role.iter().copied();
+        let own = own.filter(|it| work.role == 0 && it.job != Some(job));
+        let (on_agents, all) = (Vec::from_iter(own.chain(backfill.clone())), |_: &Use| true);
         let slots =
-            (0..case.agents.len()).map(|at| self.slots((work, at, self.now), &backfill, &all));
+            (0..case.agents.len()).map(|at| self.slots((work, at, self.now), &on_agents, &all));
         let is_limited = |it: &Use| it.job.is_some_and(|job| case.jobs[job].role == 0);
         let limit = case.limit.filter(|_| work.role == 0);
         let allowed = limit.map_or(i64::MAX, |limit| {

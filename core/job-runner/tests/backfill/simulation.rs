@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_allocator::{Holder, Quota, RoleUsage};
 use caprock_job_runner::bare::BareQueue;
-use caprock_job_runner::{Jobs, Submission};
+use caprock_job_runner::{Booking, Jobs, Outlook, Submission};
 use caprock_jobs::{JobId, job_of_task};
 use caprock_leader::{Reach, Stock, Window};
 use caprock_model::{Millis, Resources, Scalar, attribute};
@@ -226,24 +226,35 @@ impl Simulation<'_> {
     }
 
     fn read_plan(&mut self) -> Vec<Step> {
-        let mut plan = Vec::new();
-        for booking in self.queue.plan(clock(self.now)) {
-            let (job, from) = (position(booking.job), booking.from.map(|it| it.0 / 1000));
-            let work = &self.case.jobs[job];
-            let task = |agent| Use {
-                job: Some(job),
-                agent,
-                size: work.size,
-                from: from.unwrap_or(UNKNOWN),
-                until: from.zip(work.span()).map(|(from, span)| from + span),
-            };
-            let agents = booking.agents.iter();
-            let each = agents.flat_map(|(id, tasks)| vec![task(Some(number(id))); *tasks]);
-            let (mut tasks, from) = (Vec::from_iter(each), from.unwrap_or(UNKNOWN));
-            tasks.resize(work.tasks() as usize, task(None));
-            plan.push(Step { job, from, tasks });
-        }
-        plan
+        let bookings = self.queue.plan(clock(self.now));
+        let step = |booking: Booking| {
+            let tasks = self.tasks_of(&booking);
+            let within_role = booking.within_role.map(|it| self.tasks_of(&it));
+            Step {
+                job: position(booking.job),
+                from: tasks[0].from,
+                tasks,
+                within_role: within_role.unwrap_or_default(),
+            }
+        };
+        bookings.into_iter().map(step).collect()
+    }
+
+    fn tasks_of(&self, booking: &Booking) -> Vec<Use> {
+        let (job, from) = (position(booking.job), booking.from.map(|it| it.0 / 1000));
+        let work = &self.case.jobs[job];
+        let task = |agent| Use {
+            job: Some(job),
+            agent,
+            size: work.size,
+            from: from.unwrap_or(UNKNOWN),
+            until: from.zip(work.span()).map(|(from, span)| from + span),
+        };
+        let agents = booking.agents.iter();
+        let each = agents.flat_map(|(id, tasks)| vec![task(Some(number(id))); *tasks]);
+        let mut tasks = Vec::from_iter(each);
+        tasks.resize(work.tasks() as usize, task(None));
+        tasks
     }
 
     fn check_that_the_plan_was_followed(&self, started: &[String]) -> TestCaseResult {
@@ -317,10 +328,11 @@ impl Simulation<'_> {
 
     fn check_that_none_waits_in_vain(&self) -> TestCaseResult {
         let backfill = Vec::from_iter(self.plan.iter().flat_map(|it| &it.tasks));
+        let within_role = Vec::from_iter(self.plan.iter().flat_map(|it| &it.within_role));
         let moment = self.moment();
         for job in self.waiting_jobs().filter(|_| self.case.rules.backfill) {
             prop_assert!(
-                !moment.could_start(job, &backfill),
+                !moment.could_start(job, &backfill, &within_role),
                 "at {}, job {} could start without delaying {backfill:?}",
                 self.now,
                 job + 1
@@ -342,8 +354,14 @@ impl Simulation<'_> {
         if !jobs.iter().all(|work| work.has_limit) {
             return Ok(());
         }
+        // A job that waits for its limit is not first among the roles, but still first in its own.
+        let is_alone = self.case.framework.is_empty() && jobs.iter().all(|it| it.role == 0);
+        let leads = |it: &Outlook| match is_alone && it.position == 1 {
+            true => it.expected_start.is_some() || it.is_first,
+            false => it.is_first,
+        };
         let mut outlooks = self.queue.jobs.outlooks().into_iter();
-        let Some((id, outlook)) = outlooks.find(|(_, outlook)| outlook.is_first) else {
+        let Some((id, outlook)) = outlooks.find(|(_, outlook)| leads(outlook)) else {
             return Ok(());
         };
         let (moment, first) = (self.moment(), position(id));

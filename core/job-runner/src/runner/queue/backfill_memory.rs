@@ -20,6 +20,8 @@ pub struct Booking {
     pub from: Option<Millis>,
     /// The number of its tasks on each agent. It is empty while the run waits for its role's limit.
     pub agents: Vec<(AgentId, usize)>,
+    /// Where and when such a run could start. Only the later runs of its role leave that room.
+    pub within_role: Option<Box<Booking>>,
 }
 
 /// How firmly a booking binds other roles. One long queue must not keep a whole cluster from them.

@@ -191,7 +191,7 @@ fn gang_in_a_long_backoff_books_nothing() {
 }
 
 #[test]
-fn gang_at_its_limit_books_only_that_limit() {
+fn gang_at_its_limit_keeps_nothing_from_other_roles() {
     let mut world = World::new(&[4, 4]);
     world.limits.insert("cpus".into(), Scalar::from_units(8));
     limited(&mut world, "long", 100, |_| {});
@@ -199,7 +199,9 @@ fn gang_at_its_limit_books_only_that_limit() {
     let gang = world.submit("gang", "ok 9", |spec| (spec.gang, spec.count) = (true, 8));
     limited(&mut world, "own", 900, |_| {});
     limited(&mut world, "brief", 10, |_| {});
-    world.submit("other", "ok 900", |spec| {
+    let limit = Obstacle::Limit("jobs".into());
+    assert_eq!(outlook(&world, gang).obstacle, Some(limit));
+    let other = world.submit("other", "ok 900", |spec| {
         spec.role = Some("vision".to_owned());
     });
     world.run(2);
@@ -209,8 +211,52 @@ fn gang_at_its_limit_books_only_that_limit() {
     );
     assert_eq!(
         outlook(&world, gang).obstacle,
-        Some(Obstacle::Limit("jobs".into()))
+        Some(Obstacle::Running(other))
     );
+}
+
+#[test]
+fn later_jobs_of_a_role_leave_an_agent_to_the_job_that_waits_for_its_limit() {
+    for (role, starts) in [(None, 1), (Some("vision"), 2)] {
+        let mut world = World::new(&[4, 4]);
+        world.limits.insert("cpus".into(), Scalar::from_units(8));
+        limited(&mut world, "first", 100, |it| {
+            (it.cpus, it.count) = (3.0, 2);
+        });
+        world.run(1);
+        let announced = Some(after(world.now, 104));
+        let urgent = limited(&mut world, "urgent", 10, |it| {
+            (it.cpus, it.priority) = (4.0, 10);
+        });
+        world.run(1);
+        assert_eq!(outlook(&world, urgent).expected_start, announced);
+        limited(&mut world, "later", 9_000, |it| {
+            (it.count, it.role) = (2, role.map(str::to_owned));
+        });
+        world.run(2);
+        assert_eq!(world.starts("later"), starts, "{role:?}");
+        world.run(104);
+        assert_eq!(world.starts("urgent"), usize::from(role.is_none()));
+    }
+}
+
+#[test]
+fn job_at_its_limit_is_not_expected_before_an_agent_has_room() {
+    let mut world = World::new(&[4]);
+    world.limits.insert("cpus".into(), Scalar::from_units(4));
+    limited(&mut world, "own", 10, |it| it.cpus = 2.0);
+    let other = limited(&mut world, "other", 1_000, |it| {
+        (it.cpus, it.role) = (2.0, Some("vision".to_owned()));
+    });
+    world.run(2);
+    let large = limited(&mut world, "large", 10, |it| it.cpus = 4.0);
+    world.run(1);
+    let while_limited = outlook(&world, large);
+    assert_eq!(while_limited.obstacle, Some(Obstacle::Running(other)));
+    world.run(20);
+    let expected_start = outlook(&world, large).expected_start;
+    assert!(expected_start > Some(after(world.now, 900)));
+    assert_eq!(while_limited.expected_start, expected_start);
 }
 
 #[test]

@@ -78,11 +78,18 @@ pub(super) struct Reserved<'a> {
     pub is_overdue: bool,
     /// Whether it waits for a task with an unknown end that was there before it.
     pub is_open_ended: bool,
+    /// Whether it waits for the limit of its top-level role, so that others may take its room.
+    pub binds_only_own_role: bool,
     pub weight: Weight,
     pub fixed_ports: Ranges,
 }
 
 impl Reserved<'_> {
+    /// Returns whether the runs of a role may act as if the booking did not exist.
+    pub fn is_hidden_from(&self, role: &Role) -> bool {
+        self.binds_only_own_role && role.top_level() != self.party.role.top_level()
+    }
+
     pub fn holds_at(&self, time: Millis) -> bool {
         self.from <= time && self.until().is_none_or(|until| time < until)
     }
@@ -170,7 +177,10 @@ impl<'a> Round<'a> {
         let is_ignored = other.from >= UNKNOWN
             && run.role != other.party.role
             && (other.weight == Weight::Follows || run.is_more_urgent(&other.party));
-        !is_ignored && !run.outranks(&other.party) && self.competes(booking, run, form)
+        !is_ignored
+            && !other.is_hidden_from(&run.role)
+            && !run.outranks(&other.party)
+            && self.competes(booking, run, form)
     }
 
     /// Returns whether what a run takes is lost to a booking.
@@ -359,7 +369,7 @@ impl<'a> Round<'a> {
         let mut barrier = barrier.borrow_mut();
         barrier.bookings.insert(booking);
         let booking = &self.backfill.bookings[booking];
-        barrier.depends_on_role |= booking.from >= UNKNOWN;
+        barrier.depends_on_role |= booking.from >= UNKNOWN || booking.binds_only_own_role;
         barrier
             .first
             .get_or_insert(Obstacle::Ahead(booking.party.job.id));

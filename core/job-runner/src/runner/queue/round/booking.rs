@@ -1,8 +1,8 @@
 //! Books the earliest room for a run that cannot start, so that it does not starve.
 //!
 //! The run needs its quota and its agents at the same time. One that waits for its own role's limit
-//! books only that limit, so that it keeps nothing from other roles. One that would not fit even
-//! after all batch tasks books nothing.
+//! keeps nothing from other roles (`limited`). One that would not fit even after all batch tasks
+//! books nothing.
 
 use std::collections::BTreeMap;
 
@@ -194,6 +194,7 @@ impl<'a> Round<'a> {
             from,
             is_overdue: from == UNKNOWN && all.any(|it| it.is_overdue),
             is_open_ended: choice.at.max(allowed_at) >= guess(self.now.since(since)),
+            binds_only_own_role: false,
             weight,
             fixed_ports: need.fixed_ports.clone(),
         });
@@ -227,7 +228,11 @@ impl<'a> Round<'a> {
         if !jobs.rules().backfill && !need.job.is_service() && !is_retry {
             self.keep_strict_order(booking, need);
         }
-        self.foretell(search, Some(from).filter(|_| !is_contested), cause);
+        let within_role = (!has_agents).then(|| self.book_within_role(&ask, weight));
+        let (within_role, later_cause) = within_role.flatten().unzip();
+        let start = within_role.as_ref().map_or(Some(from), |it| it.from);
+        let cause = later_cause.flatten().or(cause);
+        self.foretell(search, start.filter(|_| !is_contested), cause);
         let memo = memo.filter(|_| weight == Weight::Firm);
         let ids = agents.iter().map(|(host, tasks)| (host.id.clone(), *tasks));
         let mut memo = Memo {
@@ -235,6 +240,7 @@ impl<'a> Round<'a> {
                 job: need.job.id,
                 from: (from < UNKNOWN).then_some(from),
                 agents: ids.collect(),
+                within_role: within_role.map(Box::new),
             },
             weight,
             since,
@@ -288,7 +294,12 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn cause_on(&self, host: Host<'_>, profile: &Profile, at: Millis) -> Option<Obstacle> {
+    pub(super) fn cause_on(
+        &self,
+        host: Host<'_>,
+        profile: &Profile,
+        at: Millis,
+    ) -> Option<Obstacle> {
         let window = self.window_of(host).filter(|(_, until)| *until == at);
         let window = window.map(|_| Obstacle::Maintenance(host.hostname().to_owned()));
         window.or_else(|| profile.cause(at))
@@ -350,7 +361,7 @@ impl<'a> Round<'a> {
     }
 
     /// Returns the agents that have room for a run first.
-    fn search_agents(&mut self, ask: &Ask<'_, 'a>) -> Option<Choice<'a>> {
+    pub(super) fn search_agents(&mut self, ask: &Ask<'_, 'a>) -> Option<Choice<'a>> {
         match (ask.need.only, ask.need.tasks) {
             (Some(only), _) => self.gather(ask, self.jobs.hosts.get(only).into_iter()),
             (None, 1) => self.earliest_agent(ask),

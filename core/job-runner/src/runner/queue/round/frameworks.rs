@@ -162,7 +162,10 @@ impl<'a> Round<'a> {
     /// Returns the most that is booked on an agent at one time while the newest booking lasts.
     fn peak_during_last_booking(&self, agent: &str) -> Amounts {
         let bookings = &self.backfill.bookings;
-        let entries = || self.backfill.agents.get(agent).into_iter().flatten();
+        let entries = || {
+            let all = self.backfill.agents.get(agent).into_iter().flatten();
+            all.filter(|it| !bookings[it.booking].binds_only_own_role)
+        };
         let starts = entries().map(|it| bookings[it.booking].from);
         let starts = starts.filter(|at| bookings.last().is_some_and(|it| it.holds_at(*at)));
         starts.fold(Amounts::default(), |peak, at| {

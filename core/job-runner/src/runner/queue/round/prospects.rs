@@ -64,7 +64,9 @@ impl<'a> Round<'a> {
         (shape.demand, shape.constraints) = (ask.demand.among(shape.whole), &[]);
         // Such bookings bind only their own role.
         let sees_more = self.backfill.bookings.iter().any(|it| {
-            it.weight == Weight::Follows && it.from >= UNKNOWN && it.party.role == ask.need.role
+            let is_vague = it.weight == Weight::Follows && it.from >= UNKNOWN;
+            (is_vague && it.party.role == ask.need.role)
+                || (it.binds_only_own_role && !it.is_hidden_from(&ask.need.role))
         });
         if self.has_rival_roles && !sees_more && ask.offers.is_none() && self.treats_roles_alike() {
             shape.role = "";

@@ -443,6 +443,7 @@ impl<'a> Round<'a> {
                 job: need.job.id,
                 from: Some(self.now),
                 agents: tasks.iter().map(|it| (it.1.clone(), 1)).collect(),
+                within_role: None,
             });
         }
         self.decisions.starts.push(Start {
