@@ -188,6 +188,7 @@ pub(crate) enum Doubt {
     },
     Subscribe(IdClaim),
     Attach(AgentId),
+    AgentCall(PendingAgentCall),
 }
 
 impl Doubt {
@@ -195,7 +196,7 @@ impl Doubt {
         match self {
             Self::Launch(launch) => launch.key.as_ref(),
             Self::Steps { key, .. } => key.as_ref(),
-            Self::Subscribe(_) | Self::Attach(_) => None,
+            Self::Subscribe(_) | Self::Attach(_) | Self::AgentCall(_) => None,
         }
     }
 }
@@ -264,7 +265,7 @@ impl Proposals {
                 Doubt::Steps { launches, .. } => {
                     all.extend(launches.iter_mut().map(|one| (id, one)));
                 }
-                Doubt::Subscribe(_) | Doubt::Attach(_) => {}
+                Doubt::Subscribe(_) | Doubt::Attach(_) | Doubt::AgentCall(_) => {}
             }
         }
         all.sort_by_key(|(id, _)| *id);
@@ -481,7 +482,7 @@ impl LeaderState {
             Pending::Attach(pending) => self.attach_applied(cx, proposal, *pending, &verdict),
             Pending::Adoption(pending) => self.adoption_applied(cx, proposal, *pending, verdict),
             Pending::RemoveAgent(pending) => self.agent_removal_applied(cx, &pending, &verdict),
-            Pending::AgentCall(pending) => self.agent_call_applied(cx, &pending, &verdict),
+            Pending::AgentCall(pending) => self.agent_call_applied(cx, proposal, pending, &verdict),
             Pending::FinishDrain(agent) => self.drain_finished(cx, &agent, &verdict),
             Pending::Maintenance { request } => self.maintenance_applied(cx, request, &verdict),
             Pending::Migration { request } => self.migration_applied(cx, request, &verdict),
@@ -522,6 +523,7 @@ impl LeaderState {
                     .offer_handler()
                     .resolve_steps(cx, proposal, &agent, launches),
                 Doubt::Attach(agent) => self.resolve_attach(cx, &agent),
+                Doubt::AgentCall(call) => self.apply_agent_call(cx, &call),
                 Doubt::Subscribe(_) => {}
             }
         }

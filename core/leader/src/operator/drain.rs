@@ -14,10 +14,10 @@ use caprock_registry::{Agent, Rejection};
 
 use crate::context::StepContext;
 use crate::effect::Reply;
-use crate::input::RequestId;
+use crate::input::{ProposalId, RequestId};
 use crate::operator::caller::OperatorCaller;
 use crate::orders;
-use crate::proposals::{Pending, Verdict};
+use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
 
 /// A drain, deactivation or reactivation that is waiting to be committed.
@@ -170,12 +170,13 @@ impl LeaderState {
     pub(crate) fn agent_call_applied(
         &mut self,
         cx: &mut StepContext<'_>,
-        pending: &PendingAgentCall,
+        proposal: ProposalId,
+        pending: PendingAgentCall,
         verdict: &Verdict,
     ) {
         let reply = match verdict {
             Verdict::Applied(_) => {
-                self.agent_call_done(cx, pending);
+                self.apply_agent_call(cx, &pending);
                 Reply::Ok
             }
             // The agent existed when the call was validated.
@@ -183,33 +184,44 @@ impl LeaderState {
                 rejection @ (Rejection::UnknownAgent(_) | Rejection::AgentRemoved(_)),
             ) => Reply::Conflict(rejection.to_string()),
             Verdict::Rejected(rejection) => Reply::BadRequest(rejection.to_string()),
-            Verdict::NotCommitted | Verdict::Unknown => return cx.unavailable(pending.request),
+            Verdict::NotCommitted => return cx.unavailable(pending.request),
+            Verdict::Unknown => {
+                cx.unavailable(pending.request);
+                return self.proposals.doubt(proposal, Doubt::AgentCall(pending));
+            }
         };
         cx.reply(pending.request, reply);
     }
 
-    fn agent_call_done(&mut self, cx: &mut StepContext<'_>, pending: &PendingAgentCall) {
-        let id = &pending.agent;
+    /// Acts on what the registry says after a call. That is also right if a call with an unknown
+    /// outcome was not applied. Its retry could not do it, because it may get the stored answer.
+    pub(crate) fn apply_agent_call(&mut self, cx: &mut StepContext<'_>, call: &PendingAgentCall) {
+        let id = &call.agent;
+        let Some(agent) = cx.registry.agent(id) else {
+            return;
+        };
         // The job runner must know of a drain before it receives the failures that follow from it.
         self.allocation.jobs.is_supply_outdated = true;
-        match pending.kind {
-            Kind::Deactivate => self.offer_handler().rescind_of_agent(cx, id),
-            Kind::Drain | Kind::ForcedDrain => {
+        match (call.kind, agent.drain) {
+            (Kind::Deactivate, _) if agent.deactivated => {
+                self.offer_handler().rescind_of_agent(cx, id);
+            }
+            (Kind::Drain | Kind::ForcedDrain, Some(drain)) => {
                 self.offer_handler().rescind_of_agent(cx, id);
                 cx.log(LogLine::info("draining an agent").agent(id));
                 self.drains.watch(cx.registry, id, cx.timestamp());
-                if pending.kind == Kind::ForcedDrain {
+                if call.kind == Kind::ForcedDrain {
                     self.drains.stop_waiting(id);
                 }
-                let drain = cx.registry.agent(id).and_then(|agent| agent.drain);
-                if let Some(drain) = drain.filter(|_| !self.drains.is_postponed(id)) {
+                if !self.drains.is_postponed(id) {
                     orders::drain(cx, &self.agents, id, &drain);
                 }
             }
-            Kind::Reactivate => {
+            (Kind::Reactivate, None) => {
                 orders::reactivate(cx, &self.agents, id);
                 self.allocation.mark_dirty(cx, id);
             }
+            _ => {}
         }
     }
 }

@@ -102,6 +102,27 @@ fn second_drain_without_a_grace_period_is_forced_but_a_retry_is_not() {
     assert!(is_ordered(&harness, agent));
 }
 
+#[test]
+fn drain_and_reactivation_with_unknown_outcomes_still_reach_the_agent() {
+    let mut harness = Harness::new();
+    harness.answers_pings = true;
+    let agent = harness.agent(AGENT);
+    for kind in ["drain_agent", "reactivate_agent"] {
+        harness.answers_are_lost = true;
+        let reply = operate(&mut harness, Some(kind), kind, "");
+        assert!(matches!(reply, Reply::Unavailable(_)), "{reply:?}");
+        harness.answers_are_lost = false;
+        assert_eq!(operate(&mut harness, Some(kind), kind, ""), Reply::Ok);
+        harness.pass(5_000);
+        let has_arrived = match harness.orders(agent).last() {
+            Some(Order::Drain(_)) => kind == "drain_agent",
+            Some(Order::Reactivate(_)) => kind == "reactivate_agent",
+            _ => false,
+        };
+        assert!(has_arrived, "{kind}");
+    }
+}
+
 fn start_maintenance(harness: &mut Harness) {
     let agent = harness.registry.agent(&harness.only_agent()).unwrap();
     let machines = format!(r#"[{{"hostname": "{}"}}]"#, agent.info.hostname);
