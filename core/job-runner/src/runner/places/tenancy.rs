@@ -177,8 +177,6 @@ impl Jobs {
     ) -> Tenancy {
         let run = &job.runs[index.position()];
         let running = run.live.as_ref().filter(|it| it.killed.is_none());
-        let keeps_crashing =
-            run.failures >= FAILURES_MAX && run.attempts.last().is_some_and(|it| it.is_crash());
         let yields = homeless.proven && job.target(index).1 != job.proven().1;
         tenancy.was_down |= run.kept().next().is_none();
         let retains = match (running, &run.live) {
@@ -187,7 +185,7 @@ impl Jobs {
                 tenancy.was_down && (may_roll_back || job.is_obsolete(index, task))
             }
             (None, Some(_)) => true,
-            (None, None) => !keeps_crashing && !yields,
+            (None, None) => !keeps_crashing(run) && !yields,
         };
         if retains && run.live.is_none() && run.previous.is_empty() {
             for (agent, resources) in resources_of(job, &run.stopping) {
@@ -249,6 +247,23 @@ impl Jobs {
             self.places.tenancies.insert_mut(run, tenancy);
         }
     }
+}
+
+impl Job {
+    /// Returns whether a queued run replaces an instance that is down or has to leave its agent.
+    /// With `every_agent`, the instance for an agent that has just joined counts too.
+    pub(crate) fn is_displaced(&self, index: Index) -> bool {
+        self.runs.get(index.position()).is_some_and(|run| {
+            let has_run = run.attempts.last().is_some() || run.tasks().next().is_some();
+            (has_run || self.spec.every_agent)
+                && run.kept().all(|it| it.draining || !it.may_serve())
+                && !keeps_crashing(run)
+        })
+    }
+}
+
+fn keeps_crashing(run: &Run) -> bool {
+    run.failures >= FAILURES_MAX && run.attempts.last().is_some_and(|it| it.is_crash())
 }
 
 /// Returns the number of a run's live task, if it has no other and that one is not being killed.

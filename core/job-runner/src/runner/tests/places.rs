@@ -66,6 +66,64 @@ fn crashed_instance_keeps_its_place_through_its_backoff_and_a_failover() {
     }
 }
 
+/// Fills two agents, so that the role of the services has the higher share.
+fn beside_another_role(service: Spec) -> World {
+    let mut world = World::new(&[4, 4]);
+    world.submit("own", LONG, |spec| {
+        (spec.count, spec.constraints) = (4, vec!["hostname == a2".to_owned()]);
+    });
+    let service = Spec {
+        constraints: vec!["hostname == a1".to_owned()],
+        ..service
+    };
+    fill(world, service, |it| it.role = Some("other".to_owned())).0
+}
+
+#[test]
+fn instance_that_has_lost_its_place_goes_before_a_role_with_a_lower_share() {
+    let (mut writer, mut proxy) = (web(LONG, 1), web(LONG, 1));
+    (
+        writer.service.as_mut().unwrap().stop_first,
+        proxy.every_agent,
+    ) = (true, true);
+    for spec in [web(LONG, 1), writer, proxy, stateful(LONG, 1)] {
+        let mut world = beside_another_role(spec);
+        let agent = world.remove("a1");
+        world.run(5);
+        world.elect();
+        world.run(5);
+        assert!(world.serving("web").is_empty());
+        world.agents.insert("a1".to_owned(), agent);
+        world.run(5);
+        assert_eq!((world.serving("web").len(), world.starts("batch")), (1, 6));
+    }
+}
+
+#[test]
+fn instance_on_every_agent_returns_after_a_crash_on_a_deactivated_agent() {
+    let mut world = beside_another_role(Spec {
+        every_agent: true,
+        ..web(LONG, 1)
+    });
+    world.agent("a1").state = AgentState::Inactive;
+    world.run(1);
+    crash(&mut world);
+    world.run(5);
+    world.agent("a1").state = AgentState::Active;
+    world.run(5);
+    assert_eq!((world.serving("web").len(), world.starts("batch")), (1, 3));
+}
+
+#[test]
+fn additional_instance_waits_for_the_share_of_its_role() {
+    let mut world = beside_another_role(web(LONG, 1));
+    world.act(JobId(2), Action::Scale(2)).unwrap();
+    world.run(2);
+    world.finish("batch.3.0.1");
+    world.run(5);
+    assert_eq!((world.serving("web").len(), world.starts("batch")), (1, 4));
+}
+
 #[test]
 fn place_is_kept_without_a_record_below_its_log_revision() {
     let backoff = Some(Span::secs(20));

@@ -54,7 +54,7 @@ type Cursors<'a> = BTreeMap<(bool, Key), Box<Cursor<'a>>>;
 /// What orders the lines before and after their roles' shares.
 #[derive(Clone, Copy)]
 pub(super) struct Precedence {
-    pub rank: [bool; 4],
+    pub rank: [bool; 5],
     pub tie: (Reverse<i32>, JobId),
 }
 
@@ -69,6 +69,8 @@ pub(super) struct Line<'a> {
     /// The claimants, and the senior job, that have not been served yet.
     claimants: BTreeSet<JobId>,
     senior: Option<JobId>,
+    /// The services with an instance that has lost its place, until they have been served.
+    displaced: BTreeSet<JobId>,
     /// The numbers of bookings: for each shape, for batch runs and instances, and the firm ones.
     shapes: BTreeMap<Shape<'a>, usize>,
     bookings: [usize; 2],
@@ -109,6 +111,10 @@ impl<'a> Line<'a> {
             let job = jobs.jobs.get(id).filter(|_| jobs.queue.has_ready(*id));
             job.is_some_and(|job| jobs.roles.role_of(&job.spec) == role.as_str())
         };
+        let is_displaced = |id: &JobId| {
+            let job = &jobs.jobs[id];
+            jobs.startable(job, role).any(|at| job.is_displaced(at))
+        };
         let mut line = Self {
             role,
             cursors: BTreeMap::new(),
@@ -122,6 +128,7 @@ impl<'a> Line<'a> {
                 .filter(is_here)
                 .collect(),
             senior: jobs.queue.backfill_memory.senior().filter(is_here),
+            displaced: services.iter().copied().filter(is_displaced).collect(),
             shapes: BTreeMap::new(),
             firm: 0,
             unbooked: BTreeMap::new(),
@@ -196,7 +203,9 @@ impl<'a> Line<'a> {
     }
 
     /// Returns `None` if the line is empty. Jobs for which room is being freed go first, then the
-    /// runs ahead of such jobs, then guarantees, and then the senior job.
+    /// runs ahead of such jobs, then guarantees, services that have lost their place, and the
+    /// senior job. By shares alone, long tasks of other roles would fill an agent that returns from
+    /// a drain, and the database whose data it has would stay down.
     pub fn precedence(&self, round: &Round<'a>) -> Option<Precedence> {
         let ((_, key), head) = self.cursors.first_key_value()?;
         let demand = || task::demand(head.job.target(head.index).0);
@@ -205,6 +214,7 @@ impl<'a> Line<'a> {
             !self.claimants.contains(&head.job.id),
             self.claimants.is_empty(),
             !is_owed,
+            self.displaced.is_empty() || !head.job.is_service(),
             self.senior.is_none(),
         ];
         let tie = (key.priority, key.job);
@@ -283,6 +293,7 @@ impl<'a> Line<'a> {
         let next = self.cursors.first_key_value().map(|((_, key), _)| key.job);
         if next != Some(job.id) {
             self.claimants.remove(&job.id);
+            self.displaced.remove(&job.id);
         }
         self.senior.take_if(|id| *id == job.id);
     }
