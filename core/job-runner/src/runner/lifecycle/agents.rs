@@ -80,7 +80,7 @@ impl Jobs {
     pub(crate) fn review_agents_except(&mut self, now: Millis, plain: &BTreeSet<JobId>) {
         (self.hosts.have_changed, self.hosts.next_lost) = (false, None);
         self.queue.wake();
-        (self.services.volumes).review(&self.hosts, false, &mut self.changed);
+        (self.services.volumes).review(&self.hosts, None, &mut self.changed);
         // After a restore, a job with a task can fail for its dependency, and be deleted.
         let with_tasks = self.live.iter().map(|(id, _)| *id);
         let with_tasks = with_tasks.filter(|id| !plain.contains(id) && self.jobs.contains_key(id));

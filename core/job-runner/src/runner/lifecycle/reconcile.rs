@@ -256,8 +256,7 @@ impl Jobs {
         self.repeat_task_cancellations(now, &stopping);
         self.resume_evictions(now, &plain);
         self.stop_partial_gangs(now, &stopping);
-        let has_changed = (self.services.volumes).review(&self.hosts, true, &mut self.changed);
-        self.queue.wake_if(has_changed);
+        self.settle_volume_bindings();
         self.review_agents_except(now, &plain);
         self.resume_places();
         if is_first && let Some(senior) = self.stored_senior() {

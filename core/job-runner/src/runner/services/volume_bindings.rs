@@ -116,10 +116,15 @@ impl VolumeBindings {
         }
     }
 
-    /// Compares the bindings with the volumes that the agents have. `settled` means that no launch
-    /// is in flight, so volumes that do not exist by now will not be created. Returns whether a
-    /// binding has changed.
-    pub fn review(&mut self, hosts: &Hosts, settled: bool, changed: &mut Changed) -> bool {
+    /// Compares the bindings with the volumes that the agents have, and returns whether one has
+    /// changed. If no launch is in flight, `launched` has the instances that have a task with
+    /// volumes. Those of the others will not be created any more.
+    pub fn review(
+        &mut self,
+        hosts: &Hosts,
+        launched: Option<&BTreeSet<(String, Index)>>,
+        changed: &mut Changed,
+    ) -> bool {
         if !hosts.are_known {
             return false;
         }
@@ -135,6 +140,8 @@ impl VolumeBindings {
                 }
             };
             let (holder, is_known) = (holder.map(|host| host.id.as_str()), home.is_some());
+            // After a launch with an unknown outcome, the supply shows its volumes only later.
+            let launch_is_lost = || launched.is_some_and(|it| !it.contains(key));
             match holder {
                 Some(agent) if binding.created && agent == binding.agent => {}
                 Some(agent) => {
@@ -142,7 +149,7 @@ impl VolumeBindings {
                     (binding.agent, binding.created) = (agent.to_owned(), true);
                     changes.push((key.clone(), Some(binding)));
                 }
-                None if is_known && (binding.created || settled) => {
+                None if is_known && (binding.created || launch_is_lost()) => {
                     changes.push((key.clone(), None));
                 }
                 None => {}
@@ -272,6 +279,18 @@ impl VolumeBindings {
 }
 
 impl Jobs {
+    /// Ends the bindings whose launch was lost. No launch may be in flight.
+    pub(crate) fn settle_volume_bindings(&mut self) {
+        let mut launched = BTreeSet::new();
+        for job in self.services.all(&self.jobs) {
+            let tasks = job.live().filter(|it| it.has_volumes);
+            launched.extend(tasks.map(|it| (job.spec.qualified_name(), it.index)));
+        }
+        let volumes = &mut self.services.volumes;
+        let has_changed = volumes.review(&self.hosts, Some(&launched), &mut self.changed);
+        self.queue.wake_if(has_changed);
+    }
+
     /// Returns the persistent volumes of a service, including those that no instance uses.
     pub fn volumes_of_service(&self, id: JobId) -> Vec<VolumeSummary> {
         let service = self.jobs.get(&id).filter(|job| job.is_service());

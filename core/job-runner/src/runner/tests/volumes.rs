@@ -53,6 +53,20 @@ fn deployed() -> (World, JobId, Vec<String>) {
 }
 
 #[test]
+fn launch_keeps_its_binding_while_the_supply_does_not_show_its_volumes() {
+    let mut world = World::new(&[2]);
+    let id = world.submit_all(vec![stateful("ok 90000", 1)]).unwrap()[0];
+    let has_launched = (0..10).any(|_| {
+        world.step();
+        world.starts("web") == 1
+    });
+    assert!(has_launched);
+    world.reconcile();
+    world.run(2);
+    assert_eq!(world.jobs.volumes_of_service(id).len(), 1);
+}
+
+#[test]
 fn instances_return_to_their_data_after_updates_scaling_and_cancellation() {
     let (mut world, id, homes) = deployed();
     world.submit_all(vec![stateful("ok 90001", 2)]).unwrap();
