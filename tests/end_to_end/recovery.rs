@@ -73,8 +73,9 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
     let recover = ["quorum", "recover", "--data-dir", &dir];
     let in_use = failure(&recover).await?;
     ensure!(in_use.contains("in use by another process"), "{in_use}");
-    for master in &mut cluster.masters {
-        master.kill();
+    // The survivor stops first, because it could be elected as soon as the leader has exited.
+    for place in [survivor].iter().chain(&lost) {
+        cluster.masters[*place].kill();
     }
 
     check_dry_run(&recover).await?;
