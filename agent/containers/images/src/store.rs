@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use caprock_process::atomic_file::{self, Survives};
 use oci_spec::image::{Config, Digest};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
@@ -248,14 +249,7 @@ impl Store {
         if let Some(before) = before.filter(|it| it.record.digest == record.digest) {
             record.readers.add(&before.record.readers);
         }
-        let path = self.image_file(&record.name);
-        let fresh = path.with_extension(self.fresh());
-        let written = write_json(&fresh, &record).and_then(|()| fs::rename(&fresh, &path));
-        if written.is_err() {
-            // Do not leave a partial file on a full disk.
-            let _ = fs::remove_file(&fresh);
-        }
-        written?;
+        write_json(&self.image_file(&record.name), &record)?;
         let used = SystemTime::now();
         let kept = Kept { record, used };
         state.images.insert(kept.record.name.clone(), kept);
@@ -286,7 +280,6 @@ impl Store {
         readers: Readers,
     ) -> io::Result<Lease> {
         let fresh = Fresh(self.layers.join(self.fresh()));
-        let fresh_metadata = fresh.0.with_extension("json");
         fs::create_dir(&fresh.0)?;
         fs::set_permissions(&fresh.0, Permissions::from_mode(0o755))?;
         let mut input = Hashed {
@@ -311,8 +304,7 @@ impl Store {
             metadata.readers.add(&stored.metadata.readers);
             metadata.boot.clone_from(&stored.metadata.boot);
         }
-        write_json(&fresh_metadata, &metadata)?;
-        fs::rename(&fresh_metadata, path.with_extension("json"))?;
+        write_json(&path.with_extension("json"), &metadata)?;
         if stored.is_none() {
             fs::rename(&fresh.0, &path)?;
         }
@@ -346,9 +338,8 @@ impl Store {
                 continue;
             };
             layer.metadata.boot = None;
-            let (fresh, path) = (self.layers.join(self.fresh()), self.layers.join(id));
-            write_json(&fresh, &layer.metadata)?;
-            fs::rename(fresh, path.with_extension("json"))?;
+            let path = self.layers.join(id);
+            write_json(&path.with_extension("json"), &layer.metadata)?;
         }
         Ok(())
     }
@@ -401,15 +392,13 @@ fn id(digest: &Digest) -> String {
     digest.digest().chars().take(ID_LENGTH).collect()
 }
 
-/// A temporary layer directory and its metadata file, which are deleted unless they were renamed.
+/// A temporary layer directory, which is deleted unless it was renamed.
 struct Fresh(PathBuf);
 
 impl Drop for Fresh {
     fn drop(&mut self) {
-        for path in [&self.0, &self.0.with_extension("json")] {
-            if let Err(error) = remove(path) {
-                tracing::warn!(path = %path.display(), %error, "cannot delete a temporary layer");
-            }
+        if let Err(error) = remove(&self.0) {
+            tracing::warn!(path = %self.0.display(), %error, "cannot delete a temporary layer");
         }
     }
 }
@@ -424,8 +413,9 @@ fn read_json<T: for<'a> Deserialize<'a>>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
 
+/// The caller has locked the state, so a file has one writer at a time.
 fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
-    fs::write(path, serde_json::to_vec(value)?)
+    atomic_file::replace(path, &serde_json::to_vec(value)?, Survives::ProcessCrash)
 }
 
 /// Hashes the bytes that are read.
