@@ -25,7 +25,7 @@ pub use log::{LogFile, LogName, LogPiece, LogSource, NoLog, Stream};
 pub use obstacle::{Obstacle, ObstacleKind};
 pub use states::{AttemptState, JobKind, RunState, VersionState};
 pub use task::Task;
-pub use timeline::{Attempt, Crashes, Ending};
+pub use timeline::{Attempt, Crashes, EndDetails, Ending};
 
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

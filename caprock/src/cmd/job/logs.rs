@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use caprock_client::http::Http;
 use caprock_client::{Agent, Operator};
 use caprock_jobs::Index;
-use caprock_jobs::view::{Detail, NoLog, Task};
+use caprock_jobs::view::{Detail, EndDetails, NoLog, Task};
 use caprock_model::job_task::JobTaskId;
 
 use super::Client;
@@ -183,7 +183,10 @@ fn previous_attempts<'a>(runs: impl Iterator<Item = &'a Task>) -> Vec<Task> {
             agent: Some(attempt.agent.clone()),
             ended_at: Some(attempt.ended_at),
             message: attempt.message.clone(),
-            failed_sidecar: attempt.failed_sidecar.clone(),
+            end: EndDetails {
+                failed_sidecar: attempt.end.failed_sidecar.clone(),
+                ..task.end.clone()
+            },
             has_sidecars: Some(attempt.has_sidecars),
             version: None,
             ..task.clone()
@@ -194,7 +197,7 @@ fn previous_attempts<'a>(runs: impl Iterator<Item = &'a Task>) -> Vec<Task> {
 
 /// Returns the name of the sidecar that has ended a task.
 fn failed_sidecar(task: &Task) -> Option<&str> {
-    task.failed_sidecar.as_deref().or_else(|| {
+    task.end.failed_sidecar.as_deref().or_else(|| {
         // Masters and agents up to 0.6.0 name it only in the message.
         let (id, _) = task.message.strip_prefix("Sidecar ")?.split_once(' ')?;
         let is_own = JobTaskId::main_of(id) == task.id.as_deref();

@@ -69,11 +69,13 @@ impl Row for TaskRow {
             time(task.started_at),
             time(task.ended_at),
             measured(
-                task.cpu_ms
+                task.end
+                    .cpu_ms
                     .map(|ms| format!("{}s", output::number(ms as f64 / 1000.0))),
             ),
             measured(
-                task.peak_mem_bytes
+                task.end
+                    .peak_mem_bytes
                     .map(|bytes| format!("{} MB", bytes.div_ceil(1 << 20))),
             ),
             message,

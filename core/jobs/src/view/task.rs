@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::RunState;
-use super::timeline::Attempt;
-use crate::ids::{Index, JobId};
+use super::timeline::{Attempt, EndDetails};
+use crate::ids::Index;
 use crate::timeline::{Agent, EndReason};
 
 /// A run, shown as its live task or else its last one.
@@ -49,33 +49,8 @@ pub struct Task {
     /// Why the last attempt has ended. It is absent while the run has a task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<EndReason>,
-    /// The principal who asked for the stop. It is absent without authentication.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub requested_by: Option<String>,
-    /// The job for which it was evicted, if the caller may see that job.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub evicted_for_job: Option<JobId>,
-    /// The role for whose guarantee it was evicted, if the caller may see that role.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub evicted_for_role: Option<String>,
-    /// The name of the sidecar whose failure has ended the attempt.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub failed_sidecar: Option<String>,
-    /// The exit code of the command. It is absent if a signal terminated the command, or if the
-    /// command did not start or its agent was lost.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub exit_code: Option<u8>,
-    /// The number of the signal that terminated the command.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub signal: Option<u8>,
-    /// The CPU time that the attempt has used, with its sidecars. It is absent while the attempt
-    /// runs, and if it was not measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cpu_ms: Option<u64>,
-    /// The most memory that the attempt has used, without the file cache. It is absent like
-    /// `cpu_ms`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub peak_mem_bytes: Option<u64>,
+    #[serde(flatten)]
+    pub end: EndDetails,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub named_ports: BTreeMap<String, u64>,
     /// The version of the service that a live task runs.

@@ -29,6 +29,15 @@ pub struct Attempt {
     pub reason: EndReason,
     /// The reason for users.
     pub message: String,
+    #[serde(flatten)]
+    pub end: EndDetails,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_sidecars: bool,
+}
+
+/// What has ended an attempt, and what the attempt has used.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EndDetails {
     /// The principal who asked for the stop. It is absent without authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested_by: Option<String>,
@@ -56,8 +65,6 @@ pub struct Attempt {
     /// `cpu_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peak_mem_bytes: Option<u64>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_sidecars: bool,
 }
 
 /// The recent failures of a service that keeps failing.
@@ -89,14 +96,14 @@ impl Detail {
             return Some(Ending {
                 reason: attempt.reason,
                 message: &attempt.message,
-                requested_by: attempt.requested_by.as_deref(),
+                requested_by: attempt.end.requested_by.as_deref(),
             });
         }
         let run = self.runs.iter().find(|it| it.id.as_deref() == Some(task))?;
         Some(Ending {
             reason: run.reason?,
             message: &run.message,
-            requested_by: run.requested_by.as_deref(),
+            requested_by: run.end.requested_by.as_deref(),
         })
     }
 }

@@ -92,7 +92,7 @@ fn totals_outlive_the_jobs() {
     let mut world = World::new(&[4]);
     let id = world.submit("step", "ok 5", |spec| spec.count = 3);
     world.run_until_over(id);
-    assert_eq!(world.detail(id).runs[0].cpu_ms, Some(1000));
+    assert_eq!(world.detail(id).runs[0].end.cpu_ms, Some(1000));
     crate::runner::history::delete(id, &mut world.jobs.jobs, &mut world.jobs.changed);
     world.apply_effects();
     world.elect();

@@ -16,7 +16,13 @@ use crate::runner::access::Edit;
 /// Returns the ID, the reason and the requester of each attempt.
 fn story(world: &World, id: JobId) -> Vec<String> {
     let attempts = world.detail(id).timeline.into_iter();
-    let words = attempts.map(|it| [it.id, it.reason.name(), it.requested_by.unwrap_or_default()]);
+    let words = attempts.map(|it| {
+        [
+            it.id,
+            it.reason.name(),
+            it.end.requested_by.unwrap_or_default(),
+        ]
+    });
     words.map(|it| it.join(" ").trim_end().to_owned()).collect()
 }
 
@@ -206,7 +212,10 @@ fn eviction_names_only_a_job_that_the_reader_may_see() {
         let status = detail(&mut world, reader, id);
         let (attempt, run) = (&status.timeline[0], &status.runs[0]);
         assert_eq!(attempt.reason, EndReason::Eviction);
-        assert_eq!([attempt.evicted_for_job, run.evicted_for_job], [named; 2]);
+        assert_eq!(
+            [attempt.end.evicted_for_job, run.end.evicted_for_job],
+            [named; 2]
+        );
         assert!(attempt.message.contains("a job of another owner"));
     }
 }

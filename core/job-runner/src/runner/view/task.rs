@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::Index;
 use caprock_jobs::timeline::Ended;
-use caprock_jobs::view::{RunState, Task};
+use caprock_jobs::view::{EndDetails, RunState, Task};
 use caprock_proto::mesos::v1::TaskState;
 
-use super::timeline::{attempt_of, visible};
+use super::timeline::{attempt_of, end_details};
 use crate::job::{Live, Outcome, Run};
 use crate::runner::Explainer;
 
@@ -31,14 +31,16 @@ pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
     let state = outcome.unwrap_or(RunState::Waiting);
     let Some((last, earlier)) = run.attempts.split_last() else {
         // A run that is cancelled in the queue has no attempt that says by whom.
-        let requested_by = run.cancelled_by.clone();
+        let end = EndDetails {
+            requested_by: run.cancelled_by.clone(),
+            ..EndDetails::default()
+        };
         return Task {
             state,
-            requested_by,
+            end,
             ..empty
         };
     };
-    let cause = visible(&last.cause, explainer);
     Task {
         state,
         id: Some(last.task.clone()),
@@ -46,15 +48,8 @@ pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
         started_at: last.started_at,
         ended_at: Some(last.ended_at),
         message: last.message.clone(),
-        reason: Some(cause.reason),
-        requested_by: cause.by,
-        evicted_for_job: cause.for_job,
-        evicted_for_role: cause.for_role,
-        failed_sidecar: cause.sidecar,
-        exit_code: last.exit.code,
-        signal: last.exit.signal,
-        cpu_ms: last.exit.used.cpu_ms,
-        peak_mem_bytes: last.exit.used.peak_mem_bytes,
+        reason: Some(last.cause.reason),
+        end: end_details(last, explainer),
         has_sidecars: Some(last.has_sidecars),
         attempts: attempts(earlier),
         ..empty
@@ -79,14 +74,7 @@ fn waiting(index: Index, run: &Run) -> Task {
         next_try: run.not_before.filter(|_| run.live.is_none()),
         message: String::new(),
         reason: None,
-        requested_by: None,
-        evicted_for_job: None,
-        evicted_for_role: None,
-        failed_sidecar: None,
-        exit_code: None,
-        signal: None,
-        cpu_ms: None,
-        peak_mem_bytes: None,
+        end: EndDetails::default(),
         named_ports: BTreeMap::new(),
         version: None,
         has_sidecars: None,

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use caprock_jobs::Index;
-use caprock_jobs::timeline::{Cause, EndReason, Ended};
-use caprock_jobs::view::{Attempt, Crashes};
+use caprock_jobs::timeline::{EndReason, Ended};
+use caprock_jobs::view::{Attempt, Crashes, EndDetails};
 use caprock_model::Millis;
 use caprock_model::job_task::JobTaskId;
 
@@ -17,7 +17,6 @@ const SHOWN_MAX: usize = 100;
 
 pub(super) fn attempt_of(ended: &Ended, explainer: &Explainer<'_>) -> Attempt {
     let index = JobTaskId::parse_main(&ended.task).map(|it| Index(it.index));
-    let cause = visible(&ended.cause, explainer);
     Attempt {
         id: ended.task.clone(),
         index: index.unwrap_or_default(),
@@ -26,29 +25,26 @@ pub(super) fn attempt_of(ended: &Ended, explainer: &Explainer<'_>) -> Attempt {
         started_at: ended.started_at,
         ended_at: ended.ended_at,
         state: ended.state.as_str_name().to_owned().into(),
-        reason: cause.reason,
+        reason: ended.cause.reason,
         message: ended.message.clone(),
-        requested_by: cause.by,
-        evicted_for_job: cause.for_job,
-        evicted_for_role: cause.for_role,
-        failed_sidecar: cause.sidecar,
-        exit_code: ended.exit.code,
-        signal: ended.exit.signal,
-        cpu_ms: ended.exit.used.cpu_ms,
-        peak_mem_bytes: ended.exit.used.peak_mem_bytes,
+        end: end_details(ended, explainer),
         has_sidecars: ended.has_sidecars,
     }
 }
 
-/// Removes from a cause what the reader may not see.
-pub(super) fn visible(cause: &Cause, explainer: &Explainer<'_>) -> Cause {
+/// Leaves out what the reader may not see.
+pub(super) fn end_details(ended: &Ended, explainer: &Explainer<'_>) -> EndDetails {
+    let Ended { cause, exit, .. } = ended;
     let role = cause.for_role.as_ref();
-    Cause {
-        reason: cause.reason,
-        by: cause.by.clone(),
-        sidecar: cause.sidecar.clone(),
-        for_job: cause.for_job.filter(|id| explainer.may_name_job(*id)),
-        for_role: role.filter(|it| explainer.may_name_role(it)).cloned(),
+    EndDetails {
+        requested_by: cause.by.clone(),
+        evicted_for_job: cause.for_job.filter(|id| explainer.may_name_job(*id)),
+        evicted_for_role: role.filter(|it| explainer.may_name_role(it)).cloned(),
+        failed_sidecar: cause.sidecar.clone(),
+        exit_code: exit.code,
+        signal: exit.signal,
+        cpu_ms: exit.used.cpu_ms,
+        peak_mem_bytes: exit.used.peak_mem_bytes,
     }
 }
 
