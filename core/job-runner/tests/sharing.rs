@@ -316,7 +316,7 @@ fn role_that_borrows_beyond_its_limit_gives_way_to_a_preemptible_job() {
 }
 
 #[test]
-fn plan_applies_the_limit_of_a_role_without_jobs() {
+fn dry_run_applies_the_limit_of_a_role_without_jobs() {
     let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
     rig.set_quota("b", "", "cpus:2");
     start(&mut rig, firm("a", 1, 1.0));

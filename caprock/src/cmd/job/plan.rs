@@ -23,20 +23,20 @@ pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
     let current = block_on(client.team())??;
     block_on(owner::complete_users(&client, &mut specs, current))??;
     let json = serde_json::to_string(&specs)?;
-    let mut plans: Vec<DryRun> = block_on(client.send(Method::POST, "/job-plan", json))??;
-    for (plan, spec) in plans.iter_mut().zip(&specs) {
+    let mut dry_runs: Vec<DryRun> = block_on(client.send(Method::POST, "/job-plan", json))??;
+    for (dry_run, spec) in dry_runs.iter_mut().zip(&specs) {
         let note = |previous| count_note(previous, spec.count, &flags.definition);
-        plan.notes.extend(plan.previous_count.map(note));
+        dry_run.notes.extend(dry_run.previous_count.map(note));
     }
     match flags.query.output {
-        Format::Json => output::print_one(&plans)?,
+        Format::Json => output::print_one(&dry_runs)?,
         Format::Table => {
-            for line in plans.iter().flat_map(describe) {
+            for line in dry_runs.iter().flat_map(describe) {
                 output::write_out(format!("{}\n", output::visible(&line)).as_bytes())?;
             }
         }
     }
-    Ok(match plans.iter().any(|plan| plan.unplaced > 0) {
+    Ok(match dry_runs.iter().any(|dry_run| dry_run.unplaced > 0) {
         true => ExitCode::from(HAS_TO_WAIT),
         false => ExitCode::SUCCESS,
     })
@@ -51,35 +51,37 @@ pub fn count_note(previous: u32, count: u32, flags: &DefinitionFlags) -> String 
     format!("the count changes from {previous} to {count}{advice}")
 }
 
-fn describe(plan: &DryRun) -> Vec<String> {
-    let action = match plan.action {
+fn describe(dry_run: &DryRun) -> Vec<String> {
+    let action = match dry_run.action {
         DryRunAction::Create => "create",
         DryRunAction::Update => "update",
         DryRunAction::Unchanged => "unchanged",
     };
-    let name = team::qualify(&plan.name, plan.team.as_deref());
+    let name = team::qualify(&dry_run.name, dry_run.team.as_deref());
     let mut lines = vec![format!("{name}: {action}")];
-    lines.extend(plan.changes.iter().flat_map(change));
-    for (verb, agents) in [("starts", &plan.starts), ("stops", &plan.stops)] {
+    lines.extend(dry_run.changes.iter().flat_map(change));
+    for (verb, agents) in [("starts", &dry_run.starts), ("stops", &dry_run.stops)] {
         lines.extend((!agents.is_empty()).then(|| format!("  {verb} {}", tasks_on(agents))));
     }
-    for victim in &plan.evicts {
+    for victim in &dry_run.evicts {
         lines.push(format!(
             "  evicts {} of job {}",
             tasks(victim.tasks),
             victim.job
         ));
     }
-    if plan.unplaced > 0 {
+    if dry_run.unplaced > 0 {
         lines.push(format!(
             "  {} cannot start now: {}",
-            tasks(plan.unplaced),
-            plan.reason
+            tasks(dry_run.unplaced),
+            dry_run.reason
         ));
-    } else if plan.action == DryRunAction::Update && plan.starts.len() + plan.stops.len() == 0 {
+    } else if dry_run.action == DryRunAction::Update
+        && dry_run.starts.len() + dry_run.stops.len() == 0
+    {
         lines.push("  starts and stops no task".to_owned());
     }
-    lines.extend(plan.notes.iter().map(|note| format!("  note: {note}")));
+    lines.extend(dry_run.notes.iter().map(|note| format!("  note: {note}")));
     lines
 }
 

@@ -1,5 +1,5 @@
-//! Checks that the agents in a plan have the job's network. The registry does not know networks,
-//! because an agent reads their configuration again for each container.
+//! Checks that the agents in a dry run have the job's network. The registry does not know
+//! networks, because an agent reads their configuration again for each container.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +16,16 @@ use crate::agent_proxy::networks_of;
 const AGENTS_MAX: usize = 100;
 
 /// Counts the tasks that would fail for lack of their network as unplaced. `networks` is parallel
-/// to `plans`, and has `None` for the host network.
+/// to `dry_runs`, and has `None` for the host network.
 pub(super) async fn check(
     (master, caller, parts): (&JobContext, &Caller, &Parts),
-    plans: &mut [DryRun],
+    dry_runs: &mut [DryRun],
     networks: &[Option<String>],
 ) {
     let mut agents = BTreeSet::new();
-    for (plan, network) in plans.iter().zip(networks) {
+    for (dry_run, network) in dry_runs.iter().zip(networks) {
         if network.is_some() {
-            agents.extend(plan.starts.iter().map(|start| start.agent_id.clone()));
+            agents.extend(dry_run.starts.iter().map(|start| start.agent_id.clone()));
         }
     }
     let mut questions = Vec::new();
@@ -37,20 +37,20 @@ pub(super) async fn check(
         });
     }
     let known: BTreeMap<_, _> = join_all(questions).await.into_iter().flatten().collect();
-    for (plan, network) in plans.iter_mut().zip(networks) {
+    for (dry_run, network) in dry_runs.iter_mut().zip(networks) {
         if let Some(network) = network {
-            correct(plan, network, &known);
+            correct(dry_run, network, &known);
         }
     }
 }
 
-fn correct(plan: &mut DryRun, network: &String, known: &BTreeMap<String, Vec<String>>) {
-    if plan
+fn correct(dry_run: &mut DryRun, network: &String, known: &BTreeMap<String, Vec<String>>) {
+    if dry_run
         .starts
         .iter()
         .any(|it| !known.contains_key(&it.agent_id))
     {
-        plan.notes.push(format!(
+        dry_run.notes.push(format!(
             "not all of these agents could be asked for the network '{network}'"
         ));
     }
@@ -59,13 +59,13 @@ fn correct(plan: &mut DryRun, network: &String, known: &BTreeMap<String, Vec<Str
             .get(agent)
             .is_some_and(|names| !names.contains(network))
     };
-    let failing: Vec<_> = plan
+    let failing: Vec<_> = dry_run
         .starts
         .extract_if(.., |it| lacks(&it.agent_id))
         .collect();
     if let Some(first) = failing.first() {
-        plan.unplaced += failing.iter().map(|it| it.tasks).sum::<usize>();
-        plan.reason = format!(
+        dry_run.unplaced += failing.iter().map(|it| it.tasks).sum::<usize>();
+        dry_run.reason = format!(
             "the agent {} has no network '{network}': configure it there, or select other agents \
              with 'constraints'",
             first.hostname

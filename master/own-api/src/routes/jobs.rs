@@ -49,7 +49,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Submit jobs. Replacing a job also needs `run_tasks` for that job's user")
             .named("submitJobs").retry(Retry::SameJobs).to(Request::submit),
         leader(POST, "/job-plan", Jobs, SUBMIT, "Predict what a submission would do")
-            .named("planJobs").slot(Kind::Read).to(Request::plan),
+            .named("planJobs").slot(Kind::Read).to(Request::dry_run),
         leader(GET, "/jobs/{job}", Query, PerObject(&[ViewTasks]), "Show a job")
             .named("getJob").slot(Kind::JobRead).waits().to(Request::show),
         leader(GET, "/jobs/{job}/logs", Query, PerObject(&[ViewTasks, AccessSandboxes]),

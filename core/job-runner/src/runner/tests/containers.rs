@@ -64,7 +64,7 @@ fn task_gets_its_port_variables_and_a_check_on_a_fixed_port() {
 }
 
 #[test]
-fn resource_pool_restricts_what_a_task_takes_and_where_a_plan_puts_it() {
+fn resource_pool_restricts_what_a_task_takes_and_where_a_dry_run_puts_it() {
     let all = Resources::parse("cpus(jobs):1;mem(jobs):200;cpus:4;mem:200", "*").unwrap();
     for (pool, cpus, fits) in [
         (Pool::Reserved, 1.0, true),

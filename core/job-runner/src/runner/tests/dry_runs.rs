@@ -1,4 +1,4 @@
-//! Tests that a plan matches what the submission then does.
+//! Tests that a dry run matches what the submission then does.
 
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::dry_run::{AgentTasks, DryRun, DryRunAction};
@@ -20,59 +20,66 @@ fn agents(rows: &[AgentTasks]) -> Vec<String> {
 }
 
 #[test]
-fn plan_predicts_the_placement_of_a_creation_and_of_an_update() {
+fn dry_run_predicts_the_placement_of_a_creation_and_of_an_update() {
     for version in [web, stateful] {
         let mut world = World::new(&[4, 4, 4]);
         for (command, action) in [
             ("ok 9000", DryRunAction::Create),
             ("ok 9001", DryRunAction::Update),
         ] {
-            let (planned, before) = (
+            let (predicted, before) = (
                 dry_run(&world, vec![version(command, 4)]),
                 world.places("web"),
             );
             deploy(&mut world, version(command, 4));
-            assert_eq!((planned.action, planned.unplaced), (action, 0));
-            assert_eq!(agents(&planned.starts), world.places("web"));
-            assert_eq!(agents(&planned.stops), before);
+            assert_eq!((predicted.action, predicted.unplaced), (action, 0));
+            assert_eq!(agents(&predicted.starts), world.places("web"));
+            assert_eq!(agents(&predicted.stops), before);
         }
-        let planned = dry_run(&world, vec![version("ok 9001", 4)]);
+        let predicted = dry_run(&world, vec![version("ok 9001", 4)]);
         assert_eq!(
-            (planned.action, planned.starts.len()),
+            (predicted.action, predicted.starts.len()),
             (DryRunAction::Unchanged, 0)
         );
     }
 }
 
 #[test]
-fn plan_lists_changed_fields_and_looks_past_dependencies_and_canaries() {
+fn dry_run_lists_changed_fields_and_looks_past_dependencies_and_canaries() {
     let mut world = World::new(&[8]);
     deploy(&mut world, with_canary("ok 9000"));
     let mut update = with_canary("ok 9000");
     update.env.insert("A".to_owned(), "b".to_owned().into());
     update.after.push("migrate".to_owned());
-    let planned = dry_run(&world, vec![spec("migrate", "ok 1"), update]);
-    let fields: Vec<&str> = planned.changes.iter().map(|it| it.field.as_str()).collect();
+    let predicted = dry_run(&world, vec![spec("migrate", "ok 1"), update]);
+    let fields: Vec<&str> = predicted
+        .changes
+        .iter()
+        .map(|it| it.field.as_str())
+        .collect();
     assert_eq!(fields, ["after", "env.A"]);
-    assert_eq!((agents(&planned.starts).len(), planned.notes.len()), (3, 2));
+    assert_eq!(
+        (agents(&predicted.starts).len(), predicted.notes.len()),
+        (3, 2)
+    );
 }
 
 #[test]
-fn plan_names_the_missing_resources() {
+fn dry_run_names_the_missing_resources() {
     let mut world = World::new(&[2]);
     deploy(&mut world, web("ok 9000", 2));
-    let planned = dry_run(&world, vec![web("ok 9001", 2)]);
+    let predicted = dry_run(&world, vec![web("ok 9001", 2)]);
     assert!(
-        planned.unplaced > 0 && planned.reason.contains("free cpus"),
-        "{planned:?}"
+        predicted.unplaced > 0 && predicted.reason.contains("free cpus"),
+        "{predicted:?}"
     );
     world.agents.insert("a2".to_owned(), super::world::host(8));
     world.limits = [("cpus".into(), Scalar::from_units(3))].into();
     world.run(1);
-    let planned = dry_run(&world, vec![web("ok 9000", 5)]);
+    let predicted = dry_run(&world, vec![web("ok 9000", 5)]);
     assert!(
-        planned.unplaced == 2 && planned.reason.contains("quota"),
-        "{planned:?}"
+        predicted.unplaced == 2 && predicted.reason.contains("quota"),
+        "{predicted:?}"
     );
 }
 

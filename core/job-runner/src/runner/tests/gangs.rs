@@ -356,7 +356,7 @@ fn gang_that_a_failover_has_split_is_stopped_and_launched_again() {
 }
 
 #[test]
-fn plan_places_a_whole_gang_or_nothing() {
+fn dry_run_places_a_whole_gang_or_nothing() {
     let world = World::new(&[2, 2]);
     for (count, expected) in [(4, (2, 0)), (5, (0, 5))] {
         let job = Spec {

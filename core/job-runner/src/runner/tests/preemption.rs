@@ -274,7 +274,7 @@ fn cancelling_the_waiting_job_frees_its_agent() {
 }
 
 #[test]
-fn plan_names_the_victims_and_evicts_none() {
+fn dry_run_names_the_victims_and_evicts_none() {
     let mut world = World::new(&[3]);
     let job = spot(&mut world, "spot", 3, |_| {});
     let specs = vec![Spec {

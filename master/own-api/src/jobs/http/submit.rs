@@ -1,4 +1,4 @@
-//! Submissions and their plans.
+//! Submissions and their dry runs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -109,7 +109,7 @@ impl Request {
         Ok(())
     }
 
-    pub async fn plan(
+    pub async fn dry_run(
         self,
         _: Query<NoQuery>,
         MayCreate(Condition(precondition)): MayCreate,
@@ -124,21 +124,21 @@ impl Request {
         let published = &self.master.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
         let submitted = specs.clone();
-        let planned = tokio::task::spawn_blocking(move || {
+        let predicted = tokio::task::spawn_blocking(move || {
             forecast.dry_run((&registry, &view), specs, &precondition)
         });
-        let planned = planned
+        let predicted = predicted
             .await
             .map_err(|error| Box::new(reply::unfinished(&error)))?;
-        let mut plans = planned.map_err(|it| rejected(&it))?;
+        let mut dry_runs = predicted.map_err(|it| rejected(&it))?;
         let request = (&*self.master, &self.caller, &*self.parts);
-        Box::pin(networks::check(request, &mut plans, &networks)).await;
-        for ((plan, spec), notes) in plans.iter_mut().zip(&submitted).zip(notes) {
-            let agents = plan.starts.iter().map(|agent| agent.agent_id.as_str());
+        Box::pin(networks::check(request, &mut dry_runs, &networks)).await;
+        for ((dry_run, spec), notes) in dry_runs.iter_mut().zip(&submitted).zip(notes) {
+            let agents = dry_run.starts.iter().map(|agent| agent.agent_id.as_str());
             let note = limits::note(&self.master, spec, agents);
-            plan.notes.extend(notes.into_iter().chain(note));
+            dry_run.notes.extend(notes.into_iter().chain(note));
         }
-        Ok(Json::of(&plans))
+        Ok(Json::of(&dry_runs))
     }
 
     pub async fn submit(
