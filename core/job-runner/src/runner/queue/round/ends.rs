@@ -23,7 +23,7 @@ pub(super) enum Basis {
 
 /// A task and its end.
 #[derive(Debug)]
-pub(super) struct Holding<'a> {
+pub(super) struct Occupant<'a> {
     pub job: &'a Job,
     pub resources: Cow<'a, Resources>,
     pub end: Millis,
@@ -44,8 +44,8 @@ pub(super) struct Ends<'a> {
     jobs: &'a Jobs,
     now: Millis,
     /// The running tasks. They are sorted by agent when a run first books room.
-    running: OnceCell<BTreeMap<&'a str, Vec<Holding<'a>>>>,
-    new: BTreeMap<&'a str, Vec<Holding<'a>>>,
+    running: OnceCell<BTreeMap<&'a str, Vec<Occupant<'a>>>>,
+    new: BTreeMap<&'a str, Vec<Occupant<'a>>>,
 }
 
 impl<'a> Ends<'a> {
@@ -58,12 +58,12 @@ impl<'a> Ends<'a> {
         }
     }
 
-    pub fn on(&self, host: Host<'_>) -> impl Iterator<Item = &Holding<'a>> + Clone + use<'_, 'a> {
+    pub fn on(&self, host: Host<'_>) -> impl Iterator<Item = &Occupant<'a>> + Clone + use<'_, 'a> {
         let [running, new] = [self.running(), &self.new].map(|all| all.get(host.id.as_str()));
         running.into_iter().chain(new).flatten()
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Holding<'a>> {
+    pub fn all(&self) -> impl Iterator<Item = &Occupant<'a>> {
         self.running().values().chain(self.new.values()).flatten()
     }
 
@@ -74,17 +74,20 @@ impl<'a> Ends<'a> {
             Some(span) => start + span,
             None => guess(DurationMs::ZERO),
         };
-        self.new.entry(host.id.as_str()).or_default().push(Holding {
-            job: run.job,
-            resources: Cow::Owned(claimed.clone()),
-            end,
-            basis: basis(run.length),
-            is_killed: false,
-            is_new: true,
-        });
+        self.new
+            .entry(host.id.as_str())
+            .or_default()
+            .push(Occupant {
+                job: run.job,
+                resources: Cow::Owned(claimed.clone()),
+                end,
+                basis: basis(run.length),
+                is_killed: false,
+                is_new: true,
+            });
     }
 
-    fn running(&self) -> &BTreeMap<&'a str, Vec<Holding<'a>>> {
+    fn running(&self) -> &BTreeMap<&'a str, Vec<Occupant<'a>>> {
         self.running.get_or_init(|| {
             let jobs = self.jobs;
             let batch = jobs
@@ -93,16 +96,16 @@ impl<'a> Ends<'a> {
                 .map(|(job, _, task)| (job, task));
             let services = jobs.services.ids().iter().map(|id| &jobs.jobs[id]);
             let instances = services.flat_map(|job| job.live().map(move |task| (job, task)));
-            let mut running: BTreeMap<&'a str, Vec<Holding<'a>>> = BTreeMap::new();
+            let mut running: BTreeMap<&'a str, Vec<Occupant<'a>>> = BTreeMap::new();
             for (job, task) in batch.chain(instances) {
-                let holding = self.holding(job, task);
-                running.entry(&task.agent.id).or_default().push(holding);
+                let occupant = self.occupant(job, task);
+                running.entry(&task.agent.id).or_default().push(occupant);
             }
             running
         })
     }
 
-    fn holding(&self, job: &'a Job, task: &'a Live) -> Holding<'a> {
+    fn occupant(&self, job: &'a Job, task: &'a Live) -> Occupant<'a> {
         let (now, estimates) = (self.now, &self.jobs.queue.estimates);
         let length = estimates.length_within(job, job.time_limit_of(task));
         let (mut end, mut basis) = match (length.end_of(task), basis(length)) {
@@ -114,7 +117,7 @@ impl<'a> Ends<'a> {
         if self.jobs.places.is_leaving(job, task) && end > now + grace(&job.spec) {
             (end, basis) = (now + grace(&job.spec), Basis::Certain);
         }
-        Holding {
+        Occupant {
             job,
             resources: Cow::Borrowed(&task.resources),
             end,

@@ -7,7 +7,7 @@ use caprock_model::{DurationMs, Millis, Resource, Resources, Role};
 use super::Round;
 use super::amounts::{Amounts, UNLIMITED};
 use super::backfill::{Entry, NEVER, Party, Pool, Standing, UNKNOWN, charged};
-use super::ends::{Basis, Holding, guess};
+use super::ends::{Basis, Occupant, guess};
 use super::search::Search;
 use crate::cluster::Host;
 use crate::runner::Obstacle;
@@ -80,7 +80,7 @@ impl Profile {
     }
 
     /// Adds the end of a task, at which these amounts become free.
-    fn release(&mut self, task: &Holding<'_>, change: Amounts) {
+    fn release(&mut self, task: &Occupant<'_>, change: Amounts) {
         if task.end < NEVER && !change.is_zero() {
             self.is_certain &= task.basis == Basis::Certain;
             self.is_overdue |= task.basis == Basis::Overdue;
@@ -184,7 +184,7 @@ impl<'a> Round<'a> {
         amounts.covers(Amounts::of(&need.demand)) && need.suits(host)
     }
 
-    fn is_evictable(&self, run: &Party<'_>, task: &Holding<'_>) -> bool {
+    fn is_evictable(&self, run: &Party<'_>, task: &Occupant<'_>) -> bool {
         let (role, form) = (
             self.jobs.roles.role_of(&task.job.spec),
             Form::of(&task.resources),
@@ -420,7 +420,7 @@ impl<'a> Round<'a> {
             (free, kept) = (free - (-beyond).positive(), kept + guarantee);
             excess.insert(role.as_str(), beyond.positive());
         }
-        let mut tasks: Vec<&Holding<'_>> = self.ends.all().collect();
+        let mut tasks: Vec<&Occupant<'_>> = self.ends.all().collect();
         // This makes up for exits that only the supply, or only the runner, has seen.
         for usage in self.jobs.hosts.supply.roles.values() {
             free += Amounts::of(&usage.charged_to_jobs);
@@ -476,7 +476,7 @@ impl<'a> Round<'a> {
         })
     }
 
-    fn top_of(&self, task: &Holding<'a>) -> &'a str {
+    fn top_of(&self, task: &Occupant<'a>) -> &'a str {
         let role = self.jobs.roles.role_of(&task.job.spec);
         role.split('/').next().unwrap_or(role)
     }
