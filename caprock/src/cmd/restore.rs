@@ -1,9 +1,9 @@
-//! `caprock restore`: lists and resolves what a restore or a recovery holds back.
+//! `caprock restore`: lists and resolves what a restore or a recovery has quarantined.
 
 use std::process::ExitCode;
 
 use anyhow::bail;
-use caprock_health::Held;
+use caprock_health::Quarantined;
 use caprock_jobs::view::quarantine::{Item, Kind, Resolution, Status};
 use http::Method;
 use serde::Serialize;
@@ -55,10 +55,10 @@ async fn status(query: &QueryFlags) -> anyhow::Result<()> {
     if query.output == Format::Json {
         return output::print_one(&status);
     }
-    if status.held.is_empty() {
+    if status.quarantined.is_empty() {
         return output::write_out(b"nothing is held\n");
     }
-    let lines = Vec::from_iter(status.held.iter().map(Line));
+    let lines = Vec::from_iter(status.quarantined.iter().map(Line));
     output::print(Format::Table, &lines, "items")?;
     eprintln!("decide with `caprock restore resolve (ITEM... | --all) [--discard | --done]`");
     Ok(())
@@ -69,8 +69,8 @@ fn selects(argument: &str, item: &Item) -> bool {
     item.item == argument || item.item.split('/').next() == Some(argument)
 }
 
-/// Returns the held items that the arguments name.
-fn select(flags: &ResolveFlags, mut held: Vec<Item>) -> anyhow::Result<Vec<Item>> {
+/// Returns the quarantined items that the arguments name.
+fn select(flags: &ResolveFlags, mut items: Vec<Item>) -> anyhow::Result<Vec<Item>> {
     for argument in &flags.items {
         let kind = argument.split('/').next().unwrap_or_default();
         if serde_json::from_value::<Kind>(kind.into()).is_err() {
@@ -86,12 +86,12 @@ fn select(flags: &ResolveFlags, mut held: Vec<Item>) -> anyhow::Result<Vec<Item>
                 visible(argument)
             );
         }
-        if !held.iter().any(|item| selects(argument, item)) {
+        if !items.iter().any(|item| selects(argument, item)) {
             eprintln!("warning: {} is not held", visible(argument));
         }
     }
-    held.retain(|item| flags.all || flags.items.iter().any(|it| selects(it, item)));
-    Ok(held)
+    items.retain(|item| flags.all || flags.items.iter().any(|it| selects(it, item)));
+    Ok(items)
 }
 
 async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
@@ -106,7 +106,7 @@ async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
         };
         visible(&format!("{} ({}): {action}", item.item, item.name)).to_string()
     };
-    let chosen = select(flags, fetch(query).await?.held)?;
+    let chosen = select(flags, fetch(query).await?.quarantined)?;
     if !chosen.is_empty() && !flags.confirmation.yes {
         chosen.iter().for_each(|it| eprintln!("- {}", describe(it)));
         confirm(false, "resolve these items")?;
@@ -124,25 +124,28 @@ async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
         return output::print_one(&status);
     }
     let mut lines = Vec::from_iter(status.resolved.iter().map(describe));
-    lines.push(match status.held.is_empty() {
+    lines.push(match status.quarantined.is_empty() {
         true => "nothing is held\n".to_owned(),
-        false => format!("still held: {}\n", Held::of(&status.held).summary()),
+        false => format!(
+            "still held: {}\n",
+            Quarantined::of(&status.quarantined).summary()
+        ),
     });
     output::write_out(lines.join("\n").as_bytes())
 }
 
-/// Explains after `snapshot restore` what will wait for an operator. `held` is the part that is
+/// Explains after `snapshot restore` what will wait for an operator. `items` is the part that is
 /// known before any agent has reported.
-pub fn describe_quarantine(mut held: Vec<Item>, is_enabled: bool) -> String {
+pub fn describe_quarantine(mut items: Vec<Item>, is_enabled: bool) -> String {
     if !is_enabled {
         return "nothing is held (--no-hold): the unfinished jobs of the snapshot run again, and \
                 the tasks of newer jobs are killed"
             .to_owned();
     }
-    held.retain(|item| item.kind != Kind::Agent);
-    let known = match held.is_empty() {
+    items.retain(|item| item.kind != Kind::Agent);
+    let known = match items.is_empty() {
         true => String::new(),
-        false => format!("held: {}\n", Held::of(&held).summary()),
+        false => format!("held: {}\n", Quarantined::of(&items).summary()),
     };
     format!(
         "{known}until you agree, no job of the snapshot runs again and no newer task is killed\n\

@@ -4,7 +4,7 @@
 //! Reading order: `verdict` (the result), [`evaluate`], then one file for each group of checks.
 
 mod agents;
-mod held;
+mod quarantine;
 mod quorum;
 mod settings;
 #[cfg(test)]
@@ -17,7 +17,7 @@ use caprock_proto::caprock::admin::QuorumStatusResponse;
 
 pub use agents::{AgentState, Agents, Amount, Capacity};
 pub use caprock_quorum::ReplicationState;
-pub use held::Held;
+pub use quarantine::Quarantined;
 pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use upkeep::{Backup, Certificates, Migration, StateSize};
 pub use verdict::{Alarm, Check, Problem, Status, Verdict};
@@ -36,7 +36,7 @@ pub struct Facts {
     pub work: Option<Work>,
     pub backup: Option<Backup>,
     pub migration: Migration,
-    pub held: Held,
+    pub quarantined: Quarantined,
     pub state: Option<StateSize>,
     pub certificates: Option<Certificates>,
 }
@@ -53,7 +53,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         facts.backup.as_ref().map(|it| it.check(now_ms)),
         settings::check([&facts.quorum.own].into_iter().chain(&facts.followers)),
         facts.migration.check(),
-        facts.held.check(),
+        facts.quarantined.check(),
         facts.state.as_ref().map(StateSize::check),
         facts.certificates.as_ref().map(Certificates::check),
     ];

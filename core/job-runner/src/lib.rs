@@ -25,7 +25,7 @@
 //! | dry run | the prediction of a request, which users know as `caprock job plan` |
 //! | backfill plan | the booked starts of waiting runs, which later runs must not delay |
 //! | hold | a user keeps a batch job from starting |
-//! | quarantine | work waits for an operator after a restore; the API and the records say "held" |
+//! | quarantine | work waits for an operator after a restore; APIs and stored formats say "held" |
 //! | stand-in | the definition of a job that a restore has lost, as far as its tasks show it |
 //! | claim | a request to the leader for resources |
 //! | volume binding | ties an instance to the agent of its volumes; its record is `claim/...` |

@@ -1,7 +1,7 @@
 //! What waits for an operator after a restore or a recovery: how the quarantine begins, and its
 //! list.
 //!
-//! The registry holds the actions of the leader ([`caprock_registry::quarantine`]). The runner's
+//! The registry keeps the actions of the leader ([`caprock_registry::quarantine`]). The runner's
 //! part is in its records under `held/`, and `runner/recovery` acts on them. The list is a function
 //! of the registry alone.
 

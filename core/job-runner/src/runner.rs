@@ -270,7 +270,7 @@ impl Jobs {
         self.announce_places();
         self.services.publish_routes(&self.jobs, &mut self.changed);
         if self.hosts.are_known {
-            (self.quarantine).list_held_jobs(&self.jobs, &mut self.changed);
+            (self.quarantine).list_quarantined_tasks(&self.jobs, &mut self.changed);
         }
         self.sizes.end_step();
         let changes = self.changes.take(&self.jobs, &self.changed, &self.mode);

@@ -1,4 +1,4 @@
-//! What a restored cluster holds back, with the real job runner, leader and agents.
+//! What a restored cluster quarantines, with the real job runner, leader and agents.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -54,15 +54,15 @@ fn running(rig: &ClusterRig) -> Vec<String> {
     all
 }
 
-fn held(rig: &ClusterRig) -> Vec<String> {
-    let items = rig.held().into_iter();
+fn quarantined(rig: &ClusterRig) -> Vec<String> {
+    let items = rig.quarantined().into_iter();
     items
         .map(|it| format!("{} {}", it.action, it.name))
         .collect()
 }
 
 fn resolve(rig: &mut ClusterRig, name: &str, discard: bool) {
-    let mut items = rig.held();
+    let mut items = rig.quarantined();
     items.retain(|it| it.name == name);
     assert!(!items.is_empty(), "{name} is not held");
     for _ in 0..2 {
@@ -127,7 +127,7 @@ fn jobs_of_the_snapshot_wait_for_the_operator_and_new_jobs_do_not() {
     let all = |rig: &ClusterRig| ["invoices", "mail", "purge", "new"].map(|it| starts(rig, it));
     assert_eq!(all(&rig), [1, 1, 0, 1]);
     // The agent still has the result of the task that the snapshot knows.
-    assert_eq!(held(&rig), ["run mail", "run purge"]);
+    assert_eq!(quarantined(&rig), ["run mail", "run purge"]);
 
     resolve(&mut rig, "purge", true);
     assert_eq!(all(&rig), [1, 1, 0, 1]);
@@ -135,7 +135,7 @@ fn jobs_of_the_snapshot_wait_for_the_operator_and_new_jobs_do_not() {
     assert_eq!(all(&rig), [1, 2, 0, 1]);
     let states = [invoices, purge].map(|id| state(&rig, id));
     assert_eq!(states, [State::Succeeded, State::Cancelled]);
-    assert_eq!(held(&rig), [""; 0]);
+    assert_eq!(quarantined(&rig), [""; 0]);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn task_that_a_job_of_the_snapshot_started_later_finishes_that_job() {
 }
 
 #[test]
-fn task_of_a_held_job_survives_however_late_its_agent_is() {
+fn task_of_a_quarantined_job_survives_however_late_its_agent_is() {
     let mut rig = cluster();
     submit(
         &mut rig,
@@ -196,7 +196,7 @@ fn tasks_of_newer_jobs_run_until_the_operator_kills_them() {
         rig.fail_over();
         rig.run(100.0);
         assert_eq!(running(&rig), before);
-        assert_eq!(held(&rig), ["kill web", "kill api", "kill report"]);
+        assert_eq!(quarantined(&rig), ["kill web", "kill api", "kill report"]);
 
         resolve(&mut rig, "web", false);
         resolve(&mut rig, "api", true);
@@ -204,12 +204,12 @@ fn tasks_of_newer_jobs_run_until_the_operator_kills_them() {
         rig.fail_over();
         rig.run(100.0);
         assert_eq!(running(&rig), before[..1]);
-        assert_eq!(held(&rig), [""; 0]);
+        assert_eq!(quarantined(&rig), [""; 0]);
     }
 }
 
 #[test]
-fn restore_without_a_hold_repeats_and_kills() {
+fn restore_without_a_quarantine_repeats_and_kills() {
     let mut rig = cluster();
     submit(&mut rig, "first", "10", json!({}));
     submit(&mut rig, "old", "1", json!({"after": "first"}));
@@ -219,7 +219,7 @@ fn restore_without_a_hold_repeats_and_kills() {
     rig.restore(&snapshot, Restart::RestoreWithoutQuarantine);
     rig.run(60.0);
     assert_eq!((starts(&rig, "old"), rig.running().count()), (2, 0));
-    assert_eq!(held(&rig), [""; 0]);
+    assert_eq!(quarantined(&rig), [""; 0]);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn recovery_continues_the_jobs() {
     rig.restore(&rig.snapshot(), Restart::Recovery);
     rig.run(30.0);
     assert_eq!(state(&rig, second), State::Succeeded);
-    assert_eq!(held(&rig), [""; 0]);
+    assert_eq!(quarantined(&rig), [""; 0]);
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn resubmitted_database_waits_for_a_late_agent_and_gets_its_volume() {
         rig.run(60.0);
         assert_eq!(running(&rig), [format!("db.{id}.0.1 on 1")]);
         assert!(rig.processes[0].ends_at <= rig.processes[1].started_at);
-        assert_eq!((volumes(&rig), held(&rig).len()), (1, 0));
+        assert_eq!((volumes(&rig), quarantined(&rig).len()), (1, 0));
     }
 }
 
@@ -304,7 +304,7 @@ fn submission_does_not_kill_a_task_on_other_volumes_than_those_of_its_instance()
     submit(&mut rig, "db", "8000000", database(&[]));
     rig.run(60.0);
     assert!(!rig.processes[moved].is_stopped);
-    assert_eq!(held(&rig), ["kill db"]);
+    assert_eq!(quarantined(&rig), ["kill db"]);
 }
 
 #[test]
@@ -313,9 +313,9 @@ fn operator_ends_the_wait_for_an_agent() {
     rig.late.insert(1);
     rig.restore(&rig.snapshot(), Restart::Restore);
     submit(&mut rig, "db", FOREVER, database(&[]));
-    assert_eq!(held(&rig), ["stop waiting host2"]);
+    assert_eq!(quarantined(&rig), ["stop waiting host2"]);
     assert_eq!(starts(&rig, "db"), 0);
-    let items = rig.held().into_iter().map(|it| it.item).collect();
+    let items = rig.quarantined().into_iter().map(|it| it.item).collect();
     let entry = caprock_registry::entry(rig.now(), Command::DiscardHeld(DiscardHeld { items }));
     let registry = &mut rig.leader.registry;
     registry.apply(registry.applied() + 1, &entry).unwrap();
@@ -349,7 +349,7 @@ fn newer_version_of_a_service_runs_until_it_is_submitted_again() {
     rig.restore(&snapshot, Restart::Restore);
     rig.run(700.0);
     assert_eq!(
-        (running(&rig), held(&rig)),
+        (running(&rig), quarantined(&rig)),
         (before, vec!["kill web".to_owned()])
     );
 
@@ -357,7 +357,7 @@ fn newer_version_of_a_service_runs_until_it_is_submitted_again() {
     submit(&mut rig, "web", "7000000", service());
     rig.run(60.0);
     let alive = Vec::from_iter(rig.running().map(|it| (it.ends_at - it.started_at).0));
-    assert_eq!((alive, held(&rig).len()), (vec![7_000_000_000], 0));
+    assert_eq!((alive, quarantined(&rig).len()), (vec![7_000_000_000], 0));
 }
 
 #[test]
@@ -369,7 +369,7 @@ fn service_of_the_snapshot_is_kept_alive_without_reusing_a_task_id() {
     let before = running(&rig);
     rig.restore(&snapshot, Restart::Restore);
     rig.run(20.0);
-    assert_eq!((running(&rig), held(&rig).len()), (before, 0));
+    assert_eq!((running(&rig), quarantined(&rig).len()), (before, 0));
     rig.run(60.0);
     assert!(
         running(&rig)[0].starts_with("web.1.0.1001 "),
@@ -379,7 +379,7 @@ fn service_of_the_snapshot_is_kept_alive_without_reusing_a_task_id() {
 }
 
 #[test]
-fn missed_run_of_a_schedule_is_held_and_later_runs_start() {
+fn missed_run_of_a_schedule_is_quarantined_and_later_runs_start() {
     let mut rig = cluster();
     submit(&mut rig, "report", "1", json!({"schedule": "*/5 * * * *"}));
     let snapshot = rig.snapshot();
@@ -387,14 +387,14 @@ fn missed_run_of_a_schedule_is_held_and_later_runs_start() {
     rig.restore(&snapshot, Restart::Restore);
     rig.run(60.0);
     assert_eq!(
-        (starts(&rig, "report"), held(&rig)),
+        (starts(&rig, "report"), quarantined(&rig)),
         (1, vec!["run report".to_owned()])
     );
     rig.fail_over();
     rig.run(300.0);
     assert_eq!(starts(&rig, "report"), 2);
     resolve(&mut rig, "report", false);
-    assert_eq!((starts(&rig, "report"), held(&rig).len()), (3, 0));
+    assert_eq!((starts(&rig, "report"), quarantined(&rig).len()), (3, 0));
 }
 
 /// Deploys a release of a store with three replicas. The duration of a task tells its release.
@@ -461,12 +461,12 @@ fn exit_of_a_lost_version_starts_the_restored_one_only_on_request() {
             assert!(result.is_err(), "{action:?}");
         }
         assert_eq!(
-            (starts(&rig, "db"), held(&rig)),
+            (starts(&rig, "db"), quarantined(&rig)),
             (2, vec!["kill db".to_owned()])
         );
         resolve(&mut rig, "db", false);
         assert_eq!(Vec::from_iter(rig.running().map(release_of)), [9]);
-        assert_eq!((volumes(&rig), held(&rig).len()), (1, 0));
+        assert_eq!((volumes(&rig), quarantined(&rig).len()), (1, 0));
     }
 }
 
@@ -503,7 +503,7 @@ fn lost_version_serves_until_its_update_applies_and_is_replaced_one_by_one() {
         }
         rig.fail_over();
         roll(&mut rig);
-        assert_eq!((releases(&rig), held(&rig).len()), (vec![3; 3], 0));
+        assert_eq!((releases(&rig), quarantined(&rig).len()), (vec![3; 3], 0));
     }
 }
 
@@ -526,23 +526,23 @@ fn lost_service_is_replaced_one_by_one() {
         rig.fail_over();
         roll(&mut rig);
         assert_eq!(
-            (releases(&rig), volumes(&rig), held(&rig).len()),
+            (releases(&rig), volumes(&rig), quarantined(&rig).len()),
             (vec![3; 3], 3, 0)
         );
     }
 }
 
 #[test]
-fn failed_update_returns_to_the_hold_and_a_rollback_ends_it() {
+fn failed_update_returns_to_the_quarantine_and_a_rollback_ends_it() {
     let (mut rig, snapshot, id) = updated_store();
     rig.restore(&snapshot, Restart::Restore);
     store(&mut rig, 0, &json!({}));
     roll(&mut rig);
-    assert_eq!((releases(&rig), held(&rig).len()), (vec![2; 2], 1));
+    assert_eq!((releases(&rig), quarantined(&rig).len()), (vec![2; 2], 1));
     rig.request(|jobs, now| jobs.act(now, id, Action::Rollback(Some(1)), "").unwrap());
     rig.fail_over();
     rig.run(100.0);
-    assert_eq!((releases(&rig), held(&rig).len()), (vec![1; 3], 0));
+    assert_eq!((releases(&rig), quarantined(&rig).len()), (vec![1; 3], 0));
 }
 
 #[test]
@@ -566,7 +566,7 @@ fn update_that_has_completed_since_the_snapshot_is_not_undone() {
         rig.run(if has_canary { 20.0 } else { 90.0 });
         (0..2).for_each(|agent| rig.rejoin(agent));
         roll(&mut rig);
-        assert_eq!((releases(&rig), held(&rig).len()), (vec![2; 3], 0));
+        assert_eq!((releases(&rig), quarantined(&rig).len()), (vec![2; 3], 0));
     }
 }
 
@@ -586,7 +586,7 @@ fn restored_version_does_not_start_while_agents_are_still_reporting() {
 }
 
 #[test]
-fn instances_on_every_agent_are_held_and_updated() {
+fn instances_on_every_agent_are_quarantined_and_updated() {
     let fields = json!({"volumes": [], "count": 1, "every_agent": true});
     for is_known in [true, false] {
         let mut rig = cluster();
@@ -603,7 +603,7 @@ fn instances_on_every_agent_are_held_and_updated() {
         roll(&mut rig);
         store(&mut rig, 3, &fields);
         rig.run(60.0);
-        assert_eq!((releases(&rig), held(&rig).len()), (vec![3; 2], 0));
+        assert_eq!((releases(&rig), quarantined(&rig).len()), (vec![3; 2], 0));
     }
 }
 
@@ -616,7 +616,7 @@ fn scaling_since_the_snapshot_is_kept_until_a_user_scales_again() {
     let before = running(&rig);
     rig.restore(&snapshot, Restart::Restore);
     rig.run(100.0);
-    assert_eq!((running(&rig), held(&rig).len()), (before, 0));
+    assert_eq!((running(&rig), quarantined(&rig).len()), (before, 0));
     rig.request(|jobs, now| jobs.act(now, id, Action::Scale(1), "").unwrap());
     rig.fail_over();
     rig.run(100.0);
@@ -666,12 +666,12 @@ fn lost_array_collects_its_tasks_from_all_agents() {
             (state(&rig, id), starts(&rig, "sweep")),
             (State::Succeeded, 2)
         );
-        assert_eq!(held(&rig), [""; 0]);
+        assert_eq!(quarantined(&rig), [""; 0]);
     }
 }
 
 #[test]
-fn job_that_has_succeeded_without_masters_is_not_held() {
+fn job_that_has_succeeded_without_masters_is_not_quarantined() {
     let mut rig = cluster();
     submit(&mut rig, "first", "10", json!({}));
     submit(&mut rig, "second", "1", json!({"after": "first"}));
@@ -685,7 +685,7 @@ fn job_that_has_succeeded_without_masters_is_not_held() {
     rig.fail_over();
     rig.run(30.0);
     assert_eq!(state(&rig, third), State::Succeeded);
-    assert_eq!(held(&rig), ["run second"]);
+    assert_eq!(quarantined(&rig), ["run second"]);
 }
 
 #[test]
@@ -703,11 +703,11 @@ fn job_that_is_declared_done_lets_its_successor_run() {
     rig.request(|jobs, now| jobs.cancel_id(now, ship, false));
     rig.run(30.0);
     rig.restore(&snapshot, Restart::Restore);
-    let mut items = rig.held();
+    let mut items = rig.quarantined();
     items.retain(|it| it.name == "charge");
     rig.request(|jobs, now| jobs.declare_done(now, &items).unwrap());
     rig.run(30.0);
-    assert_eq!(held(&rig), ["run ship"]);
+    assert_eq!(quarantined(&rig), ["run ship"]);
     resolve(&mut rig, "ship", false);
     assert_eq!(
         [charge, ship].map(|id| state(&rig, id)),
@@ -778,10 +778,10 @@ proptest! {
         let ids = agents.flat_map(|it| it.total.iter().filter_map(|it| it.persistence_id()));
         prop_assert_eq!(std::collections::BTreeSet::from_iter(ids).len(), volumes(&rig));
 
-        let items = rig.held();
+        let items = rig.quarantined();
         rig.request(|jobs, now| jobs.resolve_quarantined(now, &items, false).unwrap());
         rig.run(400.0);
         let known = rig.runner.jobs.list(false).iter().map(|it| it.tasks.running).sum::<usize>();
-        prop_assert_eq!((rig.running().count(), held(&rig).len()), (known, 0));
+        prop_assert_eq!((rig.running().count(), quarantined(&rig).len()), (known, 0));
     }
 }

@@ -85,7 +85,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::RevokeUser(user) => registry.revoke_user(user),
         Command::RestoreUser(user) => registry.restore_user(user),
         Command::DiscardHeld(discard) => {
-            registry.discard_held(&discard.items);
+            registry.discard_quarantined(&discard.items);
             Ok(Outcome::Applied)
         }
     };

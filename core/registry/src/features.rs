@@ -104,8 +104,6 @@ features! {
         Downtime,
         /// A drain can have a deadline, and can be cancelled.
         Drains,
-        /// The hold after a restore or a recovery.
-        Hold,
         /// The stored rules of time zones, and the filters of templates.
         JobValues,
         /// Masters report their keys, and store a CA's key on request.
@@ -116,6 +114,8 @@ features! {
         Outcomes,
         /// The policies of teams, and moving a job to another team.
         Owners,
+        /// The quarantine after a restore or a recovery.
+        Quarantine,
         /// Holding a batch job, and changing one that was submitted.
         QueuedChanges,
         /// Cancelling or repeating single tasks of an array.
@@ -144,8 +144,6 @@ features! {
         ExtendedTimeLimits,
         /// The sidecar that has ended an attempt.
         FailedSidecar,
-        /// A task has the routes of its instance, for a job that is held after a restore.
-        HeldJobs,
         /// An instance of a service keeps its resources between two tasks.
         KeptRoom,
         /// A job keeps the host names and ports of the team from which it has moved.
@@ -156,5 +154,7 @@ features! {
         Partitions,
         /// The task of a batch script has placeholders instead of its shell code.
         ScriptPlaceholders,
+        /// A task has the routes of its instance, for a job that is quarantined after a restore.
+        TaskRoutes,
     }
 }

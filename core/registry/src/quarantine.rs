@@ -1,9 +1,9 @@
 //! What a restored or recovered cluster remembers about the entries that it has lost, and the
-//! actions that it holds back until an operator agrees.
+//! actions that it quarantines until an operator agrees.
 //!
-//! A held action is removed from the state that would trigger it, and kept here. The leader thus
+//! Such an action is removed from the state that would trigger it, and kept here. The leader thus
 //! needs no rule for it, and an operator carries it out with the ordinary call. The job runner
-//! keeps its own held work in job records.
+//! keeps its own quarantined work in job records.
 
 mod begin;
 #[cfg(test)]
@@ -21,7 +21,7 @@ pub use begin::Restart;
 
 /// The prefix of the item that stands for an awaited agent.
 pub const AGENT_ITEM: &str = "agent/";
-/// The prefix of the item that stands for a framework whose removal is held.
+/// The prefix of the item that stands for a framework whose removal is quarantined.
 pub const FRAMEWORK_ITEM: &str = "framework/";
 
 /// The state of a cluster that was restored or recovered. It stays for the life of the cluster,
@@ -130,19 +130,19 @@ impl Registry {
         })
     }
 
-    /// Returns the held actions that could be carried out now.
+    /// Returns the quarantined actions that could be carried out now.
     pub fn quarantined_actions(&self) -> impl Iterator<Item = &HeldAction> {
         let actions = self
             .quarantine()
             .into_iter()
             .flat_map(|it| it.actions.values());
-        actions.filter(|held| self.would_have_effect(held))
+        actions.filter(|it| self.would_have_effect(it))
     }
 
     /// Returns whether an action has been neither carried out nor overtaken by another change.
-    fn would_have_effect(&self, held: &HeldAction) -> bool {
+    fn would_have_effect(&self, quarantined: &HeldAction) -> bool {
         let agent = |id: &str| self.agent(&AgentId::from(id));
-        match &held.action {
+        match &quarantined.action {
             Some(Action::Kill(kill)) => {
                 let framework = FrameworkId::from(kill.framework_id.as_str());
                 let task = self.task(&framework, &TaskId::from(kill.task_id.as_str()));
@@ -176,8 +176,8 @@ impl Registry {
             .last()
             .is_some_and(|gap| gap.before == 0);
         let moot = quarantine.actions.values();
-        let moot = moot.filter(|held| !self.would_have_effect(held));
-        let moot: Vec<String> = moot.map(|held| held.item.clone()).collect();
+        let moot = moot.filter(|it| !self.would_have_effect(it));
+        let moot: Vec<String> = moot.map(|it| it.item.clone()).collect();
         if is_open
             && let Some(gap) = self
                 .quarantine_mut()
@@ -185,12 +185,12 @@ impl Registry {
         {
             gap.before = at;
         }
-        self.discard_held(&moot);
+        self.discard_quarantined(&moot);
     }
 
-    /// Drops held actions, stops waiting for agents, and spares frameworks. Unknown items are
-    /// ignored, so that this can be repeated.
-    pub(crate) fn discard_held(&mut self, items: &[String]) {
+    /// Drops quarantined actions, stops waiting for agents, and spares frameworks. Unknown items
+    /// are ignored, so that this can be repeated.
+    pub(crate) fn discard_quarantined(&mut self, items: &[String]) {
         for item in items {
             let Some(quarantine) = self.quarantine_mut() else {
                 return;

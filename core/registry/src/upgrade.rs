@@ -148,7 +148,7 @@ pub fn needed_revision(entry: &Entry) -> u32 {
         Some(Command::DrainAgent(it)) if it.force_after_ms.is_some() => Feature::Drains.revision(),
         Some(Command::ReactivateAgent(it)) if it.cancels_drain => Feature::Drains.revision(),
         Some(Command::RaiseRevision(_)) => Feature::CommittedRevision.revision(),
-        Some(Command::DiscardHeld(_)) => Feature::Hold.revision(),
+        Some(Command::DiscardHeld(_)) => Feature::Quarantine.revision(),
         Some(Command::Launch(it)) if it.borrows => Feature::Lending.revision(),
         Some(Command::Accept(it)) if it.steps.iter().any(borrows) => Feature::Lending.revision(),
         _ => 0,

@@ -196,7 +196,7 @@ impl ClusterRig {
     }
 
     /// Returns what waits for an operator.
-    pub fn held(&self) -> Vec<Item> {
+    pub fn quarantined(&self) -> Vec<Item> {
         quarantine::list(&self.snapshot())
     }
 

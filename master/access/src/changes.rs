@@ -115,8 +115,8 @@ impl Caller {
         }
     }
 
-    /// Authorizes an action that a restore has held back. It was authorized when it was requested.
-    pub fn approve_held<T>(&self, action: T) -> Result<Approved<T>, Denied> {
+    /// Authorizes a quarantined action. It was authorized when it was requested.
+    pub fn approve_quarantined<T>(&self, action: T) -> Result<Approved<T>, Denied> {
         self.require(Action::ManageMembers, None)?;
         Ok(self.approved(action))
     }

@@ -1,7 +1,7 @@
 //! Offline operations on snapshot files and on the data directories of stopped members. The
 //! replicated log stores bytes; this module interprets them as a registry.
 
-mod holding;
+mod quarantining;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -134,7 +134,7 @@ fn rebuild(file: &SnapshotFile) -> anyhow::Result<Arc<Published>> {
 }
 
 /// Creates the data directory of a member from a snapshot file, with its keys and certificate.
-/// Returns the index at which the log continues, and what is held before any agent has reported.
+/// Returns the index at which the log continues, and what is quarantined before any agent reports.
 ///
 /// # Errors
 /// Fails if the snapshot or its key is unusable, or the directory is not empty. Both are checked
@@ -167,7 +167,7 @@ pub(crate) fn create_directory(
     let prepared = ca::prepare(&mut registry, target, keys)?;
     let secret_keys = secrets::restore::select(&registry, keys)?;
     quarantine::begin(&mut registry, restart);
-    let held = quarantine::list(&registry);
+    let quarantined = quarantine::list(&registry);
     file.chunks.clear();
     RegistryMachine::frozen(registry, published).write(&mut |piece| {
         file.chunks.push(piece);
@@ -180,7 +180,7 @@ pub(crate) fn create_directory(
         prepared.write(&target.data_dir)?;
         Ok(secrets::restore::write(&secret_keys, &target.data_dir)?)
     })?;
-    Ok((index, prepared.ca, held))
+    Ok((index, prepared.ca, quarantined))
 }
 
 /// Returns the allocator's view of a snapshot file; see `caprock_leader::cluster_view_of`.
@@ -212,7 +212,7 @@ pub struct Risks {
 /// # Errors
 /// Fails if the directory is in use, does not belong to a member, or is corrupted.
 pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents, Risks)> {
-    let machine = holding::Holding::new(Restart::Recovery);
+    let machine = quarantining::Quarantining::new(Restart::Recovery);
     let (published, last_entry_ms) = (
         Arc::clone(&machine.published),
         Arc::clone(&machine.last_entry_ms),
@@ -233,7 +233,7 @@ pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents, Risks)> {
 /// # Errors
 /// Fails like [`examine`], and then leaves the directory unchanged.
 pub fn recover(data_dir: &Path, epoch: NewEpoch, restart: Restart) -> anyhow::Result<Recovered> {
-    let machine = holding::Holding::new(restart);
+    let machine = quarantining::Quarantining::new(restart);
     Ok(caprock_raft_store::offline::recover(
         data_dir, epoch, machine,
     )?)

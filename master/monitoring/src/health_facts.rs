@@ -112,8 +112,8 @@ impl HealthSources {
             old_masters: rivals.addresses,
             old_master_leads: rivals.leads,
         };
-        let held = caprock_job_runner::quarantine::list(&self.published.registry_to_keep());
-        facts.held = caprock_health::Held::of(&held);
+        let items = caprock_job_runner::quarantine::list(&self.published.registry_to_keep());
+        facts.quarantined = caprock_health::Quarantined::of(&items);
         facts.state = Some(StateSize {
             used: self.published.registry().state_bytes(),
             quota: config.sizes.max_state_size,

@@ -61,7 +61,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
         true => Restart::RestoreWithoutQuarantine,
         false => Restart::Restore,
     };
-    let (index, ca, held) = offline::restore(file, &target, &keys, restart)
+    let (index, ca, quarantined) = offline::restore(file, &target, &keys, restart)
         .with_context(|| format!("cannot restore {}", flags.file.display()))?;
     eprintln!("warning: the snapshot is from {saved_at};\n{REVOCATIONS}");
     let (ca, advice) = describe_ca(ca);
@@ -75,7 +75,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
             "index": index.0,
             "ca": ca,
             "hold": !flags.no_hold,
-            "held": held,
+            "held": quarantined,
         }))?;
         return Ok(());
     }
@@ -91,7 +91,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     if target.members.len() == 1 {
         println!("then add members with `caprock quorum add ID=HOST:PORT`");
     }
-    println!("{}", describe_quarantine(held, !flags.no_hold));
+    println!("{}", describe_quarantine(quarantined, !flags.no_hold));
     Ok(())
 }
 

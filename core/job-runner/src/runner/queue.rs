@@ -336,7 +336,7 @@ impl Jobs {
         let ready = self.queue.ready.range(runs_of(job.id)).map(|it| it.1);
         let ready = ready.filter(move |index| self.roles.role_of(job.target(*index).0) == role);
         let awaits_exits =
-            self.jobs.waits_for_exits(job) || self.why_overlap_is_held(job).is_some();
+            self.jobs.waits_for_exits(job) || self.why_overlap_is_quarantined(job).is_some();
         let ready = ready.filter(move |index| !awaits_exits && !job.waits_for_exit(*index));
         let why = move |index| {
             self.quarantine

@@ -35,7 +35,7 @@ impl Subject {
     }
 }
 
-/// What has been decided about a held action.
+/// What has been decided about a quarantined action.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Decision {

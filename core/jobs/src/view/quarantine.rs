@@ -34,7 +34,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns the action that is held.
+    /// Returns the action that is quarantined.
     pub fn action(self) -> &'static str {
         match self {
             Self::Agent => "stop waiting",
@@ -111,7 +111,8 @@ impl Item {
 #[schemars(rename = "RestoreStatus")]
 pub struct Status {
     /// The items that wait for an operator.
-    pub held: Vec<Item>,
+    #[serde(rename = "held")]
+    pub quarantined: Vec<Item>,
     /// The items that the request has resolved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resolved: Vec<Item>,

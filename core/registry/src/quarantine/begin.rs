@@ -20,13 +20,13 @@ pub enum Restart {
     Restore,
     /// From a snapshot, without asking an operator.
     RestoreWithoutQuarantine,
-    /// From the log of a member. Kills are held, but pending work continues.
+    /// From the log of a member. Kills are quarantined, but pending work continues.
     Recovery,
 }
 
 impl Registry {
     /// Starts the quarantine, and writes the job runner's part of it. Actions that an earlier
-    /// restore has held stay held.
+    /// restore has quarantined remain so.
     pub fn begin_quarantine(&mut self, restart: Restart, job_records: &[JobRecord]) {
         let mut quarantine = self.quarantine.as_deref().cloned().unwrap_or_default();
         quarantine.is_enabled = restart != Restart::RestoreWithoutQuarantine;
@@ -56,8 +56,8 @@ impl Registry {
         self.ledger = self.measure_all();
     }
 
-    /// Stops the failover timeouts, and holds the requested kills. The job runner's kills continue:
-    /// its task IDs are unique, and nothing revokes its decision to stop a task.
+    /// Stops the failover timeouts, and quarantines the requested kills. The job runner's kills
+    /// continue: its task IDs are unique, and nothing revokes its decision to stop a task.
     fn quarantine_frameworks(&mut self, quarantine: &mut Quarantine) {
         let ids = self.frameworks.keys();
         let ids = ids.filter(|id| !self.is_job_runner(id));
@@ -81,7 +81,7 @@ impl Registry {
         }
     }
 
-    /// Holds drains, also finished ones, because the agent may have been reactivated and used
+    /// Quarantines drains, also finished ones, because the agent may have been reactivated and used
     /// since. Removes the pending operations that may have been performed and then undone.
     fn quarantine_agents(&mut self, quarantine: &mut Quarantine, restart: Restart) {
         let ids = self.irregular_agents().map(|agent| agent.id.clone());

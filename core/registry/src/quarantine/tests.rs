@@ -1,4 +1,4 @@
-//! Tests of what a restore or a recovery adopts and holds.
+//! Tests of what a restore or a recovery adopts and quarantines.
 
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
@@ -22,9 +22,9 @@ fn restart(cluster: &mut Cluster, restart: Restart) {
     cluster.registry = restored;
 }
 
-fn held(cluster: &Cluster) -> Vec<&str> {
+fn quarantined(cluster: &Cluster) -> Vec<&str> {
     let actions = cluster.registry.quarantined_actions();
-    actions.map(|held| held.item.as_str()).collect()
+    actions.map(|it| it.item.as_str()).collect()
 }
 
 fn with_disk() -> Cluster {
@@ -78,14 +78,14 @@ fn pending_operations_are_repeated_after_a_recovery_but_not_after_a_restore() {
 }
 
 #[test]
-fn deletion_of_a_volume_is_held_while_the_agent_has_it() {
+fn deletion_of_a_volume_is_quarantined_while_the_agent_has_it() {
     for (actual, expected) in [(with_volume(), &["volume/a1/db"][..]), (with_disk(), &[])] {
         let mut cluster = with_volume();
         cluster.apply(by_operator("a1", destroy(10, "db")));
         restart(&mut cluster, Restart::Restore);
         cluster.apply(report(&actual));
         assert!(cluster.agent("a1").operations.is_empty());
-        assert_eq!(held(&cluster), expected);
+        assert_eq!(quarantined(&cluster), expected);
     }
 }
 
@@ -115,10 +115,13 @@ fn with_pending_kills() -> Cluster {
 }
 
 #[test]
-fn kills_drains_and_maintenance_are_held_until_they_are_repeated_or_discarded() {
+fn kills_drains_and_maintenance_are_quarantined_until_they_are_repeated_or_discarded() {
     let mut cluster = with_pending_kills();
     restart(&mut cluster, Restart::Restore);
-    assert_eq!(held(&cluster), ["drain/a1", "kill/f1/t1", "machine/old"]);
+    assert_eq!(
+        quarantined(&cluster),
+        ["drain/a1", "kill/f1/t1", "machine/old"]
+    );
     assert!(cluster.task("t1").unwrap().kill.is_none());
     assert!(cluster.agent("a1").drain.is_none() && cluster.agent("a1").deactivated);
     assert!(!cluster.registry.maintenance().forbids("old", "old:1"));
@@ -130,7 +133,7 @@ fn kills_drains_and_maintenance_are_held_until_they_are_repeated_or_discarded() 
         agent_id,
         cancels_drain: false,
     }));
-    assert_eq!(held(&cluster), ["machine/old"]);
+    assert_eq!(quarantined(&cluster), ["machine/old"]);
     let items = ["machine/old", "framework/f1"].map(str::to_owned).to_vec();
     cluster.done(Command::DiscardHeld(DiscardHeld { items }));
     assert!(cluster.registry.quarantine().unwrap().actions.is_empty());
@@ -139,10 +142,10 @@ fn kills_drains_and_maintenance_are_held_until_they_are_repeated_or_discarded() 
 }
 
 #[test]
-fn restore_without_a_hold_keeps_what_is_pending() {
+fn restore_without_a_quarantine_keeps_what_is_pending() {
     let mut cluster = with_pending_kills();
     restart(&mut cluster, Restart::RestoreWithoutQuarantine);
-    assert_eq!(held(&cluster), [""; 0]);
+    assert_eq!(quarantined(&cluster), [""; 0]);
     assert!(cluster.task("t1").unwrap().kill.is_some());
     assert!(cluster.agent("a1").drain.is_some());
     assert!(!cluster.registry.keeps_framework(cluster.framework("f1")));

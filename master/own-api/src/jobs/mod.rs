@@ -1,13 +1,13 @@
 //! The routes behind `caprock job`, which reach the job runner through its handle.
 //!
-//! `http` submits, reads and changes jobs. `held`, `drains` and `usage` serve one report each.
+//! `http` submits, reads and changes jobs. `restore`, `drains` and `usage` serve one report each.
 
 mod actions;
 pub(crate) mod drains;
-pub(crate) mod held;
 pub(crate) mod http;
 pub(crate) mod limits;
 mod networks;
+pub(crate) mod restore;
 pub(crate) mod routes;
 pub(crate) mod usage;
 

@@ -10,7 +10,7 @@ use super::{Route, openapi};
 use crate::api::{Confirmation, Retry, leader, local};
 use crate::cluster::{agent_problems, explain, kill_task, migration, monitoring, own_log};
 use crate::console::pages;
-use crate::jobs::{drains, held};
+use crate::jobs::{drains, restore};
 use crate::{audit, events};
 
 const VIEW_ALL: Acl = Filter(&[ViewRoles, ViewFrameworks, ViewTasks]);
@@ -75,8 +75,8 @@ pub(super) fn routes() -> Vec<Route> {
             .named("finishMigration").idempotent().to(migration::finish),
         leader(GET, "/restore", Query, ADMINISTER,
             "Actions that a restore or a recovery holds back")
-            .named("listHeldActions").to(held::list),
+            .named("listHeldActions").to(restore::list),
         leader(POST, "/restore", ReadWrite, ADMINISTER, "Carry out or discard held actions")
-            .named("resolveHeldActions").retry(Retry::Exclusive).to(held::carry_out),
+            .named("resolveHeldActions").retry(Retry::Exclusive).to(restore::carry_out),
     ]
 }

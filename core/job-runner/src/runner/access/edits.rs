@@ -259,13 +259,13 @@ impl Guarded<'_> {
         Ok(jobs.set_rules(rules)?)
     }
 
-    /// Records that held batch jobs have succeeded since the snapshot.
+    /// Records that quarantined batch jobs have succeeded since the snapshot.
     pub fn declare_done(&mut self, now: Millis, items: &[Item]) -> Result<(), Rejection> {
         let mut jobs = self.permit(Request::Administer(AclAction::ManageMembers))?;
         Ok(jobs.declare_done(now, items)?)
     }
 
-    /// Carries out or discards what a restore holds back.
+    /// Carries out or discards what a restore has quarantined.
     pub fn resolve_quarantined(
         &mut self,
         now: Millis,

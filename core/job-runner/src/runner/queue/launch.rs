@@ -245,7 +245,7 @@ impl Jobs {
         } = allotment;
         let mut info = task::info(job, &place, agent, &resources, self.secrets.stamps(&spec));
         task::add_variables(&mut info, variables);
-        if self.mode.supports(Feature::HeldJobs) {
+        if self.mode.supports(Feature::TaskRoutes) {
             task::add_routes(&mut info, &spec);
         }
         if spec.slurm.is_some() {

@@ -1,8 +1,8 @@
-//! Holds back the work that a restore would repeat, and applies the operator's decisions.
-//! `lost_tasks` and `lost_versions` give newer tasks their jobs, `held_jobs` keeps those until
-//! an operator decides, and `volumes` handles the volumes that the restore has lost.
+//! Quarantines the work that a restore would repeat, and applies the operator's decisions.
+//! `lost_tasks` and `lost_versions` give newer tasks their jobs, `lost_definitions` keeps those
+//! until an operator decides, and `volumes` handles the volumes that the restore has lost.
 
-mod held_jobs;
+mod lost_definitions;
 mod lost_tasks;
 mod lost_versions;
 mod volumes;
@@ -40,7 +40,7 @@ pub(crate) struct Quarantine {
     /// The records that need attention in each tick: those of discarded jobs, and of schedules
     /// that have not been compared with the clock.
     due: BTreeSet<(Subject, JobId)>,
-    /// The jobs that may have become held, or have ceased to be, without a change of their records.
+    /// The jobs that may have entered or left the quarantine without a change of their records.
     unlisted: BTreeSet<JobId>,
     /// See [`Quarantine::is_contested`].
     contested: BTreeSet<String>,
@@ -92,7 +92,7 @@ impl Quarantine {
         self.records.contains_key(&(Subject::Job, id))
     }
 
-    /// Returns whether a job is held, and has not been discarded.
+    /// Returns whether a job is quarantined, and has not been discarded.
     pub(crate) fn awaits_operator(&self, id: JobId) -> bool {
         let mut subjects = [Subject::Job, Subject::Tasks].into_iter();
         subjects.any(|subject| self.decision(subject, id) == Some(Decision::Open))
@@ -211,7 +211,7 @@ impl Quarantine {
         self.decide(Subject::Service, id, Decision::Proceed, changed);
     }
 
-    /// Extends the cancellation of a held job to its tasks on agents that report later.
+    /// Extends the cancellation of a quarantined job to its tasks on agents that report later.
     pub(crate) fn note_cancellation(&mut self, id: JobId, changed: &mut Changed) {
         self.decide(Subject::Tasks, id, Decision::Proceed, changed);
     }
@@ -261,7 +261,7 @@ impl Quarantine {
 impl Jobs {
     /// Returns why a batch job that must not overlap with its predecessor may not start, if that
     /// predecessor was unknown when the job was added.
-    pub(crate) fn why_overlap_is_held(&self, job: &Job) -> Option<String> {
+    pub(crate) fn why_overlap_is_quarantined(&self, job: &Job) -> Option<String> {
         let (quarantine, spec) = (&self.quarantine, &job.spec);
         if quarantine.awaited_agent.is_none() && quarantine.lost_batch_jobs.is_empty() {
             return None;
@@ -285,7 +285,7 @@ impl Jobs {
         }
     }
 
-    /// Records that held batch jobs have succeeded since the snapshot. Their running tasks
+    /// Records that quarantined batch jobs have succeeded since the snapshot. Their running tasks
     /// continue, and other items are ignored.
     ///
     /// # Errors
@@ -333,8 +333,8 @@ impl Jobs {
         }
     }
 
-    /// Carries out or discards the held actions of jobs. Other items, and those that are resolved
-    /// already, are ignored.
+    /// Carries out or discards the quarantined actions of jobs. Other items, and those that are
+    /// resolved already, are ignored.
     ///
     /// # Errors
     /// The runner is disabled.
@@ -376,7 +376,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Cancels the discarded jobs that have no task, and holds the runs that schedules have missed.
+    /// Cancels the discarded jobs that have no task, and quarantines the missed runs of schedules.
     pub(crate) fn review_quarantine(&mut self, now: Millis) {
         self.quarantine.waited = now.since(*self.quarantine.reported_at.get_or_insert(now));
         if !self.quarantine.is_enabled {

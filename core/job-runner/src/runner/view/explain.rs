@@ -143,7 +143,7 @@ impl<'a> Explainer<'a> {
         ) {
             return Some(reason);
         }
-        if let Some(reason) = self.jobs.why_overlap_is_held(job) {
+        if let Some(reason) = self.jobs.why_overlap_is_quarantined(job) {
             return Some(reason);
         }
         if let Some((index, _)) = job.uncounted_failure() {

@@ -42,7 +42,7 @@ impl Step {
 
 impl Jobs {
     pub(super) fn replace_instances(&mut self, now: Millis, id: JobId, parallel: usize) {
-        if self.keep_held_instances(id) {
+        if self.keep_quarantined_instances(id) {
             return;
         }
         let job = &self.jobs[&id];

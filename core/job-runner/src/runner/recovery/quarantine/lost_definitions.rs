@@ -25,7 +25,7 @@ impl Quarantine {
         !self.contested.is_empty() && tasks.any(|it| self.is_contested(&it.task))
     }
 
-    fn is_held(&self, job: &Job) -> bool {
+    fn has_quarantined_tasks(&self, job: &Job) -> bool {
         let lacks_definition = job.spec.is_stand_in() && job.pending.is_none();
         job.phase == Phase::Active && (lacks_definition || self.has_contested_task(job))
     }
@@ -44,8 +44,8 @@ impl Quarantine {
         self.set(Subject::Tasks, job.id, Some(record), changed);
     }
 
-    /// Updates the records that list the held jobs, at the end of a step.
-    pub(crate) fn list_held_jobs(&mut self, jobs: &JobTable, changed: &mut Changed) {
+    /// Updates the records that list the jobs with quarantined tasks, at the end of a step.
+    pub(crate) fn list_quarantined_tasks(&mut self, jobs: &JobTable, changed: &mut Changed) {
         if !self.is_enabled {
             return;
         }
@@ -55,12 +55,12 @@ impl Quarantine {
             _ => None,
         }));
         for id in ids {
-            let held = jobs.get(&id).filter(|job| self.is_held(job));
+            let job = jobs.get(&id).filter(|job| self.has_quarantined_tasks(job));
             let decision = self.decision(Subject::Tasks, id).unwrap_or_default();
             if decision == Decision::Proceed {
                 continue;
             }
-            let record = held.map(|job| Quarantined {
+            let record = job.map(|job| Quarantined {
                 decision,
                 tasks: job.runs.iter().flat_map(Run::kept).count(),
                 is_job_known: job.restored_definition().is_some(),
@@ -91,7 +91,7 @@ impl Job {
 
 impl Jobs {
     /// Keeps all instances of a service about which nobody has decided. Returns whether it is one.
-    pub(crate) fn keep_held_instances(&mut self, id: JobId) -> bool {
+    pub(crate) fn keep_quarantined_instances(&mut self, id: JobId) -> bool {
         let job = &self.jobs[&id];
         let is_undecided = job.pending.is_some() || !self.quarantine.is_confirmed(id);
         if !(self.quarantine.has_contested_task(job) || (job.spec.is_stand_in() && is_undecided)) {
@@ -108,9 +108,13 @@ impl Jobs {
         true
     }
 
-    /// Returns a held service to its restored definition, or cancels a job that has none.
+    /// Returns a quarantined service to its restored definition, or cancels a job that has none.
     pub(super) fn give_up_lost_tasks(&mut self, now: Millis, id: JobId) {
-        let Some(job) = self.jobs.get(&id).filter(|it| self.quarantine.is_held(it)) else {
+        let Some(job) = self
+            .jobs
+            .get(&id)
+            .filter(|it| self.quarantine.has_quarantined_tasks(it))
+        else {
             return;
         };
         let (current, restored) = (Arc::clone(&job.spec), job.restored_definition().cloned());

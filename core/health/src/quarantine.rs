@@ -1,4 +1,4 @@
-//! The check of what a restore or a recovery holds back.
+//! The check of what a restore or a recovery has quarantined.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,9 @@ use crate::{Check, Problem};
 
 /// The number of items of each kind that wait for an operator.
 #[derive(Clone, Debug, Default)]
-pub struct Held(BTreeMap<Kind, usize>);
+pub struct Quarantined(BTreeMap<Kind, usize>);
 
-impl Held {
+impl Quarantined {
     pub fn of(items: &[Item]) -> Self {
         let mut counts = BTreeMap::new();
         for item in items {
@@ -21,7 +21,7 @@ impl Held {
         Self(counts)
     }
 
-    /// Names what is held, such as "2 jobs, 1 drain". The text is empty if nothing is.
+    /// Names what is quarantined, such as "2 jobs, 1 drain". The text is empty if nothing is.
     pub fn summary(&self) -> String {
         let each = self.0.iter().map(|(kind, count)| {
             let (one, several) = match kind {

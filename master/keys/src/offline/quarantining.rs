@@ -1,4 +1,4 @@
-//! Begins the hold of a recovery, between the replay of the log and the new snapshot.
+//! Begins the quarantine of a recovery, between the replay of the log and the new snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -14,7 +14,7 @@ use caprock_raft_store::{ApplyError, Committed, FrozenState, StateMachine};
 use caprock_registry::{Outcome, Registry};
 
 /// A machine whose snapshot is the first state of a recovered cluster.
-pub(super) struct Holding {
+pub(super) struct Quarantining {
     machine: RegistryMachine,
     restart: Restart,
     pub published: Arc<Published>,
@@ -22,7 +22,7 @@ pub(super) struct Holding {
     pub last_entry_ms: Arc<AtomicI64>,
 }
 
-impl Holding {
+impl Quarantining {
     pub fn new(restart: Restart) -> Self {
         let (machine, published) = super::machine();
         Self {
@@ -34,7 +34,7 @@ impl Holding {
     }
 }
 
-impl StateMachine for Holding {
+impl StateMachine for Quarantining {
     type Outcome = Outcome;
 
     fn apply(&mut self, batch: &[Committed]) -> Result<Vec<Outcome>, ApplyError> {

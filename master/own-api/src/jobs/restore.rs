@@ -1,6 +1,6 @@
-//! `GET /restore` lists what a restore or a recovery holds back, and `POST /restore` resolves it.
+//! `GET /restore` lists the quarantine of a restore or a recovery, and `POST /restore` resolves it.
 //!
-//! A held action of the leader is carried out with the ordinary operator call, after which it
+//! An action of the leader is carried out with the ordinary operator call, after which it
 //! leaves the list. Each item is thus resolved atomically, and a request can be repeated.
 
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ const EXAMPLE: &str = r#"{"items": ["job/12", "tasks/15"], "discard": false}"#;
 /// The number of items in one record of the audit trail, whose text has a limit.
 const ITEMS_PER_RECORD: usize = 16;
 
-/// Why some items are still held.
+/// Why some items are still quarantined.
 enum Failure {
     /// The request can be repeated as it is.
     Unavailable(String),
@@ -65,8 +65,11 @@ pub(crate) async fn carry_out(
 }
 
 fn status(master: &JobContext, resolved: Vec<Item>) -> Json<Status> {
-    let held = quarantine::list(&master.published.registry_to_keep());
-    Json::of(&Status { held, resolved })
+    let quarantined = quarantine::list(&master.published.registry_to_keep());
+    Json::of(&Status {
+        quarantined,
+        resolved,
+    })
 }
 
 async fn resolve(
@@ -127,16 +130,16 @@ async fn call_leader(
 ) -> Result<(), Failure> {
     let action = {
         let registry = master.published.registry_to_keep();
-        let held = registry
+        let quarantined = registry
             .quarantined_actions()
             .find(|it| it.item == item.item);
-        held.and_then(|held| held.action.clone())
+        quarantined.and_then(|it| it.action.clone())
     };
     let denied = |denied: Denied| Failure::Refused(denied.to_string());
     let change = match (action, item.item.strip_prefix(FRAMEWORK_ITEM)) {
         (Some(Action::Kill(kill)), _) => {
             let record = audit_record(caller.principal(), std::slice::from_ref(item), "released");
-            let kill = caller.approve_held(kill).map_err(denied)?;
+            let kill = caller.approve_quarantined(kill).map_err(denied)?;
             return outcome(master.driver.kill_task(kill, record).await);
         }
         (Some(Action::Drain(drain)), _) if discard => {
@@ -174,7 +177,9 @@ async fn call_leader(
         // An earlier item has made this one unnecessary.
         (None, None) => return Ok(()),
     };
-    let change = caller.approve_held(Box::new(change)).map_err(denied)?;
+    let change = caller
+        .approve_quarantined(Box::new(change))
+        .map_err(denied)?;
     outcome(master.driver.operator(change, None).await)
 }
 
@@ -200,7 +205,7 @@ async fn drop_actions(
     principal: Option<&str>,
     items: Vec<String>,
 ) -> Result<(), Failure> {
-    // A master that can read the hold has the revision of this command.
+    // A master that can read the quarantine has the revision of this command.
     let command = Command::DiscardHeld(DiscardHeld { items });
     let mut entry = caprock_registry::entry(clock::now(), command);
     entry.principal = principal.unwrap_or_default().to_owned();
