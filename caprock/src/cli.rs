@@ -325,7 +325,7 @@ pub struct AuditFlags {
     pub who: Option<String>,
     /// Show only changes of this kind
     #[arg(long, value_enum, ignore_case = true, value_name = "KIND")]
-    pub what: Option<caprock_master::audit::Kind>,
+    pub what: Option<caprock_master_api::responses::audit::Kind>,
     /// Show only changes of this team's jobs, frameworks, secrets and settings
     #[arg(long, value_parser = team_name, value_name = "NAME")]
     pub team: Option<String>,

@@ -25,8 +25,7 @@ mod raft_threads;
 pub mod watchdog;
 
 pub use caprock_master_keys::{offline, pki, rehearsal};
-pub use caprock_master_monitoring::peer_identity;
 pub use caprock_master_own_api::routes::{api_reference, openapi};
 pub use caprock_master_state::config::{FollowerMode, MasterConfig, MemberId};
-pub use caprock_master_state::{audit, config, epochs, events};
+pub use caprock_master_state::{config, epochs, events};
 pub use node::{is_permanent, run};

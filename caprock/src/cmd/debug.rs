@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use caprock_client::{ClientError, Masters, Operator};
-use caprock_master::peer_identity::Mismatch;
+use caprock_health::Mismatch;
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 use flate2::Compression;
 use flate2::write::GzEncoder;

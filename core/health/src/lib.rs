@@ -4,6 +4,7 @@
 //! Reading order: `verdict` (the result), [`evaluate`], then one file for each group of checks.
 
 mod agents;
+mod mismatch;
 mod quarantine;
 mod quorum;
 mod settings;
@@ -17,6 +18,7 @@ use caprock_proto::caprock::admin::QuorumStatusResponse;
 
 pub use agents::{AgentState, Agents, Amount, Capacity};
 pub use caprock_quorum::ReplicationState;
+pub use mismatch::Mismatch;
 pub use quarantine::Quarantined;
 pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use upkeep::{Backup, Certificates, Migration, StateSize};

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use caprock_client::{Admin, ClientError};
-use caprock_master::peer_identity::Mismatch;
+use caprock_health::Mismatch;
 use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
 
 use super::status::vote_change;

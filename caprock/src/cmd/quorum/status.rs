@@ -6,8 +6,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use caprock_client::{AccessProblem, ClientError};
-use caprock_health::ReplicationState;
-use caprock_master::peer_identity::Mismatch;
+use caprock_health::{Mismatch, ReplicationState};
 use caprock_model::sort;
 use caprock_proto::caprock::admin::{Member, MemberRole, QuorumStatusResponse, Replication};
 use serde::Serialize;

@@ -1,7 +1,39 @@
 //! The response of `GET /audit`.
 
+use std::fmt;
+
+use clap::ValueEnum;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// What a record of the audit trail is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    Agent,
+    Certificate,
+    Framework,
+    Job,
+    Maintenance,
+    Member,
+    Migration,
+    Quota,
+    Reservation,
+    Restore,
+    Secret,
+    Session,
+    Task,
+    Team,
+    Token,
+    User,
+    Volume,
+    Weight,
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
 
 /// A record as the endpoint shows it.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

@@ -2,9 +2,9 @@
 //! commands, environments, labels and data may contain secrets.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use caprock_auth::acl::permissions_name;
+use caprock_master_api::responses::audit::Kind;
 use caprock_model::{DurationMs, Resources, format_duration, team};
 use caprock_proto::caprock::registry::accept_step::Step;
 use caprock_proto::caprock::registry::entry::Command;
@@ -15,38 +15,8 @@ use caprock_proto::caprock::registry::{
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::{FrameworkInfo, MachineId, Resource, WeightInfo, value};
-use clap::ValueEnum;
 
 use crate::secret_names::is_environment;
-
-/// What a record of the audit trail is about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Kind {
-    Agent,
-    Certificate,
-    Framework,
-    Job,
-    Maintenance,
-    Member,
-    Migration,
-    Quota,
-    Reservation,
-    Restore,
-    Secret,
-    Session,
-    Task,
-    Team,
-    Token,
-    User,
-    Volume,
-    Weight,
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
-    }
-}
 
 type Change = (Kind, String);
 

@@ -22,7 +22,7 @@ use http::Request;
 
 use crate::idempotency::Claim;
 use crate::machine::RegistryStore;
-pub use describe::Kind;
+pub use caprock_master_api::responses::audit::Kind;
 pub use teams::is_deletion_of_team;
 
 /// The prefix of the audit record kinds that hold only events.
