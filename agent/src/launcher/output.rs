@@ -98,7 +98,7 @@ impl Drop for Output {
 impl Copier {
     fn run(mut self, charge: Option<Charge>) {
         let mut effort = Effort::of_this_thread(charge);
-        let mut buffer = vec![0; CHUNK_BYTES];
+        let mut buffer = Vec::new();
         loop {
             let [stdout, stderr] = &self.streams;
             let pipes = [&stdout.pipe, &stderr.pipe, &self.stop];
@@ -154,8 +154,12 @@ impl Stream {
 
     /// Copies the available output without blocking on the pipe. Output that cannot be written is
     /// dropped, so that a full disk does not stop the container.
-    fn copy_available(&mut self, buffer: &mut [u8]) {
+    fn copy_available(&mut self, buffer: &mut Vec<u8>) {
         let mut available = ioctl_fionread(&self.pipe).unwrap_or(0);
+        // The buffer grows with the output, because most commands print little and each page of it
+        // costs a fault.
+        let wanted = usize::try_from(available).unwrap_or(CHUNK_BYTES);
+        buffer.resize(buffer.len().max(wanted.min(CHUNK_BYTES)), 0);
         while available > 0 {
             let Ok(length @ 1..) = self.pipe.read(buffer) else {
                 return;
