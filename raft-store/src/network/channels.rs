@@ -89,7 +89,7 @@ impl Channels {
         let endpoint = self.endpoint(address, lane)?;
         Ok(match (&self.world, &self.connector) {
             (Some(world), _) => connect_in(world.clone(), address, &endpoint),
-            (None, Some(tls)) => endpoint.connect_with_connector_lazy(tls.clone()),
+            (None, Some(tls)) => tls.clone().lazy_channel(&endpoint),
             (None, None) => endpoint.connect_lazy(),
         })
     }
