@@ -109,7 +109,7 @@ impl View {
                 (None, Kind::Memory(bytes)) => {
                     cover(&layer.path, format!("mode=1777,size={bytes}"))
                 }
-                (None, _) => cover(&layer.path, "mode=755".into()),
+                (None, _) => hide(&layer.path),
             };
             mounted.map_err(layer.failed())?;
         }
@@ -167,6 +167,14 @@ pub fn attach(source: &OwnedFd, path: &Path) -> io::Result<()> {
         File::create_new(path)?;
     }
     Ok(attach()?)
+}
+
+/// Leaves an empty directory at a path. If that is inside a temporary directory, its parents are
+/// missing too. They are created in memory, because each directory on the disk slows a launch.
+fn hide(path: &Path) -> io::Result<()> {
+    let missing = path.ancestors().take_while(|dir| !dir.exists());
+    cover(missing.last().unwrap_or(path), "mode=755".into())?;
+    fs::create_dir_all(path)
 }
 
 /// Mounts an empty file system in memory, and creates its mount point if needed.
