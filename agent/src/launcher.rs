@@ -2,9 +2,9 @@
 //! agent, so the exit status is always recorded. It also adopts the command's orphans, and kills
 //! them when the command exits, unless the agent has started a grace period.
 //!
-//! A launcher is synchronous. It may have to fork, so until the command runs, its only other thread
-//! is an idle one that holds namespaces. Later threads copy output, watch for OOM kills and sample
-//! memory.
+//! A launcher is synchronous. It may have to fork, so until the command runs, it waits for every
+//! thread that it starts. Later threads copy output, hold namespaces, watch for OOM kills and
+//! sample memory.
 //!
 //! Reading order: `fork_server` creates the launchers, and `supervision` is what each one does. The
 //! other modes of `caprock launch` are the agent's helper processes.
@@ -20,6 +20,7 @@ mod group;
 mod holder;
 mod inside;
 mod meter;
+mod namespaces;
 mod output;
 mod pod_init;
 mod shutdown;

@@ -9,7 +9,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use caprock_model::exit::Consumption;
 use caprock_model::job_task::slurm::TMPDIR_PREFIX;
@@ -75,6 +75,9 @@ pub const GPUS: &str = "gpus.json";
 pub const NAMESPACES: &str = "namespaces.json";
 /// The thread that holds the namespaces of a confined plain container.
 pub const HOLDER: &str = "holder.json";
+/// How long a reader waits for that record, and how often it looks.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(2);
+const HOLDER_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The command that the launcher runs, and its context.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -516,6 +519,27 @@ impl RunDir {
         self.read_record(COMMAND)
     }
 
+    /// Returns the thread that holds the namespaces of a confined plain container. The launcher
+    /// starts it shortly after the command, so this blocks for a container that has just started.
+    pub fn holder(&self) -> Option<Identity> {
+        let deadline = Instant::now() + HOLDER_TIMEOUT;
+        loop {
+            let holder = self.read_record(HOLDER);
+            if holder.is_some() || !self.expects_holder() || Instant::now() >= deadline {
+                return holder;
+            }
+            std::thread::sleep(HOLDER_INTERVAL);
+        }
+    }
+
+    /// Returns whether the command of a confined plain container is starting or running.
+    fn expects_holder(&self) -> bool {
+        let is_confined = |info: LaunchInfo| info.view.is_some() && info.inside.is_none();
+        self.path.join(RESERVED_STATUS).exists()
+            && !self.path.join(BUNDLE).exists()
+            && self.read_record(SPEC).is_some_and(is_confined)
+    }
+
     /// Records that all processes have exited.
     pub fn forget_processes(&self) -> io::Result<()> {
         self.remove_files(&[COMMAND, PROCESSES])
@@ -782,6 +806,26 @@ mod tests {
         run.remove().unwrap();
         run.remove().unwrap();
         assert_eq!(run.probe(), Found::Unknown);
+    }
+
+    #[test]
+    fn reader_waits_for_the_holder_only_while_a_confined_command_runs() {
+        let temporary = tempfile::tempdir().unwrap();
+        let run = RunDir::new(temporary.path(), &ContainerId::from("c1"));
+        run.create(&spec()).unwrap();
+        run.reserve_status().unwrap();
+        assert!(!run.expects_holder(), "it is not confined");
+        let view = Some(View::default());
+        run.create(&LaunchInfo { view, ..spec() }).unwrap();
+        assert!(run.expects_holder());
+        let holder = Identity::of(std::process::id()).unwrap();
+        std::thread::scope(|scope| {
+            let reader = scope.spawn(|| run.holder());
+            run.write_record(HOLDER, &holder).unwrap();
+            assert_eq!(reader.join().unwrap(), Some(holder));
+        });
+        run.record_status(0, false, false).unwrap();
+        assert!(!run.expects_holder(), "it has exited");
     }
 
     #[test]

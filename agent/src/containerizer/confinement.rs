@@ -16,7 +16,7 @@ use super::gpus::Grant;
 use super::limits;
 use super::settings::Settings;
 use crate::container::account::Account;
-use crate::container::run_dir::{HOLDER, LaunchInfo, RunDir};
+use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::container::view::{self, Kind, View};
 use crate::volumes;
 
@@ -110,7 +110,7 @@ pub(super) fn show_late(run: &RunDir, info: &LaunchInfo, volume: &Path) -> io::R
     if !info.view.as_ref().is_some_and(|view| view.covers(volume)) {
         return Ok(());
     }
-    let holder = run.read_record(HOLDER);
+    let holder = run.holder();
     let holder = holder.ok_or_else(|| io::Error::other("the container has not started"))?;
     view::show_to(&holder, volume)
 }

@@ -14,7 +14,7 @@ use super::error::Error;
 use super::state::Containerizer;
 use super::{environment, supported};
 use crate::container::engine::EngineContainer;
-use crate::container::run_dir::{ExecSpec, HOLDER, LaunchInfo, RunDir};
+use crate::container::run_dir::{ExecSpec, LaunchInfo, RunDir};
 use crate::launcher::{CHECK, SESSION};
 
 /// A counter that gives each check its own run directory.
@@ -95,7 +95,8 @@ pub enum Place {
     },
 }
 
-/// Derives the launch information of a check or a session from that of its container.
+/// Derives the launch information of a check or a session from that of its container. This
+/// blocks.
 pub(super) fn beside(
     container: &RunDir,
     mut info: LaunchInfo,
@@ -103,7 +104,7 @@ pub(super) fn beside(
 ) -> Result<LaunchInfo, Error> {
     info.inside = ExecSpec::of(container, &info, command)?.map(Box::new);
     if let Some(view) = &mut info.view {
-        view.holder = container.read_record(HOLDER);
+        view.holder = container.holder();
         // A pod that 0.6.0 has started does not name the PID namespace of its team.
         if view.has_own_processes && view.team_file.is_none() {
             view.team_file = Some(container.path().join("sessions.json"));

@@ -100,11 +100,12 @@ impl Containerizer {
         let Some((parent, spec)) = self.find_running(above) else {
             return Err(Error::NotFound(above.join(".")));
         };
-        let run = parent.below(own);
+        let (run, command) = (parent.below(own), command.clone());
+        let derived = tokio::task::spawn_blocking(move || exec::beside(&parent, spec, &command));
+        let mut spec = derived.await??;
         if run.read_spec().is_ok() || self.shared.sessions.lock().contains_key(&id) {
             return Err(Error::AlreadyStarted(own.clone()));
         }
-        let mut spec = exec::beside(&parent, spec, command)?;
         if let Some(inside) = &mut spec.inside {
             inside.request.terminal = terminal;
         }

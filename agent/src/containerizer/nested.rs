@@ -22,12 +22,9 @@ use super::state::{Nested, is_below};
 use super::supported::{has_image, plain};
 use super::templates::Templates;
 use super::{cgroups, confinement, environment, supported};
-use crate::container::run_dir::{
-    ExecSpec, Found, GroupRecord, HOLDER, LaunchInfo, Processes, RunDir,
-};
+use crate::container::run_dir::{ExecSpec, Found, GroupRecord, LaunchInfo, Processes, RunDir};
 use crate::container::sandbox::Sandbox;
 use crate::container::watch::Watch;
-use crate::processes::Identity;
 
 /// The maximum length of the part of a cgroup's name that a client chooses.
 const NAME_CHARS_MAX: usize = 48;
@@ -501,7 +498,7 @@ impl Containerizer {
 fn in_namespaces_of(run: &RunDir) -> Option<u32> {
     match run.bundle().ok()? {
         Some(_) => Some(run.processes()?.command),
-        None => Some(run.read_record::<Identity>(HOLDER)?.pid),
+        None => Some(run.holder()?.pid),
     }
 }
 

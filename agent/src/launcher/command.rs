@@ -12,34 +12,47 @@ use rustix::io::Errno;
 use super::children::wait_for;
 use super::error::Error;
 use super::group::{Group, enter_launchers};
-use super::holder::{self, Namespaces, fork_into};
 use super::inside;
+use super::namespaces::{Namespaces, fork_into};
 use super::team_init::Lease;
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::mounts;
 
-/// Starts the command, in a process group of its own.
-pub(super) fn spawn(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Result<u32, Error> {
-    // All threads of a process share its rlimits.
-    if !info.rlimits.is_empty() {
-        return spawn_forked(info, namespaces);
-    }
-    let spawned = match info.account.is_none() && info.confinement.is_none() {
-        true => spawn_directly(info, namespaces),
-        false => in_thread(|| spawn_directly(info, namespaces)),
-    };
-    match spawned {
-        // Unlike posix_spawn, execvp passes a script without a `#!` line to the shell.
-        Err(Error::Execute { source, .. })
-            if Errno::from_io_error(&source) == Some(Errno::NOEXEC) =>
-        {
-            spawn_forked(info, namespaces)
+/// Starts the command in its cgroup, and in a process group of its own. Returns its PID, and the
+/// namespaces of a confined container.
+pub(super) fn spawn(
+    info: &LaunchInfo,
+    run: &RunDir,
+    group: Option<&Group>,
+    team: Option<&Lease>,
+) -> Result<(u32, Option<Namespaces>), Error> {
+    let enter_group = || group.map_or(Ok(()), Group::enter_plain);
+    // One thread creates the namespaces and starts the command, because a second one would cost as
+    // much as all the mounts.
+    let without_fork = || {
+        let create = |view| Namespaces::create(view, run.path(), team);
+        let namespaces = info.view.as_ref().map(create).transpose()?;
+        // All threads of a process share its rlimits.
+        if !info.rlimits.is_empty() {
+            return Ok((None, namespaces));
         }
-        spawned => spawned,
-    }
+        enter_group()?;
+        Ok((spawn_directly(info, namespaces.as_ref())?, namespaces))
+    };
+    let is_as_agent = info.account.is_none() && info.confinement.is_none() && info.view.is_none();
+    let tried = match is_as_agent {
+        true => without_fork(),
+        false => in_thread(without_fork),
+    };
+    let spawned = tried.and_then(|(child, namespaces)| {
+        let fork = || enter_group().and_then(|()| spawn_forked(info, namespaces.as_ref()));
+        Ok((child.map_or_else(fork, Ok)?, namespaces))
+    });
+    group.map_or(Ok(()), Group::leave_plain)?;
+    spawned
 }
 
-fn in_thread(run: impl FnOnce() -> Result<u32, Error> + Send) -> Result<u32, Error> {
+fn in_thread<T: Send>(run: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, run);
         let thread = thread.map_err(|error| Error::io("start the command", error))?;
@@ -49,13 +62,19 @@ fn in_thread(run: impl FnOnce() -> Result<u32, Error> + Send) -> Result<u32, Err
 }
 
 /// Gives this thread the task's namespaces and credentials, which the command inherits. This avoids
-/// a fork, whose copy of the launcher's page tables costs more than a short command.
-fn spawn_directly(info: &LaunchInfo, namespaces: Option<&Namespaces>) -> Result<u32, Error> {
+/// a fork, whose copy of the launcher's page tables costs more than a short command. Returns `None`
+/// if the command needs a fork.
+fn spawn_directly(
+    info: &LaunchInfo,
+    namespaces: Option<&Namespaces>,
+) -> Result<Option<u32>, Error> {
     namespaces.map_or(Ok(()), Namespaces::prepare_thread)?;
     become_task(info, namespaces)?;
     // The launcher reaps the child together with its orphans.
     match command_of(info).process_group(0).spawn() {
-        Ok(child) => Ok(child.id()),
+        Ok(child) => Ok(Some(child.id())),
+        // Unlike posix_spawn, execvp passes a script without a `#!` line to the shell.
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => Ok(None),
         Err(error) => Err(cannot_execute(info, error)),
     }
 }
@@ -206,7 +225,8 @@ fn execute_beside(info: &LaunchInfo, run: Option<&RunDir>) -> Error {
         (Some(view), Some(run)) => (view, run),
     };
     // A pod has no process, so a session in it gets namespaces of its own.
-    holder::start(view, run, team).map_or_else(|error| error, |(it, _)| run_in(info, &it))
+    let created = in_thread(|| Namespaces::create(view, run.path(), team.as_ref()));
+    created.map_or_else(|error| error, |it| run_in(info, &it))
 }
 
 /// Takes the team's PID namespace for a session whose container has no namespaces to join.

@@ -90,19 +90,22 @@ impl Group {
         started
     }
 
-    /// Like [`Self::start`], for a command that runs without an OCI runtime.
-    pub fn start_plain<T>(&self, start: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
-        // The command stays in the launchers' cgroup in the hierarchies that it does not use.
-        self.container.plain().enter().map_err(failed)?;
-        let started = start();
-        self.launchers.plain().enter().map_err(failed)?;
-        started
+    /// Enters the cgroup of a command that runs without an OCI runtime, so that this thread can
+    /// start it there. It stays in the launchers' cgroup in the hierarchies that it does not use.
+    pub fn enter_plain(&self) -> Result<(), Error> {
+        self.container.plain().enter().map_err(failed)
+    }
+
+    /// Returns to the launchers' cgroup. This is also needed after another thread has entered,
+    /// because the OOM score, and in v2 the cgroup, belong to the whole process.
+    pub fn leave_plain(&self) -> Result<(), Error> {
+        self.launchers.plain().enter().map_err(failed)
     }
 
     /// Moves this process into the cgroup of a running plain command.
     pub fn join_plain(&self) -> Result<(), Error> {
         enter_launchers(self.launchers.path())?;
-        self.container.plain().enter().map_err(failed)?;
+        self.enter_plain()?;
         self.enter_enclosure()
     }
 

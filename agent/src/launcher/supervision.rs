@@ -18,8 +18,8 @@ use super::children::{
 };
 use super::error::Error;
 use super::group::Group;
-use super::holder::Namespaces;
 use super::meter::Meter;
+use super::namespaces::Namespaces;
 use super::output::Output;
 use super::team_init::Lease;
 use super::{bundle, command, holder, inside, shutdown};
@@ -28,9 +28,13 @@ use crate::logs::Rotation;
 use crate::mounts;
 use crate::processes::Identity;
 
-/// The threads that watch a container start after this time, because they cost as much as a short
-/// command. An OOM kill before that is still found, since the cgroup counts it.
+/// The threads that watch a container and hold its namespaces start after this time, because they
+/// cost as much as a short command. An OOM kill before that is still found, since the cgroup counts
+/// it, and a check or a session waits for the holder.
 const SHORT_COMMAND: Duration = Duration::from_millis(50);
+
+/// The interval between attempts to record the holder on a full disk.
+const RECORD_AGAIN: Duration = Duration::from_secs(1);
 
 /// The launcher's link to the agent that has ordered the container.
 #[derive(Debug)]
@@ -72,29 +76,40 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
     let (info, _lock) = opened.inspect_err(|error| agent.report_failure(error))?;
     // This fails only for a process group leader, which needs no new session.
     let _ = rustix::process::setsid();
-    let mut team = Lease::take(&info).inspect_err(|error| agent.report_failure(error))?;
+    let team = Lease::take(&info).inspect_err(|error| agent.report_failure(error))?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
         .map_err(|error| Error::io("become a subreaper", error))?;
     // This is dropped before the lock, so that the logs are complete when the container is seen to
     // exit.
     let mut output = None;
+    let mut namespaces = None;
     let started = prepare(&run, &info).and_then(|bundle| {
         output = redirect_output(&info, bundle.as_ref())?;
         let group = info.group.as_ref().map(Group::open).transpose()?;
-        let (child, running) = match bundle {
-            Some(mut bundle) => {
+        let (child, running) = match (bundle, &info.inside) {
+            (Some(mut bundle), _) => {
                 if let Some(team) = &team {
                     bundle.container.namespaces.pid = Namespace::At(team.path());
                 }
                 let (child, running) = bundle::start(bundle, group.as_ref())?;
                 (child, Some(running))
             }
-            None => {
-                let namespaces = start_holder(&run, &info, team.take())?;
+            // The command joins the cgroup of its container.
+            (None, Some(inside)) => {
+                let paths = info.group.as_ref();
                 (
-                    start(&info, spec_path, group.as_ref(), namespaces.as_ref())?,
+                    inside::start(inside, paths, spec_path, Stdio::null())?,
                     None,
                 )
+            }
+            (None, None) => {
+                let child;
+                (child, namespaces) = command::spawn(&info, &run, group.as_ref(), team.as_ref())?;
+                // Without a cgroup, the holder is how the orphans of a command are found.
+                if let Some(namespaces) = namespaces.take_if(|_| group.is_none()) {
+                    record_holder(&run, &holder::start(namespaces)?)?;
+                }
+                (child, None)
             }
         };
         let charge = group.as_ref().map(|it| it.charge.clone());
@@ -119,6 +134,9 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
             eprintln!("caprock launch: cannot watch for OOM kills: {error}");
         }
         meter.iter_mut().for_each(Meter::sample);
+        if let Some(Err(error)) = namespaces.take().map(|it| hold(&run, it, child)) {
+            eprintln!("caprock launch: no check or session could enter the container: {error}");
+        }
     }
     let status = wait_for(child).map_err(|error| Error::io("wait for the command", error))?;
     if let Some(group) = &group {
@@ -175,37 +193,20 @@ fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<
         .map_err(|error| Error::io("create pipes for the output", error))
 }
 
-/// Creates the namespaces of a confined plain container, and records them for checks and sessions.
-fn start_holder(
-    run: &RunDir,
-    info: &LaunchInfo,
-    team: Option<Lease>,
-) -> Result<Option<Namespaces>, Error> {
-    let Some(view) = &info.view else {
-        return Ok(None);
-    };
-    let (namespaces, holder) = holder::start(view, run, team)?;
-    let recorded = run.write_record(HOLDER, &holder);
-    recorded.map_err(|error| Error::io("record the namespaces", error))?;
-    Ok(Some(namespaces))
+/// Makes the namespaces of a running command available to checks and sessions.
+fn hold(run: &RunDir, namespaces: Namespaces, child: u32) -> Result<(), Error> {
+    let holder = holder::start(namespaces)?;
+    loop {
+        let recorded = record_holder(run, &holder);
+        if recorded.is_ok() || exits_within(child, RECORD_AGAIN) {
+            return recorded;
+        }
+    }
 }
 
-/// Starts a plain command, and returns its PID.
-fn start(
-    info: &LaunchInfo,
-    spec_path: &Path,
-    group: Option<&Group>,
-    namespaces: Option<&Namespaces>,
-) -> Result<u32, Error> {
-    if let Some(inside) = &info.inside {
-        // The command joins the cgroup of its container.
-        return inside::start(inside, info.group.as_ref(), spec_path, Stdio::null());
-    }
-    let start = || command::spawn(info, namespaces);
-    match group {
-        Some(group) => group.start_plain(start),
-        None => start(),
-    }
+fn record_holder(run: &RunDir, holder: &Identity) -> Result<(), Error> {
+    let recorded = run.write_record(HOLDER, holder);
+    recorded.map_err(|error| Error::io("record the namespaces", error))
 }
 
 /// Records the command's process, and reports it to the agent. A command that cannot be recorded is

@@ -42,7 +42,7 @@ const LINGER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Lease {
     _locked: File,
-    pids: File,
+    pub pids: File,
     /// The mount namespace of the init process, which has the team's `/proc`.
     mounts: File,
 }
@@ -89,15 +89,12 @@ impl Lease {
         format!("/proc/{}/fd/{}", std::process::id(), self.pids.as_raw_fd()).into()
     }
 
-    /// Puts the future children of this thread into the namespace, and returns a detached mount of
-    /// its `/proc`. Only a process inside the namespace could create a new one.
-    pub fn enter(&self) -> io::Result<OwnedFd> {
-        let own = File::open("/proc/thread-self/ns/mnt")?;
-        view::unshare(UnshareFlags::FS)?;
+    /// Returns a detached mount of the namespace's `/proc`, because only a process inside could
+    /// create a new one. The thread goes there to copy it, and returns to the namespace `own`.
+    pub fn copy_proc(&self, own: &File) -> io::Result<OwnedFd> {
         view::join(&self.mounts)?;
         let proc = view::detached(Path::new("/proc"))?;
-        view::join(&own)?;
-        view::join(&self.pids).map(|()| proc)
+        view::join(own).map(|()| proc)
     }
 }
 

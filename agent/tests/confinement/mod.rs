@@ -196,6 +196,32 @@ async fn checks_and_sessions_join_the_task_also_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn check_at_the_very_start_joins_the_task_with_and_without_rlimits() {
+    let Some((mut world, _images)) = world().await else {
+        return;
+    };
+    // A task with rlimits is forked, and another one is spawned by a thread.
+    let rlimits = r#"{"type":"MESOS",
+        "rlimit_info":{"rlimits":[{"type":"RLMT_NOFILE","soft":99,"hard":99}]}}"#;
+    for (id, container) in [("spawned", None), ("forked", Some(rlimits))] {
+        let namespaces = "readlink /proc/self/ns/mnt /proc/self/ns/ipc /proc/self/ns/pid";
+        let script = format!("{namespaces} > of-task; echo ready; exec sleep 1000");
+        let mut checked = task(id, container, &script);
+        checked.health_check = Some(HealthCheck {
+            r#type: Some(health_check::Type::Command.into()),
+            command: Some(command(&format!("{namespaces} > seen && mv seen of-check"))),
+            delay_seconds: Some(0.0),
+            // Only the first check runs during the test.
+            interval_seconds: Some(1000.0),
+            ..HealthCheck::default()
+        });
+        serve(&mut world, checked, FULL).await;
+        until("it is checked", || !log(&world, id, "of-check").is_empty());
+        assert_eq!(log(&world, id, "of-check"), log(&world, id, "of-task"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn both_temporary_directories_count_towards_the_disk_limit() {
     let flags = [
         "--isolation=disk/du",
