@@ -28,6 +28,7 @@ mod signals;
 mod supervision;
 mod team_init;
 mod terminal;
+mod turns;
 
 use std::ffi::OsString;
 use std::path::Path;

@@ -16,28 +16,31 @@ use super::inside;
 use super::namespaces::{Namespaces, fork_into};
 use super::team_init::Lease;
 use crate::container::run_dir::{LaunchInfo, RunDir};
+use crate::container::view::View;
 use crate::mounts;
 
 /// Starts the command in its cgroup, and in a process group of its own. Returns its PID, and the
-/// namespaces of a confined container.
+/// namespaces that `confine` has created for a confined container.
 pub(super) fn spawn(
     info: &LaunchInfo,
-    run: &RunDir,
     group: Option<&Group>,
-    team: Option<&Lease>,
+    confine: impl FnOnce(&View) -> Result<Namespaces, Error> + Send,
 ) -> Result<(u32, Option<Namespaces>), Error> {
-    let enter_group = || group.map_or(Ok(()), Group::enter_plain);
     // One thread creates the namespaces and starts the command, because a second one would cost as
     // much as all the mounts.
     let without_fork = || {
-        let create = |view| Namespaces::create(view, run.path(), team);
-        let namespaces = info.view.as_ref().map(create).transpose()?;
+        let confine = || info.view.as_ref().map(confine).transpose();
         // All threads of a process share its rlimits.
         if !info.rlimits.is_empty() {
-            return Ok((None, namespaces));
+            return Ok((None, confine()?));
         }
-        enter_group()?;
-        Ok((spawn_directly(info, namespaces.as_ref())?, namespaces))
+        // With the CPU weight of a small task, the thread would keep the kernel's lock on all
+        // mounts while it waits for a CPU.
+        let namespaces = match group {
+            Some(group) => group.enter_plain_after(confine)?,
+            None => confine()?,
+        };
+        Ok((spawn_directly(info)?, namespaces))
     };
     let is_as_agent = info.account.is_none() && info.confinement.is_none() && info.view.is_none();
     let tried = match is_as_agent {
@@ -45,7 +48,10 @@ pub(super) fn spawn(
         false => in_thread(without_fork),
     };
     let spawned = tried.and_then(|(child, namespaces)| {
-        let fork = || enter_group().and_then(|()| spawn_forked(info, namespaces.as_ref()));
+        let fork = || {
+            group.map_or(Ok(()), Group::enter_plain)?;
+            spawn_forked(info, namespaces.as_ref())
+        };
         Ok((child.map_or_else(fork, Ok)?, namespaces))
     });
     group.map_or(Ok(()), Group::leave_plain)?;
@@ -61,15 +67,11 @@ fn in_thread<T: Send>(run: impl FnOnce() -> Result<T, Error> + Send) -> Result<T
     })
 }
 
-/// Gives this thread the task's namespaces and credentials, which the command inherits. This avoids
-/// a fork, whose copy of the launcher's page tables costs more than a short command. Returns `None`
-/// if the command needs a fork.
-fn spawn_directly(
-    info: &LaunchInfo,
-    namespaces: Option<&Namespaces>,
-) -> Result<Option<u32>, Error> {
-    namespaces.map_or(Ok(()), Namespaces::prepare_thread)?;
-    become_task(info, namespaces)?;
+/// Gives this thread the task's credentials, which the command inherits with its namespaces. This
+/// avoids a fork, whose copy of the launcher's page tables costs more than a short command. Returns
+/// `None` if the command needs a fork.
+fn spawn_directly(info: &LaunchInfo) -> Result<Option<u32>, Error> {
+    become_task(info, None)?;
     // The launcher reaps the child together with its orphans.
     match command_of(info).process_group(0).spawn() {
         Ok(child) => Ok(Some(child.id())),

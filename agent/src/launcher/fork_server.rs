@@ -18,6 +18,7 @@ use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use super::children::has_children;
 use super::error::Error;
 use super::supervision::{self, Agent};
+use super::turns::Turns;
 use super::{group, shutdown};
 use crate::container::order::Order;
 
@@ -38,6 +39,7 @@ const IDLE_TIMEOUT: Timespec = Timespec {
 pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
     shutdown::survive().map_err(|error| Error::io("install signal handlers", error))?;
     crate::processes::load_boot_id();
+    let turns = Turns::new().map_err(|error| Error::io("create a socket", error))?;
     let server = rustix::process::getpid();
     while let Some(order) = next_order().map_err(|error| Error::io("receive a container", error))? {
         let agent = Agent::new(&order.reply, server);
@@ -48,7 +50,7 @@ pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
             .and_then(|()| fork::fork().map_err(|error| Error::io("start the launcher", error)));
         match forked {
             Ok(Fork::Parent(_)) => {}
-            Ok(Fork::Child) => launch(&order, &agent),
+            Ok(Fork::Child) => launch(&order, &agent, &turns),
             Err(error) => agent.report_failure(&error),
         }
     }
@@ -74,12 +76,12 @@ fn next_order() -> io::Result<Option<Order>> {
 
 /// Runs the container and exits. The exit closes the reply socket, which is how the agent learns of
 /// it.
-fn launch(order: &Order, agent: &Agent<'_>) -> ! {
+fn launch(order: &Order, agent: &Agent<'_>, turns: &Turns) -> ! {
     shutdown::forget_signal();
     let outcome = set_streams(order)
         .map_err(|error| Error::io("redirect the output", error))
         .inspect_err(|error| agent.report_failure(error))
-        .and_then(|()| supervision::run(&order.spec_path, agent));
+        .and_then(|()| supervision::run(&order.spec_path, agent, turns));
     if let Err(error) = &outcome {
         eprintln!("caprock launch: {error}");
     }

@@ -96,6 +96,18 @@ impl Group {
         self.container.plain().enter().map_err(failed)
     }
 
+    /// Like [`Self::enter_plain`], but does `first` outside the cgroup. That may change which files
+    /// this thread sees.
+    pub fn enter_plain_after<T>(
+        &self,
+        first: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let entrance = self.container.plain().entrance().map_err(failed)?;
+        let outcome = first()?;
+        entrance.enter().map_err(failed)?;
+        Ok(outcome)
+    }
+
     /// Returns to the launchers' cgroup. This is also needed after another thread has entered,
     /// because the OOM score, and in v2 the cgroup, belong to the whole process.
     pub fn leave_plain(&self) -> Result<(), Error> {

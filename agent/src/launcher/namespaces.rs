@@ -24,8 +24,7 @@ pub(super) struct Namespaces {
 
 impl Namespaces {
     /// Creates the namespaces, with their temporary directories in `scratch`. The calling thread
-    /// sees the machine's files again afterwards, but has lost its working directory and its IPC
-    /// namespace, so it should be a short-lived one.
+    /// stays in them and can start no other thread, so it should be a short-lived one.
     pub fn create(view: &View, scratch: &Path, team: Option<&Lease>) -> Result<Self, Error> {
         Self::set_up(view, scratch, team).map_err(|error| Error::io("confine the task", error))
     }
@@ -35,9 +34,8 @@ impl Namespaces {
         let of_thread = File::open("/proc/thread-self/ns")?;
         let flags = OFlags::RDONLY | OFlags::CLOEXEC;
         let current = |kind: &str| openat(&of_thread, kind, flags, Mode::empty()).map(File::from);
-        let machine = current("mnt")?;
         view::unshare(UnshareFlags::FS)?;
-        let proc = team.map(|it| it.copy_proc(&machine)).transpose()?;
+        let proc = team.map(|it| it.copy_proc(&current("mnt")?)).transpose()?;
         caprock_runtime::unshare_mounts()?;
         view.mount(scratch)?;
         if view.has_own_ipc {
@@ -51,11 +49,10 @@ impl Namespaces {
             view::attach(&proc, Path::new("/proc"))?;
         }
         let pid = match team {
-            Some(team) => team.pids.try_clone()?,
+            Some(team) => join(&team.pids).and_then(|()| team.pids.try_clone())?,
             None => current("pid")?,
         };
         let others = [current("ipc")?, current("mnt")?];
-        join(&machine)?;
         Ok(Self { pid, others })
     }
 

@@ -22,8 +22,10 @@ use super::meter::Meter;
 use super::namespaces::Namespaces;
 use super::output::Output;
 use super::team_init::Lease;
+use super::turns::Turns;
 use super::{bundle, command, holder, inside, shutdown};
 use crate::container::run_dir::{HOLDER, LaunchInfo, RunDir};
+use crate::container::view::View;
 use crate::logs::Rotation;
 use crate::mounts;
 use crate::processes::Identity;
@@ -67,7 +69,7 @@ impl<'a> Agent<'a> {
 }
 
 /// Runs the container, and answers the agent when the command has started or has failed to.
-pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
+pub(super) fn run(spec_path: &Path, agent: &Agent<'_>, turns: &Turns) -> Result<(), Error> {
     let run = RunDir::of_spec(spec_path);
     // The lock shows that the container is running. The kernel releases it on any exit.
     let opened = run
@@ -104,7 +106,10 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>) -> Result<(), Error> {
             }
             (None, None) => {
                 let child;
-                (child, namespaces) = command::spawn(&info, &run, group.as_ref(), team.as_ref())?;
+                let confine = |view: &View| {
+                    turns.take(|| Namespaces::create(view, run.path(), team.as_ref()))
+                };
+                (child, namespaces) = command::spawn(&info, group.as_ref(), confine)?;
                 // Without a cgroup, the holder is how the orphans of a command are found.
                 if let Some(namespaces) = namespaces.take_if(|_| group.is_none()) {
                     record_holder(&run, &holder::start(namespaces)?)?;

@@ -69,7 +69,8 @@ async fn container_leaves_nothing_to_the_next_one() {
     // The fourth descriptor is the directory that `ls` reads.
     assert!(output("t3").ends_with("\n0\n1\n2\n3\n"), "{}", output("t3"));
     let entries = |name: &str| fs::read_dir(format!("/proc/{server}/{name}")).unwrap();
-    assert_eq!((entries("task").count(), entries("fd").count()), (1, 3));
+    // It has its standard streams, and the two sockets for the turns of its launchers.
+    assert_eq!((entries("task").count(), entries("fd").count()), (1, 5));
     until("the launcher is reaped", || {
         !Path::new("/proc").join(&last).exists()
     });

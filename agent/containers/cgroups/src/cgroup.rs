@@ -8,6 +8,7 @@ use rustix::io::Errno;
 
 use crate::controller::Controller;
 use crate::detect::{Hierarchy, Version};
+use crate::entrance::Entrance;
 use crate::files::{self, errno, is_gone, named};
 use crate::hierarchies::Hierarchies;
 
@@ -99,9 +100,7 @@ impl Cgroup {
 
     /// Moves the calling thread into a cgroup from [`Self::create_enclosure`].
     pub fn enter_enclosure(&self) -> io::Result<()> {
-        let dirs = self.existing_dirs()?;
-        dirs.iter()
-            .try_for_each(|(hierarchy, dir)| enter(hierarchy, dir))
+        Entrance::open(&self.existing_dirs()?)?.enter()
     }
 
     /// Fails if the cgroup exists in no hierarchy.
@@ -125,10 +124,15 @@ impl Cgroup {
     /// Moves the calling thread, and so a single-threaded process, into this cgroup. Its future
     /// children inherit it.
     pub fn enter(&self) -> io::Result<()> {
-        for (hierarchy, dir) in self.process_dirs()? {
-            enter(hierarchy, &dir)?;
-        }
-        self.set_oom_score(std::process::id())
+        self.entrance()?.enter()
+    }
+
+    /// Does the first half of [`Self::enter`], for a thread that will no longer see the machine's
+    /// files when it enters. This process gets the cgroup's OOM score at once.
+    pub fn entrance(&self) -> io::Result<Entrance> {
+        let entrance = Entrance::open(&self.process_dirs()?)?;
+        self.set_oom_score(std::process::id())?;
+        Ok(entrance)
     }
 
     pub(crate) fn hierarchies(&self) -> &Hierarchies {
@@ -183,17 +187,6 @@ impl Cgroup {
         }
         Ok(&self.path)
     }
-}
-
-fn enter(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
-    let file = match hierarchy.version {
-        // Moving a process takes a global lock and about 10 ms. A thread that moves itself avoids
-        // that.
-        Version::V1 => "tasks",
-        // In v2, a thread cannot leave the cgroup of its process.
-        Version::V2 => "cgroup.procs",
-    };
-    files::write(&dir.join(file), 0)
 }
 
 /// Adds advice to an error from creating a cgroup.
