@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -124,12 +125,11 @@ def main() -> None:
             flags.rounds,
         )
     if "confinement" in tables:
-
-        def team_job(binary: str, is_confined: bool = True) -> dict[Row, float]:
-            return secured.job_rate(SecuredCaprock(binary), flags.scale, is_confined=is_confined)
-
-        unconfined = partial(team_job, flags.caprock, is_confined=False)
-        alternate({**of_each(team_job), "Unconfined": unconfined}, flags.rounds)
+        with ExitStack() as clusters:
+            start = partial(secured.team_jobs, scale=flags.scale)
+            jobs = {name: clusters.enter_context(start(it)) for name, it in binaries.items()}
+            jobs["Unconfined"] = clusters.enter_context(start(flags.caprock, is_confined=False))
+            alternate(jobs, flags.rounds)
     if "preemption" in tables:
         results |= alternate(
             {

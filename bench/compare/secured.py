@@ -1,13 +1,15 @@
 """Caprock as it runs in production: with `--tls require`, ACLs and a team."""
 
 import base64
+import itertools
 import json
 import os
 import secrets
 import shutil
 import ssl
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 import launches
 import load
@@ -90,15 +92,23 @@ class SecuredCaprock(LimitedCaprock):
         return True
 
 
-def job_rate(cluster: SecuredCaprock, scale: float, *, is_confined: bool) -> dict[Row, float]:
-    with running(cluster, 1):
+@contextmanager
+def team_jobs(
+    binary: str, scale: float, *, is_confined: bool = True
+) -> Iterator[Callable[[], dict[Row, float]]]:
+    """Starts a cluster, and yields a function that times one job on it.
+
+    The cluster serves all rounds, because deleting its files would slow down the next job.
+    """
+    with running(SecuredCaprock(binary), 1) as cluster:
         if not is_confined:
             settings = json.dumps({"users": [USER], "relaxed": PROTECTIONS})
             request(cluster.leader(), f"/teams/{TEAM}", settings, "PUT", login=cluster.login)
         cluster.run_job("warm", 20)
         tasks = max(10, round(1000 * scale))
         row = Row(f"a job of {tasks} `true` commands", "tasks/s", True)
-        return {row: quorum.job_rate(cluster, "measured", tasks)}
+        numbers = itertools.count()
+        yield lambda: {row: quorum.job_rate(cluster, f"measured-{next(numbers)}", tasks)}
 
 
 def measure(create: Callable[[], LimitedCaprock], scale: float) -> dict[Row, float]:
