@@ -1,7 +1,7 @@
 //! The namespaces of a confined plain container. Open files keep them alive, and any thread or
 //! child of a launcher can enter them through those.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
@@ -31,7 +31,7 @@ impl Namespaces {
 
     fn set_up(view: &View, scratch: &Path, team: Option<&Lease>) -> io::Result<Self> {
         // The team's `/proc` does not show this thread.
-        let of_thread = File::open("/proc/thread-self/ns")?;
+        let of_thread = open_own_namespaces()?;
         let flags = OFlags::RDONLY | OFlags::CLOEXEC;
         let current = |kind: &str| openat(&of_thread, kind, flags, Mode::empty()).map(File::from);
         view::unshare(UnshareFlags::FS)?;
@@ -76,6 +76,15 @@ impl Namespaces {
     pub fn enter(&self) -> Result<(), Error> {
         self.others.iter().try_for_each(join).map_err(cannot_enter)
     }
+}
+
+/// Opens `/proc/TID/ns`. Opening it through `/proc/thread-self` would leave entries below the
+/// launcher's directory. The thread removes its entries when it exits, with the low CPU weight of
+/// its task, and until it has finished, the kernel would spin in the fork server's `wait`.
+fn open_own_namespaces() -> io::Result<File> {
+    let thread = fs::read_link("/proc/thread-self")?;
+    let id = thread.file_name().ok_or(io::ErrorKind::InvalidData)?;
+    File::open(Path::new("/proc").join(id).join("ns"))
 }
 
 fn cannot_enter(error: io::Error) -> Error {
