@@ -87,7 +87,11 @@ impl RegistryMachine {
         Ok(())
     }
 
-    fn apply_one(&mut self, committed: &Committed, entry: Entry) -> Result<Outcome, ApplyError> {
+    fn apply_one(
+        &mut self,
+        committed: &Committed,
+        entry: Box<Entry>,
+    ) -> Result<Outcome, ApplyError> {
         let watched = self.published.change_watchers() > 0;
         let before = watched.then(|| self.registry.clone());
         let outcome = self
@@ -102,7 +106,7 @@ impl RegistryMachine {
             let after = self.registry.clone();
             self.published.publish_change(Change {
                 index: committed.index.0,
-                entry,
+                entry: *entry,
                 before,
                 after,
             });
@@ -111,8 +115,11 @@ impl RegistryMachine {
     }
 }
 
-fn decode(committed: &Committed) -> Result<Entry, ApplyError> {
-    Entry::from_protobuf(&committed.command).map_err(|error| {
+/// Decodes into a box, because an entry is as large as its largest command and each move copies it.
+fn decode(committed: &Committed) -> Result<Box<Entry>, ApplyError> {
+    let mut entry = Box::<Entry>::default();
+    let merged = entry.merge_protobuf((&committed.command).into());
+    merged.map(|()| entry).map_err(|error| {
         ApplyError(format!(
             "cannot decode log entry {}: {error}",
             committed.index
