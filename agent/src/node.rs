@@ -42,6 +42,8 @@ use crate::secrets::Resolver;
 use crate::signals::{Signal, Signals};
 use crate::{address, disk_reserve, libmesos, machine, master_link, mesos_work_dir};
 
+const CANNOT_PARTICIPATE: &str = "this agent cannot participate in the cluster";
+
 /// Runs an agent until it is told to stop or has retired.
 // Boxing compiles the future in this crate, which is optimised for speed. The binary's crate is
 // optimised for size.
@@ -81,13 +83,15 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let (inbox, messages) = Inbox::new();
     let tls = config.tls.start()?;
     let known_masters = MasterList::new(config.masters.clone());
+    let certificate = settings::certificate(&config, &store, &advertised, known_masters.clone())?;
+    certificate.use_stored(&tls).context(CANNOT_PARTICIPATE)?;
     let secrets = Resolver::new(known_masters.clone(), tls.link(Role::Master));
     let settings = settings::containerizer(&config, &advertised, tools, secrets, &authenticator);
     let containerizer = Containerizer::new(settings, inbox.clone())
         .with_context(|| format!("cannot use {}", config.work_dir.display()))?;
     let mut tasks = JoinSet::new();
     let connector = tls.link(Role::Master);
-    let link = Arc::new(AccessLink::new(known_masters.clone(), connector));
+    let link = Arc::new(AccessLink::new(known_masters, connector));
     let (audit, delivery) = Audit::new(Arc::clone(&link), inbox.clone());
     tasks.spawn(supervise::essential("audit records", delivery));
     let guard = Arc::new(Guard {
@@ -110,7 +114,6 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     start_server(listener, &http, &mut tasks);
 
     let (restored, survivors) = restore(&store, &containerizer).await?;
-    let certificate = settings::certificate(&config, &restored, &advertised, known_masters)?;
     let (masters, followed) = mpsc::unbounded_channel();
     let followed = certificate.masters.watch(followed);
     let driver = Driver {
@@ -253,7 +256,7 @@ async fn wait_for_exit(
         Ok(error) = refusal => {
             inbox.stop().await;
             drop(ended.await?);
-            return Err(error).context("this agent cannot participate in the cluster");
+            return Err(error).context(CANNOT_PARTICIPATE);
         }
     };
     match ended {

@@ -17,6 +17,8 @@ use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::secure_cluster::SecureCluster;
+
 /// Each kind of message, with a role that may send it and one that may not.
 const KINDS: [(&str, Role, Role); 9] = [
     ("/caprock.raft.Raft/Append", Role::Master, Role::Gateway),
@@ -209,6 +211,25 @@ async fn each_message_type_requires_a_valid_certificate_with_its_role() -> Resul
             "{path} of a {right}"
         );
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn restarted_agent_presents_its_certificate_on_the_first_connection() -> Result<()> {
+    let mut cluster = SecureCluster::start("127.0.0.1", &["a1"], &[]).await?;
+    let agent = &mut cluster.agents[0];
+    agent.kill();
+    agent.start_again()?;
+    // The port is open before the agent recovers, so this connection waits for the server.
+    let address = agent.address();
+    let script = format!("curl -sS --cacert master-1/tls/authorities.pem https://{address}/health");
+    let first = eventually("an open port", async || {
+        let ended = cluster.run(&script).await?;
+        ensure!(!ended.stderr.starts_with("curl: (7)"), ended.stderr);
+        Ok(ended)
+    })
+    .await;
+    ensure!(first.success, first.stderr);
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Derives the settings of the agent's parts from its flags.
 
 use caprock_agent_core::config::Config as CoreConfig;
-use caprock_agent_core::recovery::{self, Recovered};
+use caprock_agent_core::recovery;
 use caprock_model::{Resources, attribute};
 use caprock_pki::keeper::Start;
 use caprock_pki::{Applicant, CertificateDir, MasterList};
@@ -120,14 +120,14 @@ pub fn containerizer(
 /// Sets up the certificate with which the agent authenticates.
 pub fn certificate(
     config: &AgentConfig,
-    restored: &Recovered,
+    store: &CheckpointStore,
     advertised: &str,
     masters: MasterList,
 ) -> anyhow::Result<Start> {
     let hostname = config.hostname.clone().unwrap_or_else(machine::hostname);
     let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
     // An agent whose identity record is damaged starts as a new agent.
-    let id = recovery::agent_id_in(&restored.records).ok().flatten();
+    let id = recovery::agent_id_in(&store.records()?).ok().flatten();
     Ok(Start {
         directory: CertificateDir::new(config.work_dir.join("tls")),
         token: config.join.token()?,

@@ -85,13 +85,40 @@ pub struct Start {
 }
 
 impl Start {
+    /// Uses the stored certificate until [`Keeper::start`] runs, for a process that serves before
+    /// that. Its peers would otherwise take it for a member of another cluster. A process with a
+    /// new token or without an ID is about to get another certificate, and does not use this one.
+    ///
+    /// # Errors
+    /// Fails if the stored certificate cannot be read or used.
+    pub fn use_stored(&self, tls: &Tls) -> Result<(), IdentityError> {
+        let has_new_token = matches!(&self.token, Some(AnyToken::Join(it)) if self.is_unused(it));
+        if !self.applies_to(tls) || has_new_token || self.applicant.id.is_none() {
+            return Ok(());
+        }
+        let stored = self.stored()?.filter(|own| SystemTime::now() < own.ends);
+        stored.map_or(Ok(()), |own| tls.replace(own.material()).map_err(unusable))
+    }
+
+    fn applies_to(&self, tls: &Tls) -> bool {
+        tls.mode() != Mode::Off && !self.is_certified
+    }
+
+    fn is_unused(&self, token: &JoinToken) -> bool {
+        self.directory.joined_with() != Some(token.id())
+    }
+
+    fn stored(&self) -> Result<Option<LocalCertificate>, IdentityError> {
+        // A gateway needs no directory, and may be started in one that it cannot enter.
+        match self.directory.path().exists() {
+            true => self.directory.load(),
+            false => Ok(None),
+        }
+    }
+
     /// Returns the stored certificate or a new one, or the reason why there is none.
     async fn certificate(&self, tls: &Tls) -> Result<LocalCertificate, IdentityError> {
-        // A gateway needs no directory, and may be started in one that it cannot enter.
-        let stored = match self.directory.path().exists() {
-            true => self.directory.load()?,
-            false => None,
-        };
+        let stored = self.stored()?;
         let mut refusal = None;
         let mut token = match &self.token {
             Some(AnyToken::Join(token)) => Some(token),
@@ -99,7 +126,7 @@ impl Start {
         };
         // A token that has not been used yet means that the process should join again, for example
         // after a revocation.
-        if let Some(unused) = token.take_if(|it| self.directory.joined_with() != Some(it.id())) {
+        if let Some(unused) = token.take_if(|it| self.is_unused(it)) {
             match self.join(unused, stored.as_ref()).await {
                 Err(IdentityError::Refused(reason)) => refusal = Some(reason),
                 joined => return joined,
@@ -260,7 +287,7 @@ impl Keeper {
     /// # Errors
     /// Fails if there is no usable certificate and either the token is rejected or TLS is required.
     pub async fn start(start: Start, tls: Tls) -> Result<Option<Self>, IdentityError> {
-        if tls.mode() == Mode::Off || start.is_certified {
+        if !start.applies_to(&tls) {
             return Ok(None);
         }
         let had_certificate = start.directory.identity().exists();
