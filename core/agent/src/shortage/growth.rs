@@ -2,9 +2,10 @@
 //!
 //! Size says nothing about the cause: the largest task may have been idle for a month. So a
 //! measurement is compared with a baseline, which is the last one from before the shortage. If that
-//! stops no task, the measurement becomes the baseline, and further losses are judged on their own.
+//! stops no task, the measurement becomes the baseline. Tasks that grow afterwards have not caused
+//! the shortage, and are stopped only to keep the disk from filling up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use caprock_model::ContainerId;
 
@@ -14,13 +15,14 @@ use super::Shortage;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Baseline {
     pub measured: Shortage,
-    /// The containers that had grown, while the disk was short, up to that measurement.
-    pub growing: BTreeSet<ContainerId>,
+    /// The containers that were still growing at that measurement, with what they had added since
+    /// the disk was found short.
+    pub growing: BTreeMap<ContainerId, u64>,
 }
 
 impl From<Shortage> for Baseline {
     fn from(measured: Shortage) -> Self {
-        let growing = BTreeSet::new();
+        let growing = BTreeMap::new();
         Self { measured, growing }
     }
 }
@@ -60,23 +62,27 @@ pub(super) fn judge(
         return Verdict::Wait;
     }
 
-    let is_critical = now.free < now.lack;
     // A volume outlives its task, which its team needs in order to delete data. Stopping that task
     // is the last resort, for growth that continues.
-    let gain = |id: &ContainerId| match is_critical && baseline.growing.contains(id) {
+    let gain = |id: &ContainerId| match baseline.growing.contains_key(id) {
         true => growth(id),
         false => growth(id).min(now.freed_by(id).saturating_sub(before.freed_by(id))),
     };
-    // While there is time, a task is not blamed for a shortage that it has only added to.
-    let to_explain = match is_critical {
-        true => loss.max(now.negligible()),
-        false => loss.max(now.lack),
+    let earlier = |id: &ContainerId| baseline.growing.get(id).copied().unwrap_or_default();
+    let gains = stoppable.keys().map(|id| (id, gain(id)));
+    let cause = if before.lack == 0 {
+        main_cause(gains, loss.max(now.lack))
+    } else {
+        // A shortage that tasks have only added to stops none, until they hold more than is left.
+        let still_growing = gains.clone().filter(|(_, it)| *it > 0);
+        let added: u64 = still_growing.map(|(id, it)| earlier(id) + it).sum();
+        main_cause(gains, loss.max(now.negligible())).filter(|_| added > now.free)
     };
-    if let Some((id, amount)) = main_cause(stoppable.keys().map(|id| (id, gain(id))), to_explain) {
+    if let Some((id, amount)) = cause {
         // The output of a finished task is worth less than a task that runs.
         return match now.largest_ended >= stoppable[&id].min(now.lack) {
             true => Verdict::Wait,
-            false => Verdict::Stop(id, amount),
+            false => Verdict::Stop(id.clone(), earlier(&id) + amount),
         };
     }
     if now.largest_ended > now.negligible() {
@@ -87,7 +93,9 @@ pub(super) fn judge(
         cause: main_cause(grown(), loss.max(now.negligible())),
         next: Baseline {
             measured: now.clone(),
-            growing: growing.map(|(id, _)| id.clone()).collect(),
+            growing: growing
+                .map(|(id, it)| (id.clone(), earlier(id) + it))
+                .collect(),
         },
     }
 }

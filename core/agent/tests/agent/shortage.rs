@@ -165,7 +165,7 @@ fn task_that_cannot_be_killed_does_not_protect_the_others() {
     );
     rig.advance(10_000);
     assert!(killed(&survey(&mut rig, both)).is_empty());
-    let more = disk(700, &[(&stuck, 900), (&next, 1300)]);
+    let more = disk(500, &[(&stuck, 900), (&next, 1500)]);
     assert_eq!(killed(&survey(&mut rig, more)), [next]);
 }
 
@@ -181,16 +181,18 @@ fn no_task_is_stopped_in_vain() {
         ("within its request", 3000, &[(3000, 0), (0, 3000)], false),
         ("found short", 0, &[(100, 9000), (100, 9000)], false),
         ("adds little", 0, &[(9000, 0), (1100, 0), (900, 200)], false),
+        ("adds once", 0, &[(9000, 0), (1250, 0), (700, 550)], false),
+        ("adds most", 0, &[(9000, 0), (1250, 0), (600, 650)], true),
         (
             "takes the rest",
             0,
-            &[(9000, 0), (1100, 0), (900, 200), (700, 400)],
+            &[(9000, 0), (1100, 0), (900, 200), (700, 400), (500, 600)],
             true,
         ),
         (
             "creeps",
             0,
-            &[(700, 500), (660, 540), (620, 580), (580, 620)],
+            &[(400, 500), (340, 560), (280, 620), (220, 680), (160, 740)],
             true,
         ),
     ] {
@@ -213,7 +215,8 @@ fn task_whose_files_outlive_it_is_stopped_only_to_end_its_growth() {
         (&[(300, 2700), (300, 2700), (290, 2710)][..], false),
         (&[(1200, 1800), (300, 2700), (300, 2700)], false),
         (&[(1400, 1600), (1200, 1800), (900, 2100)], false),
-        (&[(1200, 1800), (900, 2100), (700, 2300)], true),
+        (&[(1200, 1800), (900, 2100), (700, 2300)], false),
+        (&[(1200, 1800), (900, 2100), (500, 2500)], true),
     ] {
         let mut rig = AgentRig::attached();
         let db = confined(&mut rig, "db", "mem:32;disk:1000");
@@ -383,6 +386,18 @@ proptest! {
         for it in simulate(writers, free, &foreign).0 {
             prop_assert!(it.is_confined && it.rate > 0 && it.used > it.request, "{it:?}");
         }
+    }
+
+    #[test]
+    fn tasks_that_leave_most_of_the_rest_are_not_stopped_for_an_earlier_shortage(
+        mut writers in prop::collection::vec(writer(), 1..7),
+        free in 100..1500_u64,
+        steps in 2..40_u64,
+    ) {
+        let rate = free / 2 / steps / writers.len() as u64;
+        writers.iter_mut().for_each(|it| it.rate = rate);
+        let foreign = Vec::from_iter((0..steps).map(|_| 0));
+        prop_assert!(simulate(writers, free, &foreign).0.is_empty());
     }
 
     #[test]
