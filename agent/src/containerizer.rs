@@ -28,6 +28,7 @@ mod counts;
 mod deletions;
 mod description;
 mod disk;
+mod disk_baseline;
 mod disk_report;
 mod disk_survey;
 pub mod enclosures;

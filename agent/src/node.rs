@@ -127,7 +127,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     // An agent that had tasks a moment ago must not keep them and the leader waiting.
     let is_idle = restored.rebooted || restored.containers.is_empty();
     let thread = driver.spawn(restored).context("cannot start the driver")?;
-    containerizer.attach(survivors);
+    containerizer.attach(survivors).await;
     start_monitor(&http, &resources, &mut tasks).await?;
     http.recovered.store(true, Ordering::Release);
     libmesos::reconnect_all(&http)

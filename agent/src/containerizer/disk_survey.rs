@@ -14,9 +14,9 @@ use caprock_agent_core::shortage::{Scarce, Shortage, Supply};
 use caprock_model::ContainerId;
 use rustix::fs::{StatVfs, statvfs};
 
-use super::disk;
 use super::outside_writes::{OutsideWrites, Task};
 use super::state::Containerizer;
+use super::{disk, disk_baseline};
 use crate::container::members;
 use crate::container::run_dir::RunDir;
 use crate::logs::kept::Kept;
@@ -51,6 +51,13 @@ impl Containerizer {
         self.shared.collector.free_young();
     }
 
+    /// Reports the last measurement of the previous agent. This must precede the first survey.
+    pub(super) async fn restore_baseline(&self) {
+        if let Some(measured) = disk_baseline::load(&self.settings().work_dir) {
+            self.notify(Input::DiskMeasured(measured)).await;
+        }
+    }
+
     /// Measures the containers before there is a shortage. Never returns.
     pub(super) async fn watch_growth(self) {
         let (mut last, mut expires) = (None::<Space>, Instant::now());
@@ -64,7 +71,9 @@ impl Containerizer {
                         || differs(last.inodes, room.inodes)
                         || started >= expires
                 });
-                is_due.then(|| (room, this.measure_users(Space::default())))
+                let measured = is_due.then(|| this.measure_users(Space::default()))?;
+                disk_baseline::store(&this.settings().work_dir, &measured);
+                Some((room, measured))
             };
             let mut pause = GROWTH_INTERVAL;
             // Awaiting the task fails only during shutdown.
@@ -79,10 +88,11 @@ impl Containerizer {
 
     fn survey(&self, largest_ended: Space) -> Vec<Shortage> {
         self.delete_rotated_logs();
-        match self.lack_of_space().is_zero() {
-            true => Vec::new(),
-            false => self.measure_users(largest_ended),
+        if self.lack_of_space().is_zero() {
+            return Vec::new();
         }
+        disk_baseline::remove(&self.settings().work_dir);
+        self.measure_users(largest_ended)
     }
 
     fn lack_of_space(&self) -> Space {

@@ -114,13 +114,10 @@ impl Containerizer {
     }
 
     /// Starts to report the exits of the survivors, and to watch disks and firewall rules.
-    pub fn attach(&self, survivors: Survivors) {
+    pub async fn attach(&self, survivors: Survivors) {
         let this = self.clone();
         let disks = move || this.clone().watch_disks();
         tokio::spawn(supervise::restarting("disk usage", disks));
-        let this = self.clone();
-        let growth = move || this.clone().watch_growth();
-        tokio::spawn(supervise::restarting("disk growth", growth));
         if let Ok(networks) = &self.settings().tools.networks {
             let networks = networks.clone();
             let firewall = move || networks.clone().maintain_firewall();
@@ -144,6 +141,12 @@ impl Containerizer {
                 this.ended(&container).await;
             });
         }
+        // This comes last, because all files of a container that a measurement has missed would
+        // later count as its growth.
+        self.restore_baseline().await;
+        let this = self.clone();
+        let growth = move || this.clone().watch_growth();
+        tokio::spawn(supervise::restarting("disk growth", growth));
     }
 
     /// Adopts nested and standalone containers. If a parent is dead, the state machine releases it,

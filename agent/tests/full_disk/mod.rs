@@ -174,6 +174,40 @@ fn launch_limited(master: &FakeMaster, id: &str, script: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn task_that_has_filled_the_disk_while_the_agent_was_down_is_stopped() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (mut master, mut agent) = beside_a_home(&disk).await;
+    let work = disk.path().join("work");
+    let script = "until [ -e go ]; do sleep 0.1; done; head -c 40M /dev/zero > big";
+    launch_limited(&master, "filler", script);
+    launch_limited(&master, "idle", "head -c 12M /dev/zero > own");
+    let (filler, idle) = (
+        super::sandbox(&work, "filler"),
+        super::sandbox(&work, "idle"),
+    );
+    let pid = text_of(&idle.join("pid"));
+    master.receive_state("filler", TaskState::TaskRunning).await;
+    until("it has measured", || {
+        work.join("disk-baseline.json").exists()
+    });
+    agent.signal(Signal::KILL);
+    agent.child.wait().unwrap();
+    File::create(filler.join("go")).unwrap();
+    text_of(&filler.join("pid"));
+
+    let work = disk.place.path().join("work");
+    let _agent = disk.start_agent_in(&work, &master, agent.port, &["--min-free-disk=40MB"]);
+    master.receive_attach().await;
+    let update = master.receive_state("filler", TaskState::TaskFailed).await;
+    let reason = update.status.unwrap().reason();
+    assert_eq!(reason, Reason::ContainerLimitationDisk);
+    assert!(!super::has_exited(pid.trim()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rotated_logs_are_deleted_and_their_task_keeps_running() {
     if caprock_process::prerequisites::skip_without_root() {
         return;

@@ -12,6 +12,7 @@ use caprock_model::log_line::LogLine;
 use caprock_model::{ContainerId, DurationMs, Millis, Protection};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::task_status::Reason;
+use serde::{Deserialize, Serialize};
 
 use self::growth::{Baseline, Verdict};
 use crate::agent::Agent;
@@ -35,7 +36,7 @@ const PROCESSES_MIN: u64 = 4096;
 const PROCESSES_MIN_PART: u64 = 8;
 
 /// Something that tasks can exhaust.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scarce {
     /// Bytes on the disk of the work directory, shared in proportion to `disk`.
     Bytes,
@@ -84,7 +85,7 @@ impl Scarce {
 }
 
 /// How much of something the machine has, and the size of the disk or the memory that goes with it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Supply {
     pub total: u64,
     pub megabytes: u64,
@@ -103,7 +104,7 @@ impl Supply {
 }
 
 /// A measurement of something that can be short.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shortage {
     pub of: Scarce,
     pub supply: Supply,
