@@ -64,6 +64,18 @@ pub fn orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<Vec<Process>> {
     Ok(Vec::new())
 }
 
+/// Returns the processes in a container's cgroup, which include its checks and sessions. There are
+/// none if the cgroup cannot be read, as after the container has exited.
+pub fn with_checks_and_sessions(run: &RunDir) -> BTreeSet<u32> {
+    let listed = run.read_spec().and_then(|info| in_cgroup(&info));
+    let mut pids = listed.ok().flatten().unwrap_or_default();
+    // A launcher that copies much output is charged to its container.
+    if let Some(container) = run.processes() {
+        pids.remove(&container.launcher);
+    }
+    pids
+}
+
 /// Returns `None` if the container has no cgroup.
 fn in_cgroup(info: &LaunchInfo) -> io::Result<Option<BTreeSet<u32>>> {
     let paths = info.group.as_ref();

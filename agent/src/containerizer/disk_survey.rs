@@ -244,8 +244,14 @@ impl Containerizer {
             let roots = runs.iter().chain([&run]).map(|it| it.path().to_owned());
             // What cannot be read is left out, so a task is never charged for more than it has.
             let (space, _) = disk::measure(roots.chain(run.sandbox()));
-            let below = runs.iter().flat_map(|run| processes_of(run, &all));
-            used.insert(owner, space.plus(deleted_files(below, work_disk)));
+            let below = runs.iter().flat_map(|run| {
+                let own = processes_of(run, &all).into_iter().map(|it| it.pid);
+                own.chain(members::with_checks_and_sessions(run))
+            });
+            used.insert(
+                owner,
+                space.plus(deleted_files(&below.collect(), work_disk)),
+            );
         }
         used
     }
@@ -263,7 +269,7 @@ fn processes_of(run: &RunDir, all: &BTreeMap<u32, Process>) -> Vec<Process> {
 }
 
 /// Measures the deleted files on a disk that these processes keep open, such as temporary files.
-fn deleted_files(processes: impl Iterator<Item = Process>, disk: &StatVfs) -> Space {
+fn deleted_files(pids: &BTreeSet<u32>, disk: &StatVfs) -> Space {
     // An overlay has a device number of its own, but the size of the disk that it writes to.
     let size = |it: &StatVfs| (it.f_blocks, it.f_frsize);
     let is_on_disk = |path: &Path| statvfs(path).is_ok_and(|it| size(&it) == size(disk));
@@ -272,12 +278,18 @@ fn deleted_files(processes: impl Iterator<Item = Process>, disk: &StatVfs) -> Sp
         target.is_ok_and(|it| it.to_string_lossy().ends_with(" (deleted)"))
     };
     // Processes exit and close files at any time, so errors are skipped.
-    let listings = processes.filter_map(|it| fs::read_dir(format!("/proc/{}/fd", it.pid)).ok());
+    let listings = pids
+        .iter()
+        .filter_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")).ok());
     let paths = listings.flatten().flatten().map(|entry| entry.path());
     let paths = paths.filter(|path| is_deleted(path) && is_on_disk(path));
     let (mut space, mut counted) = (Space::default(), BTreeSet::new());
-    for file in paths.filter_map(|path| fs::metadata(path).ok()) {
-        if file.nlink() == 0 && counted.insert((file.dev(), file.ino())) {
+    let both = |path: PathBuf| Some((path.symlink_metadata().ok()?, path.metadata().ok()?));
+    for (link, file) in paths.filter_map(both) {
+        // The link has the user of the process and the mode of the descriptor. A task has not grown
+        // by a file of another user that it only reads, such as a log that was rotated away.
+        let is_own = link.mode() & 0o200 != 0 || link.uid() == file.uid();
+        if is_own && file.nlink() == 0 && counted.insert((file.dev(), file.ino())) {
             space.bytes += file.blocks() * 512;
             space.inodes += 1;
         }

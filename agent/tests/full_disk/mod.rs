@@ -275,6 +275,41 @@ async fn task_that_holds_a_file_open_is_not_stopped_for_the_writes_of_another() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deleted_file_counts_for_the_session_that_writes_it_and_not_for_a_reader() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (mut master, agent) = beside_a_home(&disk).await;
+    let pid_of = |id| text_of(&super::sandbox(&disk.path().join("work"), id).join("pid"));
+    launch_limited(&master, "writer", "true");
+    master.receive_state("writer", TaskState::TaskRunning).await;
+    let container = super::get_json(&agent.url("/containers"))[0]["container_id"].clone();
+    let (log, home) = (disk.path().join("home/log"), disk.place.path().join("home"));
+    fs::write(&log, vec![1; 8 << 20]).unwrap();
+    std::os::unix::fs::chown(&log, Some(1), None).unwrap();
+    launch_limited(
+        &master,
+        "reader",
+        &format!("exec 3< {}/log", home.display()),
+    );
+    let reader = pid_of("reader");
+    fs::remove_file(log).unwrap();
+    let used_by = |task: &str| {
+        let usage = super::get_json(&agent.url("/disk"));
+        let mut entries = usage["entries"].as_array().unwrap().iter();
+        let entry = entries.find(|it| it["name"] == task);
+        entry.map_or(0, |it| it["bytes"].as_u64().unwrap())
+    };
+    let script = "exec 3> big; rm big; head -c 4M /dev/zero >&3; echo yes > written; sleep 1000";
+    let command = format!(r#""command":{{"value":"{script}"}}"#);
+    let _session = super::open_session(&agent, container.as_str().unwrap(), "s1", &command);
+    text_of(&super::sandbox(&disk.path().join("work"), "writer").join("written"));
+    assert!(used_by("writer") >= 4 << 20 && used_by("reader") < 1 << 20);
+    assert!(!super::has_exited(reader.trim()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reader_learns_why_a_log_is_gone_although_a_mount_keeps_its_sandbox() {
     if caprock_process::prerequisites::skip_without_root() {
         return;
