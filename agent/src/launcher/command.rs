@@ -2,12 +2,15 @@
 //! thread or a forked child enters the container's namespaces and becomes the task's user.
 
 use std::io::{self, Write};
+use std::os::unix::fs::fchown;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use caprock_model::Protection;
+use rustix::fs::{FileType, fstat};
 use rustix::io::Errno;
+use rustix::stdio::{stderr, stdin, stdout};
 
 use super::children::wait_for;
 use super::error::Error;
@@ -15,6 +18,7 @@ use super::group::{Group, enter_launchers};
 use super::inside;
 use super::namespaces::{Namespaces, fork_into};
 use super::team_init::Lease;
+use crate::container::account::Account;
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::container::view::View;
 use crate::mounts;
@@ -177,8 +181,22 @@ pub(super) fn begin_session(spec_path: &Path) -> Error {
     }
     match &info.inside {
         Some(inside) => inside::run(inside, info.group.as_ref(), spec_path),
-        None => execute_beside(&info, Some(&run)),
+        None => match info.account.as_ref().map_or(Ok(()), hand_over_pipes) {
+            Ok(()) => execute_beside(&info, Some(&run)),
+            Err(error) => Error::io("give the streams to the user", error),
+        },
     }
+}
+
+/// Lets the user open the session's pipes by names such as `/dev/stdout`. A terminal stays root's,
+/// because another team with the same user could open it in `/dev/pts`.
+fn hand_over_pipes(account: &Account) -> io::Result<()> {
+    for stream in [stdin(), stdout(), stderr()] {
+        if FileType::from_raw_mode(fstat(stream)?.st_mode) == FileType::Fifo {
+            fchown(stream, Some(account.uid), None)?;
+        }
+    }
+    Ok(())
 }
 
 /// Runs the check of a plain container in a new session. Returns only on failure.

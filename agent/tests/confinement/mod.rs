@@ -164,6 +164,9 @@ async fn checks_and_sessions_join_the_task_also_after_a_restart() {
     let look = format!(r#""command":{{"value":"{look}"}}"#);
     let session = open_session(&world.agent, container, "s1", &look);
     assert_eq!(output_of(session, "STDOUT"), "a\nb\nsleep\n1\n");
+    let by_name = r#""command":{"value":": </dev/stdin >/dev/stderr; echo a >/dev/stdout"}"#;
+    let session = open_session(&world.agent, container, "by-name", by_name);
+    assert_eq!(output_of(session, "STDOUT"), "a\n");
     let terminal = r#""command":{"value":"echo own > /dev/tty"},
         "container":{"type":"MESOS","tty_info":{}}"#;
     let session = open_session(&world.agent, container, "s2", terminal);
