@@ -207,6 +207,22 @@ async fn task_that_has_filled_the_disk_while_the_agent_was_down_is_stopped() {
     assert!(!super::has_exited(pid.trim()));
 }
 
+/// A restarted agent would otherwise blame the tasks that have only added to that shortage.
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_measurement_is_removed_once_a_shortage_is_judged() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (_master, _agent) = beside_a_home(&disk).await;
+    let stored = disk.path().join("work/disk-baseline.json");
+    until("it has measured", || stored.exists());
+    let space = rustix::fs::statvfs(disk.path()).unwrap();
+    let excess = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (30 << 20);
+    fs::write(disk.path().join("home/backup"), vec![1; excess]).unwrap();
+    until("the measurement is removed", || !stored.exists());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn rotated_logs_are_deleted_and_their_task_keeps_running() {
     if caprock_process::prerequisites::skip_without_root() {
@@ -299,7 +315,7 @@ async fn deleted_file_counts_for_the_session_that_writes_it_and_not_for_a_reader
         let usage = super::get_json(&agent.url("/disk"));
         let mut entries = usage["entries"].as_array().unwrap().iter();
         let entry = entries.find(|it| it["name"] == task);
-        entry.map_or(0, |it| it["bytes"].as_u64().unwrap())
+        entry.unwrap()["bytes"].as_u64().unwrap()
     };
     let script = "exec 3> big; rm big; head -c 4M /dev/zero >&3; echo yes > written; sleep 1000";
     let command = format!(r#""command":{{"value":"{script}"}}"#);
