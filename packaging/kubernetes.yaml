@@ -99,7 +99,7 @@ spec:
             matchLabels: {app: caprock-master}
       containers:
         - name: master
-          image: caprock:0.7.0
+          image: caprock:0.8.0
           args:
             - master
             - --data-dir=/var/lib/caprock/master
@@ -181,7 +181,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: agent
-          image: caprock:0.7.0
+          image: caprock:0.8.0
           args:
             - agent
             - --work-dir=/var/lib/caprock/agent
