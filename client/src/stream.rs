@@ -8,7 +8,7 @@ use bytes::Bytes;
 use caprock_proto::recordio::Decoder;
 use hyper::body::Incoming;
 use prost::Message;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use crate::ClientError;
 use crate::failover::handover::Handover;
@@ -100,9 +100,9 @@ impl<E: Message + Default> EventStream<E> {
                 self.end = Some(record);
             }
             // A successor ends the old response, and that may arrive before the successor itself.
-            let deadline = self.heard_at + self.silence_max;
+            let left = self.silence_left();
             if let Some(handover) = &mut self.handover
-                && let Ok(Some(successor)) = timeout_at(deadline, handover.outcome()).await
+                && let Ok(Some(successor)) = timeout(left, handover.outcome()).await
             {
                 self.continue_with(successor);
                 continue;
@@ -133,9 +133,7 @@ impl<E: Message + Default> EventStream<E> {
             if let Some(record) = self.decoder.next().map_err(|e| self.bad(&e.to_string()))? {
                 return Ok(Some(record));
             }
-            // Callers may cancel and repeat this call, so measure from the last received data.
-            let left = self.silence_max.saturating_sub(self.heard_at.elapsed());
-            let piece = tokio::time::timeout(left, self.source.next());
+            let piece = timeout(self.silence_left(), self.source.next());
             let successor = async { self.handover.as_mut()?.successors.recv().await };
             let piece = tokio::select! {
                 biased;
@@ -151,6 +149,13 @@ impl<E: Message + Default> EventStream<E> {
             self.heard_at = Instant::now();
             self.decoder.feed(&piece);
         }
+    }
+
+    /// Returns how much longer the stream may be idle. Callers may cancel and repeat a read, so this
+    /// counts from the last received data. It is no deadline, because an executor's limit is too
+    /// large to be added to an instant.
+    fn silence_left(&self) -> Duration {
+        self.silence_max.saturating_sub(self.heard_at.elapsed())
     }
 
     fn continue_with(&mut self, source: Source) {
@@ -173,31 +178,47 @@ impl<E: Message + Default> EventStream<E> {
 mod tests {
     use caprock_proto::mesos::v1::scheduler::Event;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
     use crate::http::Http;
 
-    #[tokio::test]
-    async fn idle_stream_times_out_even_if_polled_repeatedly() {
+    /// Opens a stream and reads its only event. Also returns the server's end of the connection.
+    async fn after_one_event(silence_max: Duration) -> (EventStream<Event>, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        tokio::spawn(async move {
+        let server = tokio::spawn(async move {
             let (mut server, _) = listener.accept().await.unwrap();
             assert!(server.read(&mut [0; 1024]).await.unwrap() > 0, "a request");
             let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
             server.write_all(head).await.unwrap();
             // Send one record that holds a two-byte event.
             server.write_all(b"4\r\n2\n\x08\x03\r\n").await.unwrap();
-            // Read until the client disconnects.
-            while server.read(&mut [0; 1024]).await.unwrap() > 0 {}
+            server
         });
         let (address, response) = Http::default().get(&address, "/").await.unwrap();
-        let body = response.into_body();
-        let mut stream = EventStream::<Event>::new(address, body, Duration::from_millis(300));
+        let server = server.await.unwrap();
+        let mut stream = EventStream::<Event>::new(address, response.into_body(), silence_max);
         assert_eq!(stream.next().await.unwrap().unwrap().r#type, Some(3));
+        (stream, server)
+    }
+
+    #[tokio::test]
+    async fn stream_without_an_idle_limit_can_end_or_break() {
+        let (mut stream, mut server) = after_one_event(Duration::MAX).await;
+        server.write_all(b"0\r\n\r\n").await.unwrap();
+        assert_eq!(stream.next().await.unwrap(), None);
+
+        let (mut stream, server) = after_one_event(Duration::MAX).await;
+        drop(server);
+        assert!(stream.next().await.unwrap_err().is_retryable());
+    }
+
+    #[tokio::test]
+    async fn idle_stream_times_out_even_if_polled_repeatedly() {
+        let (mut stream, _server) = after_one_event(Duration::from_millis(300)).await;
         let lost = loop {
-            let asked = tokio::time::timeout(Duration::from_millis(50), stream.next());
+            let asked = timeout(Duration::from_millis(50), stream.next());
             if let Ok(event) = asked.await {
                 break event.unwrap_err();
             }
