@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::membership::{epoch, formation};
 use crate::node::Node;
+use crate::peers::upgrade;
 use crate::status::{Leadership, Role, Status};
-use crate::{Leader, ProposeError, epoch, formation, upgrade};
+use crate::{Leader, ProposeError};
 
 /// How often a member without a working leader checks whether it has one again.
 const TICK: Duration = Duration::from_millis(20);

@@ -15,120 +15,64 @@
 //!                           └──► snapshot ──► RocksDB (sm): chunks of the latest snapshot
 //! ```
 //!
-//! Reading order: `machine` (what is replicated), `store` (the handle), `options`, `status`,
-//! `leadership` (who leads), `error`; then `node`, and `startup`, which puts the parts together:
-//!
-//! | | |
-//! |---|---|
-//! | state of `Node` | `lifecycle`, `published`, `storage`, `parts` |
-//! | membership | `identity`, `formation`, `membership`, `joint`, `removal`, `epoch` |
-//! | member addresses and log revisions | `peers`, `addresses`, `revisions`, `upgrade` |
-//! | leases and reads | `acks`, `lease`, `reads`, `read_rounds`, `heartbeat_pause`, `resignation` |
-//! | elections | `timeouts`, `contact`, `early_election`, `transfer` |
-//! | log and state | `log`, `state`, `snapshot`, `network`, `replication` |
-//! | size of the log | `compaction`, `deferral`, `log_sizes` |
-//! | disks | `db`, `damage` (lost writes), `rollback` and `contradiction` (older copies), `space` |
-//! | health | `usable`, `differing`, `readiness`, `monitor`, `supervision` |
+//! Read the files at the top first, which define the API: `machine` (what is replicated), `store`
+//! (the handle), `options`, `status`, `leadership` (who leads) and `error`. Continue with `node`, a
+//! running member, and `node::startup`, which assembles it. Each other folder has one subject.
 //!
 //! A module whose state `Node` holds does not import `node`. Tasks that need the whole member are
-//! in modules of their own.
+//! in modules of their own, beside the state of their subject.
 //!
-//! The storage modules (`db`, `identity`, `log`, `snapshot` and those that they import) do not
-//! depend on `node`, so `offline` can use them without a running member.
+//! The storage modules (`disk::db`, `disk::identity`, `log`, `snapshot` and those that they import)
+//! do not depend on `node`, so `offline` can change the directory of a stopped member with them.
 //!
-//! `convert` defines what is on the wire and on disk. `file` is a snapshot outside of any member,
-//! `offline` changes the directory of a member that is stopped. Through `runtime`, `determinism`
-//! and `simulation` a simulator controls randomness, disk delays and the network.
+//! Through `simulation`, a simulator controls randomness, disk delays and the network.
 
-mod acks;
-mod addresses;
-mod blocking;
-mod calls;
+mod backup;
 mod compaction;
-mod contact;
-mod contradiction;
-mod convert;
-mod damage;
-mod db;
-mod deferral;
-mod departure;
-mod determinism;
-mod differing;
-mod digest;
-mod early_election;
-mod epoch;
+mod disk;
+mod election;
+mod engine;
 mod error;
 pub mod faults;
-mod file;
-mod formation;
-mod heartbeat_pause;
-mod identity;
-mod joint;
-mod keys;
-mod latencies;
+mod health;
 mod leadership;
 mod lease;
-mod lifecycle;
 mod log;
-mod log_sizes;
 mod machine;
 mod membership;
-mod monitor;
 mod network;
 mod node;
 pub mod offline;
 mod options;
-mod parts;
 mod peers;
-mod published;
-mod read_rounds;
-mod readiness;
-mod reads;
-mod removal;
-mod replication;
-mod resignation;
-mod revisions;
-mod rollback;
-mod runtime;
-mod save;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulation;
 #[cfg(not(any(test, feature = "simulation")))]
 mod simulation;
 mod snapshot;
-mod space;
-mod startup;
-mod state;
 mod status;
-mod storage;
 mod store;
-mod supervision;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
-mod timeouts;
-mod transfer;
-mod types;
-mod upgrade;
-mod usable;
 
+pub use backup::file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
 pub use caprock_quorum::ReplicationState;
 pub use caprock_quorum::revision::LAST_UNCOMMITTED;
 pub use caprock_quorum::{Finding, HeldKeys, Key, KeyId, MemberId, MissingKey, Purpose, Remedy};
-pub use departure::{Departure, LastContact};
-pub use epoch::Witnesses;
+pub use disk::free_space::wait_for_free_space;
+pub use election::departure::{Departure, LastContact};
 pub use error::{ApplyError, MemberError, OpenError, ProposeError, TransferError};
-pub use file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
-pub use keys::KeySource;
-pub use latencies::Latencies;
+pub use health::latencies::Latencies;
+pub use health::readiness::NotReady;
+pub use health::replication::Replication;
+pub use lease::resignation::Resignation;
 pub use machine::{Committed, FrozenState, StateMachine};
+pub use membership::epoch::Witnesses;
 pub use options::Options;
-pub use readiness::NotReady;
-pub use replication::Replication;
-pub use resignation::Resignation;
+pub use peers::keys::KeySource;
 pub use snapshot::CHUNK_BYTES_MAX;
-pub use space::wait_for_free_space;
 pub use status::{Leadership, MemberStatus, Role, Status};
 pub use store::{Proposed, Store};
 

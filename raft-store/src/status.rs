@@ -3,8 +3,8 @@
 use openraft::ServerState;
 use openraft::vote::RaftLeaderId;
 
-use crate::addresses::Addresses;
-use crate::types::{ClusterState, LogId, Metrics};
+use crate::engine::types::{ClusterState, LogId, Metrics};
+use crate::peers::addresses::Addresses;
 use crate::{Leader, LogIndex, MemberId};
 
 /// A member's current Raft role.
@@ -235,7 +235,7 @@ pub(crate) fn describe(
 }
 
 /// Returns the error that stopped the store. A requested stop does not count.
-fn failure(fatal: &openraft::errors::Fatal<crate::types::TypeConfig>) -> Option<String> {
+fn failure(fatal: &openraft::errors::Fatal<crate::engine::types::TypeConfig>) -> Option<String> {
     match fatal {
         openraft::errors::Fatal::Stopped => None,
         other => Some(other.to_string()),

@@ -14,8 +14,8 @@ use futures::stream::BoxStream;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
-use crate::calls;
 use crate::machine::{AnyOutcome, Erased};
+use crate::node::boxed_calls;
 use crate::node::{Applied, Node};
 use crate::{
     Finding, Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options,
@@ -65,7 +65,7 @@ impl<S: StateMachine> Store<S> {
     /// reports if the cluster rejects this member.
     pub async fn open(options: Options, machine: S) -> Result<Self, OpenError> {
         Ok(Self {
-            node: calls::open(options, Box::new(Erased(machine))).await?,
+            node: boxed_calls::open(options, Box::new(Erased(machine))).await?,
             _machine: PhantomData,
         })
     }
@@ -77,7 +77,7 @@ impl<S: StateMachine> Store<S> {
 
     /// Proposes a command; returns once it is committed, and applied here.
     pub async fn propose(&self, command: Bytes) -> Result<Proposed<S::Outcome>, ProposeError> {
-        downcast(calls::propose(&self.node, None, command).await?)
+        downcast(boxed_calls::propose(&self.node, None, command).await?)
     }
 
     /// Proposes a command like `propose`, but only while this member is the leader in the given
@@ -87,7 +87,7 @@ impl<S: StateMachine> Store<S> {
         term: u64,
         command: Bytes,
     ) -> Result<Proposed<S::Outcome>, ProposeError> {
-        downcast(calls::propose(&self.node, Some(term), command).await?)
+        downcast(boxed_calls::propose(&self.node, Some(term), command).await?)
     }
 }
 
@@ -328,19 +328,19 @@ impl<S> Store<S> {
     /// subsequent reads are linearizable. Returns the applied index. It does not depend on clocks,
     /// and concurrent calls share one round of heartbeats.
     pub async fn ensure_linearizable(&self) -> Result<LogIndex, ProposeError> {
-        calls::ensure_linearizable(&self.node).await
+        boxed_calls::ensure_linearizable(&self.node).await
     }
 
     /// Does the same on a follower, with the leader's help. It fails quickly if this member lags or
     /// the leader does not confirm, and the read must then go to the leader.
     pub async fn ensure_current(&self) -> Result<LogIndex, ProposeError> {
-        calls::ensure_current(&self.node).await
+        boxed_calls::ensure_current(&self.node).await
     }
 
     /// Transfers leadership before `shutdown`, so that followers do not wait for a timeout. Returns
     /// the new leader.
     pub async fn retire(&self) -> Result<MemberId, TransferError> {
-        calls::retire(&self.node).await
+        boxed_calls::retire(&self.node).await
     }
 
     /// Transfers leadership to the given member, or to the most up-to-date voter, if it is usable.
@@ -349,24 +349,24 @@ impl<S> Store<S> {
         &self,
         to: Option<MemberId>,
     ) -> Result<MemberId, TransferError> {
-        calls::transfer_leadership(&self.node, to).await
+        boxed_calls::transfer_leadership(&self.node, to).await
     }
 
     /// Adds a learner. Only the leader can do this.
     pub async fn add_learner(&self, id: MemberId, address: String) -> Result<(), MemberError> {
-        calls::add_learner(&self.node, id, address).await
+        boxed_calls::add_learner(&self.node, id, address).await
     }
 
     /// Promotes a usable learner if a majority of the resulting voters is usable. `force` skips
     /// these checks. Only the leader can do this.
     pub async fn promote(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
-        calls::promote(&self.node, id, force).await
+        boxed_calls::promote(&self.node, id, force).await
     }
 
     /// Removes a member if that loses neither the quorum nor a key. `force` skips this check. Only
     /// the leader can do this, and it cannot remove itself.
     pub async fn remove(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
-        calls::remove(&self.node, id, force).await
+        boxed_calls::remove(&self.node, id, force).await
     }
 
     /// Returns the time since each other member last responded to this leader. Empty on followers.
@@ -387,13 +387,13 @@ impl<S> Store<S> {
         saved_at_ms: i64,
         version: String,
     ) -> Result<BoxStream<'static, anyhow::Result<Bytes>>, ProposeError> {
-        calls::save_snapshot(&self.node, stale, saved_at_ms, version).await
+        boxed_calls::save_snapshot(&self.node, stale, saved_at_ms, version).await
     }
 
     /// Requests a snapshot regardless of the policy. `Status::snapshot_index` shows when it is
     /// written.
     pub async fn take_snapshot(&self) {
-        calls::take_snapshot(&self.node).await;
+        boxed_calls::take_snapshot(&self.node).await;
     }
 
     /// Waits until the store fails, and returns the cause with recovery advice.
@@ -411,7 +411,7 @@ impl<S> Store<S> {
     /// Stops immediately and closes the data directory. Other handles return `Stopped` from then
     /// on.
     pub async fn shutdown(self) {
-        calls::shutdown(&self.node).await;
+        boxed_calls::shutdown(&self.node).await;
     }
 }
 
@@ -428,7 +428,7 @@ fn downcast<O: 'static>(applied: Applied) -> Result<Proposed<O>, ProposeError> {
 
 #[cfg(test)]
 impl<S> Store<S> {
-    pub(crate) fn watch_cluster(&self) -> watch::Receiver<crate::types::ClusterState> {
+    pub(crate) fn watch_cluster(&self) -> watch::Receiver<crate::engine::types::ClusterState> {
         self.node.cluster.clone()
     }
 

@@ -15,10 +15,10 @@ use caprock_proto::caprock::raft as pb;
 use prost::Message;
 use rocksdb::WriteBatch;
 
-use crate::convert::{log_id_from_proto, vote_to_proto};
-use crate::db::{Db, LOG, META};
-use crate::digest::Digest;
-use crate::types::{LogId, Vote};
+use crate::disk::checksum::Digest;
+use crate::disk::db::{Db, LOG, META};
+use crate::engine::convert::{log_id_from_proto, vote_to_proto};
+use crate::engine::types::{LogId, Vote};
 
 /// The first and last entry of a log, and the metadata stored with it.
 #[derive(Clone, Copy, Debug)]

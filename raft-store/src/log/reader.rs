@@ -13,9 +13,9 @@ use rocksdb::{Direction, IteratorMode, ReadOptions};
 use super::key;
 use super::store::LogStore;
 use super::tail::size_of_entry;
-use crate::convert::entry_from_proto;
-use crate::db::{LOG, describe};
-use crate::types::{Entry, TypeConfig, Vote};
+use crate::disk::db::{LOG, describe};
+use crate::engine::convert::entry_from_proto;
+use crate::engine::types::{Entry, TypeConfig, Vote};
 
 /// The approximate limit for the entries of one message to a follower.
 const APPEND_BYTES: usize = 2 * 1024 * 1024;

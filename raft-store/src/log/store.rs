@@ -19,10 +19,10 @@ use super::syncs::Syncs;
 use super::tail::Tail;
 use super::writer::{Operation, Writer};
 use super::{LogBounds, key};
-use crate::convert::{log_id_from_proto, vote_from_proto};
-use crate::db::{Db, LOG, META, describe};
+use crate::disk::db::{Db, LOG, META, describe};
+use crate::engine::convert::{log_id_from_proto, vote_from_proto};
+use crate::engine::types::{Entry, LogId, TypeConfig, Vote};
 use crate::simulation::World;
-use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 use caprock_proto::caprock::raft as pb;
 

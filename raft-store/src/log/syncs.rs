@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::latencies::Latencies;
+use crate::health::latencies::Latencies;
 
 /// The measured times; clones share them.
 #[derive(Clone, Debug)]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 
-use crate::types::{Command, Entry, LogId, Vote};
+use crate::engine::types::{Command, Entry, LogId, Vote};
 
 /// How many bytes of written entries stay in memory. Each entry is read again immediately, to be
 /// applied and for each follower. Tests use a small limit so that their short logs are also read
@@ -120,7 +120,7 @@ pub(crate) fn size_of_entry(entry: &Entry) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::convert::log_id;
+    use crate::engine::convert::log_id;
 
     fn blank(term: u64, index: u64) -> Entry {
         Entry::new(log_id(term, index), EntryPayload::Blank)

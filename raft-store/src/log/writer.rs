@@ -16,11 +16,11 @@ use tokio::sync::oneshot;
 use super::key;
 use super::syncs::Syncs;
 use super::tail::Tail;
-use crate::convert::{entry_to_proto, log_id_to_proto, vote_to_proto};
-use crate::db::{Db, LOG, META};
+use crate::disk::db::{Db, LOG, META};
+use crate::engine::convert::{entry_to_proto, log_id_to_proto, vote_to_proto};
+use crate::engine::types::{Entry, LogId, TypeConfig, Vote};
 use crate::faults::{self, Fault};
 use crate::simulation::World;
-use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The maximum size of a batch, which bounds how long its first caller waits.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use crate::MemberId;
+use crate::engine::types::{LogId, TypeConfig};
 use crate::log::size_of_entry;
-use crate::types::{LogId, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 

@@ -27,20 +27,20 @@ use super::pieces::RECEIPT_INTERVAL;
 use super::snapshot::send_snapshot;
 use super::{append, batching, header};
 use crate::MemberId;
-use crate::acks::Acks;
-use crate::addresses::Addresses;
-use crate::convert::{
+use crate::disk::identity::MemberIdentity;
+use crate::disk::rollback::Rollback;
+use crate::election::timeouts::Timeouts;
+use crate::engine::convert::{
     ConvertError, entry_to_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
     vote_to_proto,
 };
-use crate::differing::Differing;
-use crate::identity::MemberIdentity;
-use crate::keys::KeyReports;
-use crate::replication::{Heartbeat, Replicas};
-use crate::rollback::Rollback;
+use crate::engine::types::{ClusterState, Node, TypeConfig, Vote};
+use crate::health::divergence::Differing;
+use crate::health::replication::{Heartbeat, Replicas};
+use crate::lease::acks::Acks;
+use crate::peers::addresses::Addresses;
+use crate::peers::keys::KeyReports;
 use crate::snapshot::Generation;
-use crate::timeouts::Timeouts;
-use crate::types::{ClusterState, Node, TypeConfig, Vote};
 use pb::raft_client::RaftClient;
 
 type Error = RPCError<TypeConfig>;

@@ -12,7 +12,7 @@ mod snapshot;
 use caprock_proto::caprock::raft::Header;
 
 use crate::MemberId;
-use crate::identity::MemberIdentity;
+use crate::disk::identity::MemberIdentity;
 
 pub(crate) use channels::{Channels, Lane};
 pub(crate) use client::Network;

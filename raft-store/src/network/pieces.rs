@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt, future, stream};
 use tokio::sync::Notify;
 
 use super::MESSAGE_BYTES_MAX;
-use crate::convert::ConvertError;
+use crate::engine::convert::ConvertError;
 
 /// The interval between receipts while no pieces arrive. They let the sender distinguish a slow
 /// disk from a broken connection.

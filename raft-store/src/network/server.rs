@@ -18,22 +18,23 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::pieces::{Arrivals, Assembly, with_receipts};
 use super::snapshot::{receive_snapshot, start_of};
-use crate::contact::Contact;
-use crate::convert::{
+use crate::disk::contradiction;
+use crate::disk::identity::{Loss, MemberIdentity};
+use crate::disk::rollback::Rollback;
+use crate::election::leader_contact::Contact;
+use crate::election::timeouts::Timeouts;
+use crate::engine::convert::{
     ConvertError, entry_from_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
     vote_to_proto,
 };
-use crate::differing::Differing;
+use crate::engine::state_machine::{Raft, snapshot_meta};
+use crate::engine::types::{ClusterState, LogId, TypeConfig, Vote};
 use crate::faults::{self, Fault};
-use crate::identity::{Loss, MemberIdentity};
-use crate::keys::KeyReports;
+use crate::health::divergence::Differing;
 use crate::log::{LogView, Syncs};
-use crate::rollback::Rollback;
+use crate::peers::keys::KeyReports;
 use crate::snapshot::{Generation, SnapshotStore};
-use crate::state::{Raft, snapshot_meta};
-use crate::timeouts::Timeouts;
-use crate::types::{ClusterState, LogId, TypeConfig, Vote};
-use crate::{Departure, LogIndex, MemberId, ProposeError, contradiction};
+use crate::{Departure, LogIndex, MemberId, ProposeError};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
 

@@ -16,8 +16,8 @@ use super::Lane;
 use super::client::{Failure, Peer};
 use super::flow::{BULK_TIMEOUT, Flow};
 use super::pieces::{Arrivals, Assembly};
-use crate::blocking::blocking;
-use crate::convert::ConvertError;
+use crate::disk::blocking::blocking;
+use crate::engine::convert::ConvertError;
 use crate::snapshot::{Generation, SnapshotStore};
 use pb::snapshot_request::Part;
 

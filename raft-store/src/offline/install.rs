@@ -8,11 +8,11 @@ use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
 use rocksdb::WriteBatch;
 
-use crate::db::Db;
-use crate::identity::{self, FORMAT};
+use crate::disk::db::Db;
+use crate::disk::identity::{self, FORMAT};
+use crate::engine::types::{ClusterState, Vote};
 use crate::log;
 use crate::snapshot::SnapshotStore;
-use crate::types::{ClusterState, Vote};
 use crate::{LogIndex, MemberId};
 
 /// Added to the term, so that it exceeds any term that a lost member may have seen.

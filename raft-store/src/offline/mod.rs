@@ -21,8 +21,8 @@ use std::sync::Arc;
 
 use caprock_proto::caprock::raft as pb;
 
-use crate::db::Db;
-use crate::identity::MemberIdentity;
+use crate::disk::db::Db;
+use crate::disk::identity::MemberIdentity;
 use crate::log::LogStore;
 use crate::snapshot::SnapshotStore;
 use crate::{MemberId, OpenError};

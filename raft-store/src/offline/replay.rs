@@ -5,10 +5,10 @@ use openraft::entry::RaftEntry;
 
 use super::Disk;
 use crate::LogIndex;
-use crate::identity::FIRST_EPOCH;
+use crate::disk::identity::FIRST_EPOCH;
+use crate::engine::state_machine::cluster_of;
+use crate::engine::types::{ClusterState, Command};
 use crate::machine::{Committed, ErasedMachine};
-use crate::state::cluster_of;
-use crate::types::{ClusterState, Command};
 
 impl Disk {
     /// Applies all entries of the log, also those that are not known to be committed: lost members

@@ -11,11 +11,11 @@ use caprock_proto::caprock::raft as pb;
 
 use super::install::{Content, gap, install};
 use super::{NewEpoch, unusable};
-use crate::db::{self, Db};
-use crate::file::SnapshotFile;
-use crate::identity::{FORMAT, random_id};
+use crate::backup::file::SnapshotFile;
+use crate::disk::db::{self, Db};
+use crate::disk::identity::{FORMAT, random_id};
+use crate::engine::state_machine::cluster_of;
 use crate::snapshot::SnapshotStore;
-use crate::state::cluster_of;
 use crate::{LogIndex, MemberId, OpenError};
 
 /// The file that exists in the data directory from the start of a restore until its success.

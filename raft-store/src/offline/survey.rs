@@ -9,9 +9,9 @@ use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId;
 
 use super::{Disk, unusable};
-use crate::convert::membership_to_proto;
-use crate::file::list_members;
-use crate::types::{Command, Entry};
+use crate::backup::file::list_members;
+use crate::engine::convert::membership_to_proto;
+use crate::engine::types::{Command, Entry};
 use crate::{LogIndex, MemberId, OpenError};
 
 /// The approximate size of the entries that are read at once.

@@ -11,9 +11,9 @@ use caprock_proto::caprock::raft as pb;
 use rocksdb::WriteBatch;
 
 use super::key;
-use crate::blocking::blocking;
-use crate::db::{Db, SM, describe};
-use crate::digest::Digest;
+use crate::disk::blocking::blocking;
+use crate::disk::checksum::Digest;
+use crate::disk::db::{Db, SM, describe};
 use crate::faults::{self, Fault};
 
 pub(crate) struct Generation {

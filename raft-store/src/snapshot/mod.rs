@@ -17,11 +17,11 @@ pub const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Overwrites or deletes the first chunk of the current snapshot. Returns whether there is one.
 #[cfg(any(test, feature = "simulation"))]
-pub(crate) fn damage(db: &crate::db::Db, deletes: bool) -> anyhow::Result<bool> {
+pub(crate) fn damage(db: &crate::disk::db::Db, deletes: bool) -> anyhow::Result<bool> {
     use caprock_proto::caprock::raft::SnapshotMeta;
     use prost::Message;
 
-    use crate::db::SM;
+    use crate::disk::db::SM;
 
     let Some(meta) = db.get(SM, key::CURRENT)? else {
         return Ok(false);

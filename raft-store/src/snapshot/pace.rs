@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::determinism;
+use crate::simulation::determinism;
 
 /// The pause after a chunk, as a multiple of the time that the chunk took.
 const PAUSE_FACTOR: u32 = 2;

@@ -11,8 +11,8 @@ use rocksdb::WriteBatch;
 use tokio::time::Instant;
 
 use super::{Generation, SnapshotWriter, key};
-use crate::db::{Db, SM};
-use crate::identity::FORMAT;
+use crate::disk::db::{Db, SM};
+use crate::disk::identity::FORMAT;
 
 pub(crate) struct SnapshotStore {
     db: Arc<Db>,
@@ -272,7 +272,7 @@ mod tests {
         let store = SnapshotStore::open(db.clone()).unwrap();
         store.commit(write(&store, 5, &["a", "b"])).unwrap();
         // The files are copied while the database is open, as a crash would leave them.
-        let copy = crate::db::path_in(crashed.path());
+        let copy = crate::disk::db::path_in(crashed.path());
         std::fs::create_dir(&copy).unwrap();
         for file in std::fs::read_dir(db.path()).unwrap() {
             let file = file.unwrap();

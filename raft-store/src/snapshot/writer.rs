@@ -6,8 +6,8 @@ use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
 
 use super::{CHUNK_BYTES_MAX, Generation, key};
-use crate::db::Db;
-use crate::digest::Digest;
+use crate::disk::checksum::Digest;
+use crate::disk::db::Db;
 
 pub(crate) struct SnapshotWriter {
     // Dropping it deletes the chunks of an unfinished snapshot.

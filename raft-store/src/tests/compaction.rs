@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::db::path_in;
+use crate::disk::db::path_in;
 use crate::testing::{DEADLINE, free_address, options, single, until};
 use crate::{ApplyError, Committed, FrozenState, Options, StateMachine, Store};
 

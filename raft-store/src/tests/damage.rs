@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::db::{Db, META, path_in};
+use crate::disk::damage;
+use crate::disk::db::{Db, META, path_in};
+use crate::engine::types::{Entry, Vote};
 use crate::log::LogStore;
 use crate::snapshot::SnapshotStore;
 use crate::testing::{Lines, Member, free_address, options, single};
-use crate::types::{Entry, Vote};
-use crate::{OpenError, Options, damage, offline, simulation};
+use crate::{OpenError, Options, offline, simulation};
 
 /// Runs a test that opens many directories on a simulated thread, which skips preallocation.
 fn opening_many(test: impl FnOnce() + Send + 'static) {

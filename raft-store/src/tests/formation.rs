@@ -1,7 +1,7 @@
 //! Tests how clusters form, and which members are rejected.
 
+use crate::engine::types::Command;
 use crate::testing::{Cluster, DEADLINE, Member, has_stopped, refusal};
-use crate::types::Command;
 use crate::{OpenError, Options};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -154,7 +154,8 @@ async fn the_first_leader_can_die_once_it_has_waited_for_late_members() {
     cluster.propose("a").await;
     let leader = cluster.leader().await;
     cluster.start(3).await;
-    crate::formation::wait_for_late_members(cluster.members[&leader].store.node()).await;
+    crate::membership::formation::wait_for_late_members(cluster.members[&leader].store.node())
+        .await;
     assert!(cluster.members[&3].store.node().identity.is_admitted());
     cluster.stop(leader).await;
     cluster.propose("b").await;

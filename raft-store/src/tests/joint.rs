@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::entry::RaftPayload;
 
+use crate::engine::types::{Membership, Payload};
 use crate::testing::{Cluster, Lines, free_address, steady};
-use crate::types::{Membership, Payload};
 use crate::{MemberId, Status, Store};
 
 /// Starts a cluster with this many voters and one caught-up learner.

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use crate::peers::upgrade;
 use crate::testing::{Cluster, DEADLINE, Member, free_address, until};
-use crate::{MemberError, MemberId, OpenError, Options, upgrade};
+use crate::{MemberError, MemberId, OpenError, Options};
 
 async fn all_agree_on(cluster: &Cluster, revision: u32) {
     for (id, member) in &cluster.members {

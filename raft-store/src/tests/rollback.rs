@@ -2,7 +2,7 @@
 
 use tempfile::TempDir;
 
-use crate::db::path_in;
+use crate::disk::db::path_in;
 use crate::testing::{Cluster, Member, refusal, until};
 use crate::{MemberId, NotReady, OpenError};
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
-use crate::db::Db;
-use crate::identity::MemberIdentity;
+use crate::disk::db::Db;
+use crate::disk::identity::MemberIdentity;
+use crate::engine::state_machine::StateStore;
+use crate::engine::types::TypeConfig;
 use crate::log::LogStore;
 use crate::machine::Erased;
 use crate::snapshot::SnapshotStore;
-use crate::state::StateStore;
 use crate::testing::Lines;
-use crate::types::TypeConfig;
 
 struct Builder;
 

@@ -10,16 +10,16 @@ use openraft::StorageHelper;
 use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder, RaftStateMachine};
 
-use crate::convert::log_id_from_proto;
-use crate::db::Db;
-use crate::identity::MemberIdentity;
+use crate::disk::db::Db;
+use crate::disk::identity::MemberIdentity;
+use crate::engine::convert::log_id_from_proto;
+use crate::engine::state_machine::StateStore;
+use crate::engine::types::{Entry, LogId};
 use crate::log::LogStore;
 use crate::machine::Erased;
 use crate::simulation::{Connection, Disk, World};
 use crate::snapshot::SnapshotStore;
-use crate::state::StateStore;
 use crate::testing::Lines;
-use crate::types::{Entry, LogId};
 
 use caprock_proto::caprock::raft as pb;
 

@@ -5,8 +5,8 @@ use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 
 use super::*;
-use crate::convert::log_id;
-use crate::types::{Command, Entry, Vote};
+use crate::engine::convert::log_id;
+use crate::engine::types::{Command, Entry, Vote};
 
 #[derive(Clone, Copy)]
 enum Event {

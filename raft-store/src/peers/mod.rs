@@ -1,0 +1,8 @@
+//! What this member knows about the others: their addresses, the log revisions that they support,
+//! and the encryption keys that they hold. `upgrade` commits the revision that all of them have.
+
+pub(crate) mod addresses;
+pub(crate) mod keys;
+pub(crate) mod polling;
+pub(crate) mod revisions;
+pub(crate) mod upgrade;
