@@ -5,6 +5,7 @@
 HISTORY gets lines in the form of the other schedulers' history, STARTS one line per started
 task. After SIGTERM it launches no more, waits for its open tasks, and ends.
 """
+
 import getpass
 import json
 import os
@@ -21,7 +22,7 @@ ASK_AFTER = 25
 
 class Chaos(Scheduler):
     def __init__(self, history, starts):
-        self.history = open(history, "w", buffering=1)
+        self.history = open(history, "w", buffering=1)  # noqa: SIM115  # It stays open.
         self.starts = starts
         self.lock = threading.Lock()
         self.wanted, self.launched, self.finished = 0, 0, 0
@@ -51,8 +52,9 @@ class Chaos(Scheduler):
     def registered(self, driver, framework_id, master_info):
         self.streams += 1
         self.note(type="opened", stream=self.streams, address=sys.argv[1])
-        self.note(type="event", stream=self.streams, event="SUBSCRIBED",
-                  detail=framework_id["value"])
+        self.note(
+            type="event", stream=self.streams, event="SUBSCRIBED", detail=framework_id["value"]
+        )
 
     def reregistered(self, driver, master_info):
         self.registered(driver, {"value": "again"}, master_info)
@@ -69,7 +71,7 @@ class Chaos(Scheduler):
                 launch = self.launched < self.wanted
                 if launch:
                     self.launched += 1
-                    name = "pymesos-%d" % self.launched
+                    name = f"pymesos-{self.launched}"
                     self.open[name] = time.monotonic()
             if not launch:
                 self.call(driver.declineOffer, offer["id"], {"refuse_seconds": 0.3})
@@ -77,20 +79,30 @@ class Chaos(Scheduler):
             self.note(type="wanted", task=name, kind="command")
             self.calls += 1
             # The library does not expose the master's response.
-            self.note(type="invoke", call=10**15 + self.calls,
-                      op={"op": "accept", "tasks": [name]})
-            self.call(driver.launchTasks, offer["id"], [{
-                "name": name,
-                "task_id": {"value": name},
-                "agent_id": offer["agent_id"],
-                "command": {"value": "echo %s $$ >> %s; true" % (name, self.starts)},
-                "resources": self.resources(),
-            }], {"refuse_seconds": 0})
+            self.note(type="invoke", call=10**15 + self.calls, op={"op": "accept", "tasks": [name]})
+            self.call(
+                driver.launchTasks,
+                offer["id"],
+                [
+                    {
+                        "name": name,
+                        "task_id": {"value": name},
+                        "agent_id": offer["agent_id"],
+                        "command": {"value": f"echo {name} $$ >> {self.starts}; true"},
+                        "resources": self.resources(),
+                    }
+                ],
+                {"refuse_seconds": 0},
+            )
 
     def statusUpdate(self, driver, status):
         name, state = status["task_id"]["value"], status["state"]
-        update = {"task": name, "state": state, "reason": status.get("reason", ""),
-                  "source": status.get("source", "")}
+        update = {
+            "task": name,
+            "state": state,
+            "reason": status.get("reason", ""),
+            "source": status.get("source", ""),
+        }
         if status.get("uuid"):
             update["uuid"] = str(status["uuid"])
         self.note(type="event", stream=self.streams, event="UPDATE", update=update)
@@ -117,11 +129,16 @@ def main(master, history, starts):
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
     scheduler = Chaos(history, starts)
-    framework = {"user": getpass.getuser(), "name": "pymesos", "checkpoint": True,
-                 "failover_timeout": 604800}
+    framework = {
+        "user": getpass.getuser(),
+        "name": "pymesos",
+        "checkpoint": True,
+        "failover_timeout": 604800,
+    }
     # Acknowledge explicitly, so that a 503 can be caught there too. The update is resent.
-    driver = MesosSchedulerDriver(scheduler, framework, master, use_addict=False,
-                                  implicit_acknowledgements=False)
+    driver = MesosSchedulerDriver(
+        scheduler, framework, master, use_addict=False, implicit_acknowledgements=False
+    )
     driver.start()
     while not stop.wait(1):
         scheduler.wanted = scheduler.launched + 1
@@ -132,9 +149,11 @@ def main(master, history, starts):
         time.sleep(0.2)
         scheduler.ask(driver)
     left = sorted(scheduler.open)
-    detail = "open: %s" % left[:5] if left else ""
-    scheduler.note(type="final", fact={"fact": "client", "ok": not left,
-                                       "finished": scheduler.finished, "detail": detail})
+    detail = f"open: {left[:5]}" if left else ""
+    scheduler.note(
+        type="final",
+        fact={"fact": "client", "ok": not left, "finished": scheduler.finished, "detail": detail},
+    )
     driver.stop()
     scheduler.history.flush()
     os._exit(0)

@@ -77,7 +77,7 @@ def main(path: str, unpacked: str, out: str, prefix: str, *addresses: str) -> No
     pathlib.Path(unpacked, "rootfs/etc/caprock").mkdir(exist_ok=True)
     hosts = pathlib.Path(out, "hosts")
     with hosts.open("w") as file:
-        for address, service in zip(addresses, found):
+        for address, service in zip(addresses, found, strict=False):
             print(address, service.name, *service.aliases, file=file)
     for number, service in enumerate(found, 1):
         dir = pathlib.Path(out, service.name)

@@ -4,6 +4,7 @@
 
 Exits with 0 when the task has finished.
 """
+
 import sys
 import threading
 
@@ -26,17 +27,24 @@ def offers(received):
             offer.decline()
             continue
         launched.append(offer.get_offer()["id"]["value"])
-        offer.accept([{
-            "name": "hello",
-            "task_id": {"value": "hello"},
-            "agent_id": {"value": offer.get_offer()["agent_id"]["value"]},
-            "resources": [resource("cpus", 0.1), resource("mem", 32)],
-            "command": {"shell": True, "value": "grep -q root /etc/passwd && test ! -e /usr"},
-            "container": {
-                "type": "DOCKER",
-                "docker": {"image": image, "network": "HOST", "force_pull_image": True},
-            },
-        }])
+        offer.accept(
+            [
+                {
+                    "name": "hello",
+                    "task_id": {"value": "hello"},
+                    "agent_id": {"value": offer.get_offer()["agent_id"]["value"]},
+                    "resources": [resource("cpus", 0.1), resource("mem", 32)],
+                    "command": {
+                        "shell": True,
+                        "value": "grep -q root /etc/passwd && test ! -e /usr",
+                    },
+                    "container": {
+                        "type": "DOCKER",
+                        "docker": {"image": image, "network": "HOST", "force_pull_image": True},
+                    },
+                }
+            ]
+        )
 
 
 def update(event):

@@ -1,4 +1,5 @@
 """An executor on pymesos: each task is RUNNING and then FINISHED."""
+
 import time
 
 from pymesos import Executor, MesosExecutorDriver
@@ -7,9 +8,13 @@ from pymesos import Executor, MesosExecutorDriver
 class Quick(Executor):
     def launchTask(self, driver, task):
         for state in ("TASK_RUNNING", "TASK_FINISHED"):
-            driver.sendStatusUpdate({
-                "task_id": task["task_id"], "state": state, "timestamp": time.time(),
-            })
+            driver.sendStatusUpdate(
+                {
+                    "task_id": task["task_id"],
+                    "state": state,
+                    "timestamp": time.time(),
+                }
+            )
 
 
 if __name__ == "__main__":

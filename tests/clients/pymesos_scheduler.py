@@ -5,6 +5,7 @@
 Exits with 0 when every task has finished. With --strict a lost task, a second subscription
 or a broken stream is a failure as well.
 """
+
 import getpass
 import os
 import sys
@@ -49,14 +50,20 @@ class Counting(Scheduler):
                 self.launched += 1
                 name = "task-%d" % self.launched
                 self.states[name] = "TASK_STAGING"
-            driver.launchTasks(offer["id"], [{
-                "name": name,
-                "task_id": {"value": name},
-                "agent_id": offer["agent_id"],
-                "executor": self.executor(),
-                "resources": self.resources(),
-                "data": encode_data(name.encode()),
-            }], {"refuse_seconds": 0})
+            driver.launchTasks(
+                offer["id"],
+                [
+                    {
+                        "name": name,
+                        "task_id": {"value": name},
+                        "agent_id": offer["agent_id"],
+                        "executor": self.executor(),
+                        "resources": self.resources(),
+                        "data": encode_data(name.encode()),
+                    }
+                ],
+                {"refuse_seconds": 0},
+            )
 
     def registered(self, driver, framework_id, master_info):
         print("registered as", framework_id["value"], flush=True)
@@ -71,8 +78,9 @@ class Counting(Scheduler):
         if self.strict:
             self.error(driver, "subscribed a second time")
         with self.lock:
-            open_tasks = [{"task_id": {"value": t}} for t, s in self.states.items()
-                          if s != "TASK_FINISHED"]
+            open_tasks = [
+                {"task_id": {"value": t}} for t, s in self.states.items() if s != "TASK_FINISHED"
+            ]
         if open_tasks:
             driver.reconcileTasks(open_tasks)
 
@@ -105,7 +113,10 @@ class Counting(Scheduler):
 def main(master, total, strict):
     scheduler = Counting(total, strict)
     framework = {
-        "user": getpass.getuser(), "name": "pymesos", "checkpoint": True, "failover_timeout": 60,
+        "user": getpass.getuser(),
+        "name": "pymesos",
+        "checkpoint": True,
+        "failover_timeout": 60,
     }
     driver = MesosSchedulerDriver(scheduler, framework, master, use_addict=False)
     driver.start()

@@ -4,6 +4,7 @@
 
 Writes DIR/PARTITION for each partition that has begun, and prints the sum of all squares.
 """
+
 import os
 import sys
 import time

@@ -4,6 +4,7 @@
 
 Prints the task's address and port once the worker has reported them, and stops the framework.
 """
+
 import sys
 import time
 
@@ -11,7 +12,9 @@ from tfmesos2.scheduler import API, Job, TensorflowMesos
 
 port = int(sys.argv[1])
 scheduler = TensorflowMesos(
-    [Job(name="worker", num=1, cpus=0.1, mem=64)], client_ip="127.0.0.1", port=port,
+    [Job(name="worker", num=1, cpus=0.1, mem=64)],
+    client_ip="127.0.0.1",
+    port=port,
 )
 API(scheduler.tasks, port=port).start()
 scheduler.daemon = True

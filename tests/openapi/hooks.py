@@ -1,4 +1,4 @@
-"""Aims the valid requests of schemathesis at objects that exist, so that they reach their handlers."""
+"""Aims the valid requests of schemathesis at existing objects, so that they reach the handlers."""
 
 import requests
 import schemathesis

@@ -26,8 +26,7 @@ class Chain:
         name = self.waiting.pop(0)
         fields["command"] = {"value": os.environ["TASK"] + " " + name}
         fields["resources"] = [
-            {"name": kind, "type": "SCALAR", "scalar": {"value": amount}}
-            for kind, amount in NEEDS
+            {"name": kind, "type": "SCALAR", "scalar": {"value": amount}} for kind, amount in NEEDS
         ]
         return [dict(fields, name=name, task_id={"value": name})], {"refuse_seconds": 0}
 
