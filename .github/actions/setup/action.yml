@@ -25,9 +25,6 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
-    - uses: taiki-e/install-action@v2
-      with:
-        tool: cargo-nextest
     # The real Mesos needs Python 2.7, which Debian no longer packages.
     - run: |
         micromamba create --quiet --yes --prefix "$HOME/python2" --channel conda-forge python=2.7 pip
