@@ -25,3 +25,16 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
       - run: .ci/run
+
+  # This is what a newcomer runs, on an ordinary machine.
+  quick:
+    name: script/test --quick without root
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - name: Install the packages of the build
+        run: . script/lib/env && prepare_build
+      # The runner's user may use sudo, which this flag prevents.
+      - run: setpriv --no-new-privs script/test --quick
