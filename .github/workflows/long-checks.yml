@@ -28,6 +28,7 @@ jobs:
           - script/demo && script/test --quick
           - script/chaos/soak 60
           - script/chaos/broken-promises
+          - script/chaos/fuzz 300
           - script/rolling-upgrade 1e90909
           - script/rolling-upgrade f979f352
           - script/rolling-upgrade adfa61a7
@@ -50,7 +51,9 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: failures-${{ strategy.job-index }}
-          path: soak-*
+          path: |
+            soak-*
+            chaos/fuzz/fuzz/artifacts
           if-no-files-found: ignore
 
   advisories:
