@@ -9,7 +9,7 @@ from typing import Any
 
 import httpx
 
-from . import transport
+from . import connections, transport
 from .steps import Lost, Open, Pending, Read, Send, Step, Wait
 
 # httpx can miss a cancellation that arrives while it connects, so `close` repeats it.
@@ -19,12 +19,12 @@ CANCEL_SECONDS = 0.1
 class AsyncIo:
     def __init__(self, read_seconds: float | None, tls: transport.Tls | None) -> None:
         self._tls = tls
-        self._client = httpx.AsyncClient(**transport.options(read_seconds, tls))
+        self._client = transport.async_client(read_seconds, tls)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def carry_out(self, step: Step) -> Pending | None:
         if isinstance(step, Wait):
-            await _wait(step)
+            await connections.wait_async(step)
             return None
         pending = Pending()
         if isinstance(step, Read):
@@ -76,13 +76,3 @@ async def _read(pieces: AsyncIterator[bytes], pending: Pending) -> None:
         pending.finish(await pieces.__anext__())
     except StopAsyncIteration:
         pending.finish(b"")
-
-
-async def _wait(step: Wait) -> None:
-    done = asyncio.Event()
-    timer = asyncio.get_running_loop().call_later(step.seconds, done.set)
-    try:
-        with step.notifying(done.set):
-            await done.wait()
-    finally:
-        timer.cancel()

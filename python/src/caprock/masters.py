@@ -1,8 +1,12 @@
-"""The addresses of the masters or gateways: those that were given, and those that were learned."""
+"""The addresses of the masters or gateways: those that were given, and those that were learned.
+
+A name with several IP addresses counts as several masters. The URL of each is http://IP@NAME:PORT.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import threading
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
@@ -10,7 +14,8 @@ from typing import Protocol, Union
 from urllib.parse import urlsplit
 
 from .errors import BadAddress, BadAnswer
-from .steps import Answer
+from .resolver import Resolver, is_ip
+from .steps import Answer, Pending
 
 Addresses = Union[str, Iterable[str]]
 
@@ -38,14 +43,21 @@ class Masters:
     """Threads may use it concurrently."""
 
     def __init__(
-        self, addresses: Addresses, scheme: str = "http", store: Store | None = None
+        self,
+        addresses: Addresses,
+        scheme: str = "http",
+        store: Store | None = None,
+        names: Resolver | None = None,
     ) -> None:
-        """`scheme` applies to addresses that have none."""
+        """`scheme` applies to addresses that have none. Without `names`, each is one master."""
         parts = addresses.split(",") if isinstance(addresses, str) else addresses
         self.given = [_base_url(part.strip(), scheme) for part in parts if part.strip()]
         if not self.given:
             raise BadAddress("no master given; write for example 10.0.0.1:5050,10.0.0.2:5050")
         self._store = store
+        self._names = names
+        # Which of the masters behind a name answered last.
+        self._server = ""
         self._lock = threading.Lock()
         known = Known() if store is None else store.load()
         # A given address may belong to another cluster by now, and must get the chance to say so.
@@ -54,22 +66,60 @@ class Masters:
         # All addresses, beginning with the one that answered last.
         self.urls = self._ordered()
 
+    def servers(self) -> list[str]:
+        """Returns a URL for each master, beginning with the one that answered last."""
+        servers = []
+        for url in self.urls:
+            # The name server may be gone by the time that another master is needed.
+            self.first_lookup(url)
+            servers += self.behind(url)
+        return sorted(servers, key=lambda url: url != self._server)
+
+    def behind(self, url: str) -> list[str]:
+        """Returns a URL for each master that is known to share this one."""
+        # A learned address is that of one member, however many networks it is on.
+        if self._names is None or url not in self.given or (name := _name(url)) is None:
+            return [url]
+        found = self._names.addresses(name)
+        ipv6 = sum(":" in it for it in found)
+        # One IPv4 and one IPv6 address are the usual two of a single machine.
+        if ipv6 <= 1 and len(found) - ipv6 <= 1:
+            return [url]
+        return [url.replace("://", f"://{ip}@", 1) for ip in found]
+
+    def first_lookup(self, url: str) -> Pending | None:
+        """Keeps a name resolved. Returns its lookup while it has no addresses yet."""
+        if self._names is None or (name := _name(url)) is None:
+            return None
+        wait = self._names.refresh(name)
+        return wait.pending[0] if wait and not self._names.addresses(name) else None
+
+    def is_resolved(self, url: str) -> bool:
+        name = _name(url)
+        return self._names is None or name is None or bool(self._names.addresses(name))
+
+    def is_given(self, url: str) -> bool:
+        return split_ip(url)[0] in self.given
+
     def is_own(self, url: str, answer: Answer) -> bool:
         """Whether an answer is from this cluster. Another one may reuse a learned address."""
         # Older masters name their cluster only in the epoch.
         of_epoch = answer.headers.get("caprock-epoch", "").partition("/")[0]
         cluster_id = _discovery(answer).get("cluster") or of_epoch or None
-        return url in self.given or cluster_id == self._known.cluster_id
+        return self.is_given(url) or cluster_id == self._known.cluster_id
 
     def prefer(self, url: str) -> None:
+        server, (url, _) = url, split_ip(url)
         with self._lock:
             if url in self.urls:
+                self._server = server
                 self._update(replace(self._known, last=host(url)))
 
     def learn(self, url: str, answer: Answer) -> None:
         """Adopts the members that an answer names, unless it came through a proxy or a tunnel."""
         if answer.status >= 400:
             return
+        url, _ = split_ip(url)
         fields = _discovery(answer)
         members = tuple(it.strip() for it in fields.get("members", "").split(",") if it)
         ends = fields.get("client"), fields.get("server")
@@ -102,6 +152,20 @@ class Masters:
 def host(url: str) -> str:
     """Returns HOST:PORT."""
     return url.rpartition("://")[2]
+
+
+def split_ip(url: str) -> tuple[str, str | None]:
+    """Returns the URL without the IP address that selects one master, and that address."""
+    scheme, _, rest = url.partition("://")
+    ip, at, rest = rest.partition("@")
+    return (f"{scheme}://{rest}", ip) if at and is_ip(ip) else (url, None)
+
+
+@functools.lru_cache
+def _name(url: str) -> str | None:
+    """Returns the host of a URL if it needs a lookup."""
+    name = urlsplit(url).hostname or ""
+    return None if is_ip(name) else name
 
 
 def _discovery(answer: Answer) -> dict[str, str]:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from .delivery import Call, Clock, Endpoint, Outcome
 from .masters import DISCOVER, Masters
+from .resolver import LOOKUP_SECONDS
 from .steps import Answer, Pending, Request, Send, Steps, Wait
 
 # How long a request waits before its master is probed, and the head start of that probe.
@@ -51,20 +52,22 @@ class AnyMaster:
         self._answered_at: dict[str, float] = {}
 
     def endpoints(self) -> list[Endpoint]:
-        return [Endpoint(url) for url in self._masters.urls]
+        return [Endpoint(url) for url in self._masters.servers()]
 
     def choose(self, call: Call, candidates: Sequence[Endpoint]) -> Steps[Endpoint | None]:
-        first, *others = (it.url for it in candidates)
-        given = self._masters.given
+        yield from self._wait_for_names([it.url for it in candidates])
+        urls = [url for it in candidates for url in self._masters.behind(it.url)]
+        first, *others = urls
+        servers, is_given = self._masters.servers(), self._masters.is_given
         is_recent = self._clock() - self._answered_at.get(first, -math.inf) < RECENT_SECONDS
         # A change must not wait in the socket of a frozen master, which would apply it much later.
-        if is_recent or (first in given and (call.is_read or len(self._masters.urls) == 1)):
+        if is_recent or (is_given(first) and (call.is_read or len(servers) == 1)):
             return Endpoint(first)
         # A master that this call has just tried may be the only one alive.
-        others += [url for url in self._masters.urls if url != first and url not in others]
+        others += [url for url in servers if url != first and url not in others]
         url = yield from self._race(first, others, SLOW_SECONDS)
         # Without a winner, the request itself finds out why.
-        url = url or next((it.url for it in candidates if it.url in given), None)
+        url = url or next(filter(is_given, urls), None)
         return None if url is None else Endpoint(url)
 
     def watch(
@@ -93,6 +96,21 @@ class AnyMaster:
 
     def leave_if_cut_off(self, url: str) -> Steps[bool]:
         return self._leave(url, 0, [], 2 * SLOW_SECONDS)
+
+    def _wait_for_names(self, urls: Sequence[str]) -> Steps[None]:
+        """Waits until the first URL is usable, a little later any, or until all have failed.
+
+        A first lookup can take longer than any timeout that suits a master.
+        """
+        if first := self._masters.first_lookup(urls[0]):
+            yield Wait([first], SLOW_SECONDS)
+        lookups = [it for it in map(self._masters.first_lookup, urls) if it is not None]
+        deadline = self._clock() + LOOKUP_SECONDS
+        while lookups and self._clock() < deadline:
+            if any(map(self._masters.is_resolved, urls)):
+                return
+            yield Wait(lookups, deadline - self._clock())
+            lookups = [it for it in lookups if not it.is_done]
 
     def _leave(
         self, url: str, head_start: float, work: Sequence[Pending], seconds: float
@@ -199,7 +217,7 @@ class AnyMaster:
         self._masters.prefer(url)
 
     def _others(self, url: str) -> list[str]:
-        return [it for it in self._masters.urls if it != url]
+        return [it for it in self._masters.servers() if it != url]
 
 
 def _first(state: _State, urls: Sequence[str], states: dict[str, _State]) -> str | None:

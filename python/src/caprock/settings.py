@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Callable
 from urllib.parse import SplitResult, urlsplit
 
-from . import bearer
+from . import bearer, resolver
 from .cli_login import CliLogin
 from .errors import BadAddress, CaprockError
 from .masters import Addresses, Masters
@@ -45,7 +45,7 @@ class Settings:
         store = (
             None if directory is None else MembersFile(directory / "members.json", self.addresses)
         )
-        return Masters(self.urls, store=store)
+        return Masters(self.urls, store=store, names=resolver.SHARED)
 
 
 def find(

@@ -10,14 +10,14 @@ from dataclasses import replace
 
 import httpx
 
-from . import transport
+from . import connections, transport
 from .steps import Answer, Lost, Open, Pending, Read, Send, Step, Wait
 
 
 class ThreadedIo:
     def __init__(self, read_seconds: float | None, tls: transport.Tls | None) -> None:
         self._tls = tls
-        self._client = httpx.Client(**transport.options(read_seconds, tls))
+        self._client = transport.client(read_seconds, tls)
         # Guards the fields below, so that hanging up cannot miss a new stream.
         self._lock = threading.Lock()
         self._streams: set[_Stream] = set()
@@ -25,7 +25,7 @@ class ThreadedIo:
 
     def carry_out(self, step: Step) -> Pending | None:
         if isinstance(step, Wait):
-            _wait(step)
+            connections.wait(step)
             return None
         if isinstance(step, Read):
             return _start(step.stream.read)
@@ -113,9 +113,3 @@ def _start(action: Callable[[], object]) -> Pending:
         # Since Python 3.12, an `atexit` handler cannot start threads.
         run()
     return pending
-
-
-def _wait(step: Wait) -> None:
-    done = threading.Event()
-    with step.notifying(done.set):
-        done.wait(step.seconds)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import ssl
-from typing import Any, Callable, Union
+from typing import Callable, Union
 
 import httpx
 
-from . import bearer
+from . import bearer, connections
 from .errors import CaprockError
-from .masters import Addresses, Masters
+from .masters import Addresses, Masters, split_ip
 from .routing import RACE_SECONDS
 from .steps import HELD_MAX, LANES, Answer, Lost, Request
 
@@ -21,6 +22,8 @@ ANSWER_SECONDS = 15
 # dead, even if probes have found no better master.
 SILENCE_SECONDS = 50
 NO_CONNECTION = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
+# Attempts that wait for a silent master must not keep others from getting a connection.
+LIMITS = httpx.Limits(max_connections=256, max_keepalive_connections=sum(LANES.values()) + HELD_MAX)
 
 
 File = Union[str, "os.PathLike[str]"]
@@ -66,33 +69,42 @@ class Tls:
         return Masters(masters, "https" if self._has_files else "http").urls
 
 
-def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any]:
-    """Returns options for a client that connects directly, ignoring proxy variables."""
-    return {
-        "timeout": httpx.Timeout(read_seconds, connect=CONNECT_SECONDS),
-        # Attempts that wait for a silent master must not keep others from getting a connection.
-        "limits": httpx.Limits(
-            max_connections=256, max_keepalive_connections=sum(LANES.values()) + HELD_MAX
-        ),
-        "trust_env": False,
-        "verify": (tls or Tls()).context or True,
-    }
+def client(read_seconds: float | None, tls: Tls | None) -> httpx.Client:
+    """Returns a client that connects directly, ignoring proxy variables."""
+    pools = connections.Transport(_context(tls), LIMITS)
+    return httpx.Client(transport=pools, timeout=_timeout(read_seconds), trust_env=False)
+
+
+def async_client(read_seconds: float | None, tls: Tls | None) -> httpx.AsyncClient:
+    pools = connections.AsyncTransport(_context(tls), LIMITS)
+    return httpx.AsyncClient(transport=pools, timeout=_timeout(read_seconds), trust_env=False)
+
+
+def _context(tls: Tls | None) -> ssl.SSLContext:
+    return (tls or Tls()).context or httpx.create_ssl_context(trust_env=False)
+
+
+def _timeout(read_seconds: float | None) -> httpx.Timeout:
+    return httpx.Timeout(read_seconds, connect=CONNECT_SECONDS)
 
 
 def request(
     client: httpx.Client | httpx.AsyncClient, wanted: Request, tls: Tls | None = None
 ) -> httpx.Request:
+    url, ip = split_ip(wanted.url)
+    build = functools.partial(
+        client.build_request, wanted.method, url, extensions={connections.SELECTED_IP: ip}
+    )
     # Compression could delay events until more of them have arrived.
     headers = {"Accept-Encoding": "identity", **wanted.headers}
     if wanted.is_probe:
-        timeout = httpx.Timeout(RACE_SECONDS, connect=CONNECT_SECONDS)
-        return client.build_request(wanted.method, wanted.url, headers=headers, timeout=timeout)
+        return build(headers=headers, timeout=_timeout(RACE_SECONDS))
     # Only masters accept the token, so an executor does not send it to its agent.
-    is_for_master = not wanted.url.endswith("/api/v1/executor")
+    is_for_master = not url.endswith("/api/v1/executor")
     current_token = bearer.token if tls is None else tls.token
     if "Authorization" not in headers and is_for_master and (token := current_token()):
         headers["Authorization"] = f"Bearer {token}"
-    return client.build_request(wanted.method, wanted.url, headers=headers, content=wanted.body)
+    return build(headers=headers, content=wanted.body)
 
 
 def head(response: httpx.Response) -> Answer:
