@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -86,9 +87,12 @@ pub async fn run(link: LinkId, address: String, connector: Connector, inbox: Inb
 }
 
 async fn run_as(name: String, link: LinkId, address: String, connector: Connector, inbox: Inbox) {
+    let attempts = AtomicUsize::new(0);
     let connect = || async {
+        let attempt = attempts.fetch_add(1, Ordering::Relaxed);
+        let server = caprock_resolver::server_for_attempt(&address, attempt).await;
         let connector = connector.clone().with_timeout(CONNECT_TIMEOUT);
-        let endpoint = endpoint(&address)?.user_agent(name.as_str())?;
+        let endpoint = endpoint(&server)?.user_agent(name.as_str())?;
         Ok(connector.channel(endpoint).await?)
     };
     run_over(link, &address, connect, inbox).await;

@@ -41,6 +41,9 @@ struct Instructions {
     pid: u32,
     resignation: Resignation,
     tls: Credentials,
+    /// The IP addresses of the members, because a lookup can take longer than the lease.
+    #[serde(default)]
+    names: caprock_resolver::Snapshot,
 }
 
 /// The leader's TLS credentials.
@@ -110,10 +113,12 @@ pub(crate) async fn keep(program: Option<PathBuf>, store: RegistryStore, tls: Tl
 /// Runs one watchdog until this member is no longer the leader.
 async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::Result<()> {
     let orders = || {
+        let members = store.status().members;
         Some(Instructions {
             resignation: store.resignation()?,
             pid: std::process::id(),
             tls: Credentials::of(tls),
+            names: caprock_resolver::snapshot(members.iter().map(|it| it.address.as_str())),
         })
     };
     if orders().is_none() {
@@ -181,6 +186,7 @@ pub fn run() -> anyhow::Result<()> {
     let Some(orders) = runtime.block_on(wait_for_exit())? else {
         return Ok(());
     };
+    caprock_resolver::restore(orders.names);
     let tls = orders.tls.into_tls()?;
     let failures = runtime.block_on(orders.resignation.deliver(Some(&tls), None));
     let failures = failures.iter();

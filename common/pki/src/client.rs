@@ -69,7 +69,6 @@ impl Masters {
         let address = address.strip_prefix("https://").unwrap_or(address);
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| Status::invalid_argument(format!("invalid address '{address}'")))?
-            .connect_timeout(CONNECT_TIMEOUT * 2)
             .http2_keep_alive_interval(CALL_TIMEOUT)
             .keep_alive_while_idle(true);
         let connector = self.tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
@@ -94,7 +93,7 @@ impl Masters {
         Q: Clone,
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let mut next: VecDeque<String> = self.addresses.iter().cloned().collect();
+        let mut next: VecDeque<String> = servers(&self.addresses).await.into();
         let mut asked = BTreeSet::new();
         let (mut last, mut leaderless) = ("no master address is known".to_owned(), None);
         while let Some(address) = next.pop_front() {
@@ -305,7 +304,7 @@ async fn pinned(
 ) -> Result<CertificateDer<'static>, IdentityError> {
     let mut last = "no master address is known".to_owned();
     let mut others = None;
-    for address in addresses {
+    for address in &servers(addresses).await {
         let bundle = match tokio::time::timeout(CALL_TIMEOUT, trust_of(address)).await {
             Ok(Ok(bundle)) => bundle,
             Ok(Err(status)) => {
@@ -346,6 +345,17 @@ async fn pinned(
              on a master shows the same, log in with --authority {found}"
         ),
     }))
+}
+
+/// Returns the masters in the order in which to ask them. A name that has not resolved comes last,
+/// because its lookup may take as long as the timeout of a call.
+async fn servers(addresses: &[String]) -> Vec<String> {
+    caprock_resolver::wait_for_any(addresses).await;
+    let (known, unknown): (Vec<_>, Vec<_>) = addresses
+        .iter()
+        .flat_map(|address| caprock_resolver::servers(address))
+        .partition(|address| !caprock_resolver::prefetch(address).is_empty());
+    [known, unknown].concat()
 }
 
 /// Fetches the trust bundle from an address without authenticating the server.

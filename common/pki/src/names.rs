@@ -1,15 +1,15 @@
 //! The host names and IP addresses that a master or gateway requests for its certificate.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 
 /// Returns the names at which clients reach the master or gateway with this `host:port`.
 pub fn names_of(address: &str, hostname: Option<&str>) -> Vec<String> {
     let machine = caprock_process::hostname::of_this_machine();
     let given = ["localhost", "127.0.0.1", "::1", host_of(address), &machine];
     let given = given.into_iter().chain(hostname).map(str::to_owned);
-    let resolved = address.to_socket_addrs().into_iter().flatten();
-    let all = given.chain(resolved.map(|address| address.ip().to_string()));
+    let resolved = caprock_resolver::resolve_blocking(address).unwrap_or_default();
+    let all = given.chain(resolved.iter().map(|address| address.ip().to_string()));
     let names: BTreeSet<String> = all.filter_map(|name| normalized(&name)).collect();
     names.into_iter().collect()
 }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Builder, Client, ResponseFuture};
@@ -27,13 +27,29 @@ impl Connector {
     /// Connects a gRPC channel.
     #[inline(never)]
     pub fn channel(self, endpoint: Endpoint) -> Connecting {
+        let endpoint = with_origin(endpoint);
         Box::pin(async move { endpoint.connect_with_connector(self).await })
     }
 
     /// Returns a gRPC channel that connects on its first call.
     #[inline(never)]
     pub fn lazy_channel(self, endpoint: &Endpoint) -> Channel {
-        endpoint.connect_with_connector_lazy(self)
+        with_origin(endpoint.clone()).connect_with_connector_lazy(self)
+    }
+}
+
+/// Keeps the IP address of `IP@host:port` out of requests, because HTTP/2 forbids a user name in
+/// their authority.
+fn with_origin(endpoint: Endpoint) -> Endpoint {
+    let mut parts = endpoint.uri().clone().into_parts();
+    let authority = parts.authority.as_ref().map(|it| it.as_str());
+    let Some((_, host_and_port)) = authority.and_then(|it| it.rsplit_once('@')) else {
+        return endpoint;
+    };
+    parts.authority = host_and_port.parse().ok();
+    match Uri::from_parts(parts) {
+        Ok(origin) => endpoint.origin(origin),
+        Err(_) => endpoint,
     }
 }
 

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use http::Uri;
 use http::uri::Scheme;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -38,7 +37,6 @@ type BoxError = Box<dyn StdError + Send + Sync>;
 pub struct Connector {
     tls: Tls,
     expected: Expected,
-    tcp: HttpConnector,
     timeout: Duration,
     only_tls: bool,
     falls_back_on_any_error: bool,
@@ -65,25 +63,20 @@ enum Language {
 
 impl Connector {
     pub(crate) fn new(tls: Tls, expected: Expected) -> Self {
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.enforce_http(false);
         Self {
             tls,
             expected,
-            tcp,
             timeout: TIMEOUT,
             only_tls: false,
             falls_back_on_any_error: false,
             servers: Arc::default(),
         }
-        .with_timeout(TIMEOUT)
     }
 
-    /// Sets the timeout for connecting, and separately for the handshake.
+    /// Sets the timeout for connecting, and separately for the handshake. Neither includes the
+    /// lookup of a name.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
-        self.tcp.set_connect_timeout(Some(timeout));
         self.timeout = timeout;
         self
     }
@@ -113,10 +106,10 @@ impl Connector {
     ///
     /// # Errors
     /// Fails if the server is unreachable or has the wrong identity.
-    pub async fn connect(mut self, to: Uri) -> Result<Stream, BoxError> {
+    pub async fn connect(self, to: Uri) -> Result<Stream, BoxError> {
         let address = to.authority().map_or_else(String::new, ToString::to_string);
         let language = self.language(&to, &address)?;
-        let tcp = self.tcp.call(to.clone()).await?.into_inner();
+        let tcp = self.dial(&to, &address).await?;
         if language == Language::Plain {
             return Ok(Stream::plain(tcp));
         }
@@ -129,8 +122,8 @@ impl Connector {
         };
         let falls_back = self.falls_back_on_any_error || explain::is_plain_text(&error);
         if language == Language::Either && falls_back {
-            self.servers().remember_plain(address);
-            return Ok(Stream::plain(self.tcp.call(to).await?.into_inner()));
+            self.servers().remember_plain(address.clone());
+            return Ok(Stream::plain(self.dial(&to, &address).await?));
         }
         let Some(cause) = explain::of_tls(&error).map(explain::cause) else {
             return Err(error.into());
@@ -140,6 +133,15 @@ impl Connector {
             tracing::warn!(%address, %cause, "cannot establish a TLS connection");
         }
         Err(io::Error::new(error.kind(), cause).into())
+    }
+
+    async fn dial(&self, to: &Uri, address: &str) -> io::Result<TcpStream> {
+        let default_port = match to.port_u16() {
+            Some(_) => "",
+            None if to.scheme() == Some(&Scheme::HTTPS) => ":443",
+            None => ":80",
+        };
+        caprock_resolver::connect(&format!("{address}{default_port}"), self.timeout).await
     }
 
     async fn handshake(

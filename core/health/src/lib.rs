@@ -5,6 +5,7 @@
 
 mod agents;
 mod mismatch;
+mod names;
 mod quarantine;
 mod quorum;
 mod settings;
@@ -46,6 +47,7 @@ pub struct Facts {
 /// Judges the facts.
 pub fn evaluate(facts: &Facts) -> Verdict {
     let (now_ms, agents) = (facts.now_ms, facts.agents.as_ref());
+    let members = [&facts.quorum.own].into_iter().chain(&facts.followers);
     let checks = [
         Some(facts.quorum.check()),
         agents.map(Agents::check),
@@ -53,7 +55,8 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         agents.and_then(Agents::check_of_hidden_volumes),
         facts.work.as_ref().map(|it| it.check(now_ms)),
         facts.backup.as_ref().map(|it| it.check(now_ms)),
-        settings::check([&facts.quorum.own].into_iter().chain(&facts.followers)),
+        settings::check(members.clone()),
+        names::check(members),
         facts.migration.check(),
         facts.quarantined.check(),
         facts.state.as_ref().map(StateSize::check),

@@ -63,6 +63,22 @@ fn expect(status: Status, kinds: &str, change: impl FnOnce(&mut Facts)) {
 }
 
 #[test]
+fn names_that_any_member_cannot_resolve_are_a_remark() {
+    let unresolved = |facts: &mut Facts| {
+        facts.quorum.own.unresolved_addresses = vec!["m3:5050".to_owned()];
+        let mut follower = facts.quorum.own.clone();
+        follower.member = follower.members.get(1).cloned();
+        facts.followers = vec![follower];
+    };
+    expect(Ok, "names_unresolved", unresolved);
+    let detail = verdict(unresolved).checks.pop().unwrap().detail;
+    assert!(detail.starts_with("members 1, 2 cannot resolve m3:5050;"));
+    expect(Ok, "names_slow", |facts| {
+        facts.quorum.own.slowly_resolved_addresses = vec!["m3:5050".to_owned()];
+    });
+}
+
+#[test]
 fn issuer_or_file_that_any_member_cannot_use_is_a_warning() {
     let follower = |change: fn(&mut QuorumStatusResponse)| {
         let mut status = QuorumStatusResponse::default();

@@ -146,7 +146,8 @@ impl Directory {
         }
     }
 
-    fn is_given(&self, address: &str) -> bool {
+    /// Returns whether the client was given this address.
+    pub fn is_given(&self, address: &str) -> bool {
         self.given.iter().any(|it| it == address)
     }
 }

@@ -24,6 +24,7 @@ use caprock_raft_store::{
     LAST_UNCOMMITTED, Leader, Leadership, MemberError, MemberStatus, Remedy, Role, TransferError,
 };
 use caprock_registry::{Feature, REVISION};
+use caprock_resolver::Trouble;
 use caprock_tls::Tls;
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
@@ -31,7 +32,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::leader_health::{self, Health, LeaderHealth};
-use crate::{consistency, peer_identity};
+use crate::{consistency, names, peer_identity};
 
 /// Serves `caprock.admin.Admin`.
 #[derive(Debug)]
@@ -60,6 +61,8 @@ impl AdminService {
         let reading = self.health.reading(&self.store);
         let revision = self.store.common_revision();
         QuorumStatusResponse {
+            unresolved_addresses: names::with_trouble(&status.members, Trouble::Failed),
+            slowly_resolved_addresses: names::with_trouble(&status.members, Trouble::Slow),
             member: Some(Member {
                 member_id: self.member.id,
                 address: self.member.address.clone(),

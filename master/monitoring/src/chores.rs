@@ -8,10 +8,10 @@ use caprock_master_state::events::elections;
 use caprock_process::supervise;
 use tokio::task::JoinSet;
 
-use crate::alarm_checks;
 use crate::consistency::{self, Checker};
 use crate::health_facts::HealthSources;
 use crate::leader_health::{self, LeaderHealth, Limits};
+use crate::{alarm_checks, names};
 
 /// Adds the tasks to `chores`.
 pub fn start(
@@ -31,6 +31,9 @@ pub fn start(
     chores.spawn(restarting("events", sources, |sources| async move {
         let elections = elections::run(&sources.store, &sources.admin.member);
         tokio::join!(elections, alarm_checks::run(Arc::clone(&sources)));
+    }));
+    chores.spawn(restarting("names", sources, |sources| async move {
+        names::keep_resolved(&sources.store).await;
     }));
     chores.spawn(restarting("digest comparison", checker, consistency::run));
 }

@@ -3,7 +3,7 @@
 //! Reading order: [`admin`] (the status of the quorum, and changes of its members) with
 //! [`peer_identity`]; [`leader_health`] (a slow leader transfers leadership); [`consistency`]
 //! (compares the state of the members); [`health_facts`] and `alarm_checks` (the verdict);
-//! [`metrics`]. [`chores`] starts the background tasks.
+//! [`metrics`]; `names` (keeps the members' names resolved). [`chores`] starts the background tasks.
 
 pub mod admin;
 mod alarm_checks;
@@ -12,4 +12,5 @@ pub mod consistency;
 pub mod health_facts;
 pub mod leader_health;
 pub mod metrics;
+mod names;
 pub mod peer_identity;

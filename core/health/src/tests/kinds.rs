@@ -259,6 +259,18 @@ pub const REMARKS: &[Kind] = &[
         "Wait. `caprock quorum status` shows its progress.",
     ),
     kind(
+        "names_unresolved",
+        "A master cannot resolve the name of a member. It keeps using the \
+         [last addresses](clients.md#host-names) until it restarts.",
+        "Repair the name servers or the record before you restart or move a master.",
+    ),
+    kind(
+        "names_slow",
+        "A master needs seconds to resolve the name of a member. Failovers are not affected, but \
+         new processes start slowly.",
+        "Check the first name server in that master's `/etc/resolv.conf`.",
+    ),
+    kind(
         "agents_draining",
         "Some agents are being drained.",
         "Wait, or see what the drain is waiting for with `caprock agent status AGENT`.",

@@ -84,6 +84,8 @@ pub async fn ask_old_members(
             false => Some(Claim::plain(0, response.status() == StatusCode::OK)),
         }
     };
+    // A slow name server must not make running members look silent.
+    join_all(addresses.iter().map(|it| caprock_resolver::resolve(it))).await;
     let deadline = tokio::time::Instant::now() + ELECTION_TIMEOUT;
     loop {
         let answers = join_all(addresses.iter().map(&ask)).await;
