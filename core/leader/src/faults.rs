@@ -41,6 +41,8 @@ caprock_model::declare_faults! {
     OfferUnhealthy,
     /// Maintenance removes an agent while it still runs tasks of jobs.
     ShutDownAtOnce,
+    /// The launch of a job is committed for an agent that has not answered this leader.
+    LaunchUnasked,
 
     // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 

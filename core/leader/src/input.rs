@@ -47,8 +47,10 @@ pub enum TimerKey {
     OfferExpiry(String),
     /// Announce this leader to the next batch of agents.
     GiveTurns,
-    /// Stop offering the agent of this stream if it has not attached although it was asked to.
+    /// Stop expecting the agent of this stream if it has not attached although it was asked to.
     EndSync(AgentSessionId),
+    /// Refuse this claim of the job runner if its agents have still not attached.
+    HeldClaim(RequestId),
     /// Ping the attached agents and count the misses.
     PingAgents,
     /// Send the next batch of pings.

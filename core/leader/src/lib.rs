@@ -91,6 +91,7 @@ pub use view::{
     FrameworkTaskEnds, LeaderView, Metrics, OfferView, OperationEnds, Refusals, TaskEnd, TaskEnds,
 };
 
+use claims::held::Held;
 use context::StepContext;
 use frameworks::event_streams::Session;
 use frameworks::first_subscribe::names_framework;
@@ -278,7 +279,15 @@ impl LeaderState {
                 caller,
                 framework,
                 call,
-            } => self.job_call(cx, request, &caller, &framework, call),
+            } => {
+                let held = Held {
+                    request,
+                    caller,
+                    framework,
+                    call,
+                };
+                self.hold_job_call(cx, held);
+            }
             Input::SessionClosed(session) => self.session_closed(cx, session),
             Input::SchedulerLeft(stream_id) => self.sessions.note_departure(&stream_id),
             Input::Operator {
@@ -312,6 +321,7 @@ impl LeaderState {
             Input::Applied { proposal, result } => self.applied(cx, proposal, result),
             Input::Timer(key) => self.timer(cx, key),
         }
+        self.release_job_calls(cx);
     }
 
     fn timer(&mut self, cx: &mut StepContext<'_>, key: TimerKey) {
@@ -322,7 +332,8 @@ impl LeaderState {
             TimerKey::FrameworkDeadline(id) => self.framework_deadline(cx, &id.into()),
             TimerKey::OfferExpiry(id) => self.offer_handler().expire(cx, &id.into()),
             TimerKey::GiveTurns => self.give_turns(cx),
-            TimerKey::EndSync(session) => self.end_sync(cx, session),
+            TimerKey::EndSync(session) => self.attach_timed_out(cx, session),
+            TimerKey::HeldClaim(request) => self.held_claim_expired(cx, request),
             TimerKey::PingAgents => self.ping_agents(cx),
             TimerKey::SendPings => self.send_pings(cx),
             TimerKey::Reregistration => self.reregistration_deadline(cx),

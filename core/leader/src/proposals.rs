@@ -552,6 +552,7 @@ impl LeaderState {
             .proposals
             .waiting_requests()
             .chain(self.pending_accepts.requests())
+            .chain(self.held_job_calls.requests())
             .collect();
         for request in waiting {
             cx.reply(

@@ -69,7 +69,7 @@ impl Standby {
         let LeaderState { agents, pace, .. } = &mut *self.state;
         match input {
             Input::AgentConnected { session, hello } => {
-                agents.open(*session, hello);
+                agents.open_before_election(*session, hello);
                 pace.add(*session);
             }
             Input::AgentMessage {

@@ -12,6 +12,7 @@ use crate::agents::machines::Windows;
 use crate::agents::pacing::Pace;
 use crate::agents::removal_limit::RemovalLimit;
 use crate::allocate::Allocation;
+use crate::claims::held::HeldCalls;
 use crate::config::Config;
 use crate::frameworks::catch_up::Unresolved;
 use crate::frameworks::event_streams::Sessions;
@@ -58,6 +59,7 @@ pub(crate) struct LeaderState {
     pub launching: Launching,
     pub exits: Exits,
     pub pending_accepts: PendingAccepts,
+    pub held_job_calls: HeldCalls,
     pub departures: Departures,
     /// Frameworks from before the election that have not resubscribed yet.
     pub recovered_frameworks: BTreeSet<FrameworkId>,
@@ -108,6 +110,7 @@ impl LeaderState {
             launching: Launching::default(),
             exits: Exits::default(),
             pending_accepts: PendingAccepts::default(),
+            held_job_calls: HeldCalls::default(),
             departures: Departures::default(),
             recovered_frameworks: BTreeSet::new(),
             awaited: BTreeMap::new(),

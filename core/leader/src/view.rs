@@ -37,8 +37,9 @@ pub struct LeaderView {
     /// The agents that are attached, or that were in sync with the log at the election and wait for
     /// their turn to attach.
     pub connected_agents: RedBlackTreeMapSync<AgentId, ()>,
-    /// The agents that have connected since the election and wait for their turn to attach, with
-    /// their streams. They are not absent, however long they wait.
+    /// The agents that wait for their turn to attach, with their streams. They are not absent,
+    /// however long they wait. One whose stream predates the election stays here until it has had
+    /// the time to answer, so that an election alone never looks like a loss of contact.
     pub waiting_agents: RedBlackTreeMapSync<AgentId, AgentSessionId>,
     /// Agents that have missed a ping, with the time of the first one that they missed.
     pub silent_agents: RedBlackTreeMapSync<AgentId, Millis>,

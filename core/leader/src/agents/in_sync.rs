@@ -13,9 +13,10 @@ use crate::context::StepContext;
 use crate::input::{AgentSessionId, TimerKey};
 use crate::state::LeaderState;
 
-/// How long a notice remains valid once the agent is asked to attach. The agent may have died with
-/// the leader, too recently for a ping to show it. This is shorter than the default allocation
-/// interval, so that a small cluster never offers such an agent.
+/// How long a new leader trusts a stream from before its election, once it has asked the agent to
+/// attach. The agent may have died with the previous leader, too recently for a ping to show it.
+/// This is shorter than the default allocation interval, so that a small cluster never offers such
+/// an agent. Jobs are placed sooner, so their claims are held (`claims::held`).
 const ATTACH_TIMEOUT: DurationMs = DurationMs(500);
 
 impl Agents {
@@ -41,12 +42,17 @@ impl Agents {
         Some(agent)
     }
 
-    /// Sets the timer that ends the notice on this stream unless the agent attaches.
+    /// Returns the stream of an agent that counts as connected only because of its notice.
+    pub fn in_sync_on(&self, agent: &AgentId) -> Option<AgentSessionId> {
+        self.in_sync.get(agent).copied()
+    }
+
+    /// Sets the timer that ends the trust in this stream unless the agent attaches.
     pub fn await_attachment(&self, cx: &mut StepContext<'_>, session: AgentSessionId) {
         if self
             .links
             .get(&session)
-            .is_some_and(|it| it.in_sync.is_some())
+            .is_some_and(|it| it.predates_election)
         {
             cx.wake(cx.now + ATTACH_TIMEOUT, TimerKey::EndSync(session));
         }
@@ -65,6 +71,12 @@ impl Agents {
 }
 
 impl LeaderState {
+    /// Treats the agent of this stream as absent, unless it has attached.
+    pub(crate) fn attach_timed_out(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId) {
+        self.agents.forget_waiting(session);
+        self.end_sync(cx, session);
+    }
+
     /// Stops offering the agent of this stream, unless it has attached.
     pub(crate) fn end_sync(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId) {
         if let Some(agent) = self.agents.end_sync(session) {

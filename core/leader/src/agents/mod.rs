@@ -111,6 +111,8 @@ struct Link {
     agent: Option<AgentId>,
     /// Whether the stream is still waiting for its turn to attach.
     waits: bool,
+    /// Whether the stream was opened while this member was a follower.
+    predates_election: bool,
     /// The problems last reported on it.
     health: Option<Arc<Health>>,
     /// The agent that reported on it that it is in sync with the log.
@@ -297,7 +299,16 @@ impl Agents {
         !std::mem::replace(&mut link.waits, true)
     }
 
-    /// Records that an agent has connected to this leader, and waits for its turn.
+    /// Adds a stream that a follower has accepted.
+    pub fn open_before_election(&mut self, session: AgentSessionId, hello: &Hello) {
+        self.open(session, hello);
+        self.note_waiting(session, hello);
+        if let Some(link) = self.links.get_mut(&session) {
+            link.predates_election = true;
+        }
+    }
+
+    /// Records that an agent has connected, and waits for its turn.
     fn note_waiting(&mut self, session: AgentSessionId, hello: &Hello) {
         let link = self.links.get(&session);
         if link.is_some_and(|link| !link.name.is_empty() && *link.name == *hello.agent_id) {
@@ -306,18 +317,25 @@ impl Agents {
         }
     }
 
-    /// Ends a stream's wait. Returns false if the stream has closed in the meantime.
-    fn end_wait(&mut self, session: AgentSessionId) -> bool {
+    /// Gives a stream its turn. Returns false if it has had its turn, or has closed.
+    pub fn end_wait(&mut self, session: AgentSessionId) -> bool {
         let Some(link) = self.links.get_mut(&session) else {
             return false;
         };
-        if !self.waiting.is_empty() {
-            let agent = AgentId::from(&*link.name);
-            if self.waiting.get(&agent) == Some(&session) {
-                self.waiting.remove_mut(&agent);
-            }
+        let has_waited = std::mem::take(&mut link.waits);
+        if !link.predates_election {
+            self.forget_waiting(session);
         }
-        std::mem::take(&mut link.waits)
+        has_waited
+    }
+
+    /// Makes the agent of this stream count as absent until it attaches.
+    fn forget_waiting(&mut self, session: AgentSessionId) {
+        if let Some(link) = self.links.get(&session)
+            && self.waiting.get(&*link.name) == Some(&session)
+        {
+            self.waiting.remove_mut(&*link.name);
+        }
     }
 
     pub fn waiting(&self) -> &RedBlackTreeMapSync<AgentId, AgentSessionId> {
@@ -336,7 +354,7 @@ impl Agents {
     /// Removes a stream and returns the agent that was using it.
     pub fn close(&mut self, session: AgentSessionId) -> Option<AgentId> {
         self.end_sync(session);
-        self.end_wait(session);
+        self.forget_waiting(session);
         let link = self.links.remove(&session)?;
         if self.named.get(&link.name) == Some(&session) {
             self.named.remove(&link.name);
@@ -390,6 +408,9 @@ impl Agents {
         self.unconfirmed -= usize::from(before == Presence::Recovered);
         self.unconfirmed += usize::from(presence == Presence::Recovered);
         self.in_sync.remove(agent);
+        if let Presence::Attached(session) = presence {
+            self.forget_waiting(session);
+        }
         self.update_connected(agent);
     }
 
@@ -495,7 +516,10 @@ impl Agents {
         {
             found.push("an agent without a stream counts as in sync".to_owned());
         }
-        let waits = |session| self.links.get(session).is_some_and(|link| link.waits);
+        let waits = |session| {
+            let link = self.links.get(session);
+            link.is_some_and(|link| link.waits || link.predates_election)
+        };
         if !self.waiting.values().all(waits) {
             found.push("an agent without a waiting stream counts as waiting".to_owned());
         }

@@ -10,7 +10,9 @@
 //! The runner decides on a copy that may be out of date, so the leader judges each claim again,
 //! with the same code. `supply` has that code, and `waiting` keeps the runner's demand.
 //! `places` and `keeping` set aside the resources of instances that are between two tasks.
+//! `held` makes a claim wait for agents that have not answered this leader yet.
 
+pub(crate) mod held;
 pub(crate) mod keeping;
 mod places;
 mod reach;
@@ -20,7 +22,7 @@ pub(crate) mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_allocator::Booked;
-use caprock_model::{AgentId, DurationMs, FrameworkId, Resource, Resources, Role, TaskId};
+use caprock_model::{AgentId, DurationMs, Resource, Resources, Role, TaskId};
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::Operation;
 
@@ -31,9 +33,9 @@ pub use supply::{AgentState, ClaimRefusal, Offered, Stock, Supply, Window};
 use crate::call::Admitted;
 use crate::context::StepContext;
 use crate::effect::{Effect, Reply};
-use crate::input::{Caller, RequestId};
 use crate::metrics;
 use crate::state::LeaderState;
+use held::Held;
 
 /// A request that only the job runner can make.
 #[derive(Clone, Debug, PartialEq)]
@@ -105,15 +107,9 @@ impl JobCall {
 }
 
 impl LeaderState {
-    pub(crate) fn job_call(
-        &mut self,
-        cx: &mut StepContext<'_>,
-        request: RequestId,
-        caller: &Caller,
-        framework: &FrameworkId,
-        call: JobCall,
-    ) {
-        let known = cx.registry.framework(framework);
+    fn job_call(&mut self, cx: &mut StepContext<'_>, held: Held) {
+        let (request, caller, call) = (held.request, &held.caller, held.call);
+        let known = cx.registry.framework(&held.framework);
         let Some(framework) = known.filter(|_| caller.is_job_runner) else {
             let text = "The job runner is not subscribed".to_owned();
             return cx.reply(request, Reply::Forbidden(text));

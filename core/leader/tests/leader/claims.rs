@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use caprock_allocator::Booked;
 use caprock_core_testing::leader::caller;
 use caprock_leader::{
-    AgentSessionId, Caller, Demand, Input, InstancePlace, InstancePlaces, JobCall, Reply,
-    RequestId, ResourceClaim, Share, SubscribeError,
+    AgentSessionId, Caller, Config, Demand, Effect, Input, InstancePlace, InstancePlaces, JobCall,
+    Reply, RequestId, ResourceClaim, Share, SubscribeError,
 };
 use caprock_model::{AgentId, Quantities, Resources};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
+use caprock_proto::caprock::session::{Hello, InSync, from_agent, from_master, order::Order};
 use caprock_proto::mesos::v1::framework_info::capability::Type;
 use caprock_proto::mesos::v1::scheduler::{call, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Label, Offer, TaskState};
@@ -96,6 +97,11 @@ impl Cluster {
     }
 
     fn send(&mut self, call: JobCall, is_job_runner: bool) -> Reply {
+        let request = self.start_call(call, is_job_runner);
+        self.harness.reply_to(request)
+    }
+
+    fn start_call(&mut self, call: JobCall, is_job_runner: bool) -> RequestId {
         let request = RequestId(self.harness.fresh());
         self.harness.step(Input::Jobs {
             request,
@@ -106,11 +112,16 @@ impl Cluster {
             framework: self.runner.id.as_str().into(),
             call,
         });
-        self.harness.reply_to(request)
+        request
     }
 
     /// Claims one task with these resources on each of these agents.
     fn claim(&mut self, agents: &[usize], wanted: &str) -> Reply {
+        let request = self.start_claim(agents, wanted);
+        self.harness.reply_to(request)
+    }
+
+    fn start_claim(&mut self, agents: &[usize], wanted: &str) -> RequestId {
         let mut shares = BTreeMap::new();
         for agent in agents.iter().map(|at| self.agents[*at].clone()) {
             let offer = Offer {
@@ -129,7 +140,7 @@ impl Cluster {
             shares,
             takes_any_offer: false,
         };
-        self.send(JobCall::Claim(claim), true)
+        self.start_call(JobCall::Claim(claim), true)
     }
 
     /// Says that jobs are waiting, that they have seen the supply, and what they have booked on
@@ -373,4 +384,154 @@ fn leader_that_knows_no_places_yet_withholds_the_agent_of_an_instance_that_is_do
         cluster.keep();
         assert_eq!(cluster.offered_after(3_000), 5.0);
     }
+}
+
+impl Cluster {
+    /// Elects a follower that has a stream of each agent. The first agent's turn comes at once,
+    /// and those of the others after half a minute.
+    fn after_election(agents: usize, are_in_sync: bool) -> Self {
+        let mut harness = Harness::with(Config {
+            reattach_rate: 1,
+            ..Config::default()
+        });
+        let mut ids = Vec::new();
+        for number in 0..agents {
+            let known: Vec<AgentId> = harness.registry.agents().map(|it| it.id.clone()).collect();
+            harness.agent_as(&number.to_string(), "", AGENT);
+            let new = harness.registry.agents().find(|it| !known.contains(&it.id));
+            ids.push(new.unwrap().id.clone());
+        }
+        harness.step(Input::Deposed);
+        harness.leader.stand_by(&harness.registry);
+        let connect = |harness: &mut Harness, agent_id: &str| {
+            let session = AgentSessionId(harness.fresh());
+            let hello = Hello {
+                agent_id: agent_id.to_owned(),
+                ..Hello::default()
+            };
+            harness.step(Input::AgentConnected { session, hello });
+            session
+        };
+        let mut sessions = Vec::new();
+        for id in &ids {
+            let session = connect(&mut harness, id.as_str());
+            if are_in_sync {
+                let agent_id = id.to_string();
+                harness.receive(session, from_agent::Message::InSync(InSync { agent_id }));
+            }
+            sessions.push(session);
+            for _ in 0..30 {
+                connect(&mut harness, "");
+            }
+        }
+        harness.elect();
+        let caller = Caller {
+            is_job_runner: true,
+            ..Caller::default()
+        };
+        let runner = harness.subscribe_by(caller, subscription());
+        harness.pass(2);
+        Self {
+            harness,
+            runner,
+            agents: ids,
+            sessions,
+        }
+    }
+
+    fn attach(&mut self, agent: usize) {
+        let id = self.agents[agent].to_string();
+        let report = self.harness.attach(&agent.to_string(), &id, AGENT);
+        let report = from_agent::Message::Attach(report);
+        self.harness.receive(self.sessions[agent], report);
+    }
+
+    fn is_answered(&self, wanted: RequestId) -> bool {
+        let mut effects = self.harness.effects.iter();
+        effects.any(|it| matches!(it, Effect::Reply { request, .. } if *request == wanted))
+    }
+
+    fn is_asked(&self, agent: usize) -> bool {
+        let messages = self.harness.messages(self.sessions[agent]);
+        let mut messages = messages.iter();
+        messages.any(|it| matches!(it, from_master::Message::Standing(_)))
+    }
+
+    fn launches_in_the_log(&self) -> usize {
+        self.harness
+            .registry
+            .agents()
+            .map(|it| it.tasks.size())
+            .sum()
+    }
+}
+
+#[test]
+fn launch_is_committed_only_when_its_agent_has_answered_the_new_leader() {
+    let mut cluster = Cluster::after_election(2, true);
+    assert!(!cluster.is_asked(1));
+    let claim = cluster.start_claim(&[1], "cpus:1");
+    assert!(cluster.is_asked(1));
+    assert!(!cluster.is_answered(claim));
+    assert_eq!(cluster.launches_in_the_log(), 0);
+
+    cluster.attach(1);
+    assert_eq!(cluster.harness.reply_to(claim), Reply::Accepted);
+    let orders = cluster.harness.orders(cluster.sessions[1]);
+    assert!(matches!(&orders[..], [Order::Launch(_)]), "{orders:?}");
+}
+
+#[test]
+fn claim_on_an_agent_that_died_with_the_leader_is_refused_and_the_next_one_granted() {
+    // The first agent was asked at the election, and the second is asked for the claim.
+    for dead in [0, 1] {
+        let mut cluster = Cluster::after_election(3, true);
+        let gang = cluster.start_claim(&[dead, 2], "cpus:1");
+        let next = cluster.start_claim(&[2], "cpus:1");
+        cluster.attach(2);
+        assert!(!cluster.is_answered(next), "the calls keep their order");
+
+        cluster.harness.pass(200);
+        assert!(matches!(cluster.harness.reply_to(gang), Reply::Conflict(_)));
+        assert_eq!(cluster.harness.reply_to(next), Reply::Accepted);
+        assert_eq!(cluster.launches_in_the_log(), 1);
+        let supply = cluster.harness.leader.view().supply;
+        assert!(!supply.agents[&cluster.agents[dead]].is_offerable);
+
+        cluster.attach(dead);
+        assert_eq!(cluster.claim(&[dead], "cpus:1"), Reply::Accepted);
+    }
+}
+
+#[test]
+fn held_claim_is_answered_when_its_stream_or_the_term_ends() {
+    let mut cluster = Cluster::after_election(2, true);
+    let claim = cluster.start_claim(&[1], "cpus:1");
+    let closed = Input::AgentDisconnected(cluster.sessions[1]);
+    cluster.harness.step(closed);
+    assert!(matches!(
+        cluster.harness.reply_to(claim),
+        Reply::Conflict(_)
+    ));
+
+    let claim = cluster.start_claim(&[0], "cpus:1");
+    cluster.harness.step(Input::Deposed);
+    let reply = cluster.harness.reply_to(claim);
+    assert!(matches!(reply, Reply::Unavailable(_)), "{reply:?}");
+    assert_eq!(cluster.launches_in_the_log(), 0);
+}
+
+#[test]
+fn agent_with_a_stream_is_not_absent_until_it_has_had_the_time_to_answer() {
+    let mut cluster = Cluster::after_election(3, false);
+    let waiting = |cluster: &Cluster| -> Vec<bool> {
+        let waiting = cluster.harness.leader.view().waiting_agents;
+        let agents = cluster.agents.iter();
+        agents.map(|id| waiting.contains_key(id)).collect()
+    };
+    assert!(cluster.is_asked(0));
+    assert_eq!(waiting(&cluster), [true, true, true]);
+    cluster.attach(1);
+    cluster.harness.pass(500);
+    assert_eq!(waiting(&cluster), [false, false, true]);
 }
