@@ -138,6 +138,7 @@ pub(crate) fn live(
         failing_sidecars: [].into(),
         is_withdrawn: false,
         healthy_since: None,
+        passed_checks_at: None,
         stable: false,
         unreachable_since: None,
         silent_since: None,

@@ -1,10 +1,11 @@
-//! The instances of a service whose agent stops answering, with a real leader and default timers.
+//! The instances of a service whose agent stops answering or whose leader changes, with a real
+//! leader and default timers.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
 use caprock_core_testing::ClusterRig;
 use caprock_jobs::Spec;
-use caprock_jobs::spec::Service;
+use caprock_jobs::spec::{Health, Service};
 use caprock_model::lending::Lending;
 
 fn cluster() -> ClusterRig {
@@ -65,4 +66,102 @@ fn next_leader_deletes_the_record_of_an_agent_that_has_returned() {
     rig.fail_over();
     rig.run(2.5);
     assert_eq!(unready(&rig), [""; 0]);
+}
+
+fn checked_service(command: &str) -> Spec {
+    let health = Health {
+        command: Some("true".to_owned()),
+        ..Health::default()
+    };
+    let service = Service {
+        health: Some(health),
+        ..Service::default()
+    };
+    Spec {
+        user: "user".to_owned(),
+        cpus: 1.0,
+        count: 2,
+        service: Some(service),
+        ..Spec::new("web", command)
+    }
+}
+
+/// Returns a cluster whose service has been deployed, with one instance on each agent.
+fn checked_cluster() -> ClusterRig {
+    let mut rig = ClusterRig::new(&["cpus:1;mem:4096"; 2], &Lending::default());
+    rig.submit(checked_service("1000"));
+    rig.run(1.0);
+    rig.check_health(true);
+    rig.run(20.0);
+    assert_eq!(ready(&rig), 2);
+    rig
+}
+
+fn ready(rig: &ClusterRig) -> usize {
+    let detail = rig.runner.jobs.detail("web").unwrap();
+    detail.rollout.unwrap().ready
+}
+
+#[test]
+fn instance_that_has_proved_itself_still_counts_after_an_election() {
+    let mut rig = checked_cluster();
+    for _ in 0..2 {
+        rig.fail_over();
+        assert_eq!(ready(&rig), 2);
+    }
+}
+
+#[test]
+fn instance_counts_as_soon_as_its_agent_has_found_the_new_leader() {
+    let mut rig = checked_cluster();
+    rig.late.insert(0);
+    rig.fail_over();
+    rig.run(1.0);
+    assert_eq!(ready(&rig), 1);
+    rig.rejoin(0);
+    rig.run(1.1);
+    assert_eq!(ready(&rig), 2);
+}
+
+#[test]
+fn instance_that_was_cut_off_proves_itself_again() {
+    let mut rig = checked_cluster();
+    rig.late.insert(0);
+    rig.fail_over();
+    rig.run(6.0);
+    rig.rejoin(0);
+    rig.run(5.0);
+    assert_eq!(ready(&rig), 1);
+    rig.run(10.0);
+    assert_eq!(ready(&rig), 2);
+}
+
+#[test]
+fn election_does_not_shorten_the_proof_of_an_instance_that_has_just_recovered() {
+    let mut rig = checked_cluster();
+    rig.check_health(false);
+    rig.run(1.0);
+    rig.check_health(true);
+    rig.run(4.0);
+    rig.fail_over();
+    rig.run(5.0);
+    assert_eq!(ready(&rig), 0);
+    rig.run(1.5);
+    assert_eq!(ready(&rig), 2);
+}
+
+#[test]
+fn new_version_proves_itself_to_the_new_leader() {
+    let mut rig = ClusterRig::new(&["cpus:4;mem:4096"; 2], &Lending::default());
+    for command in ["1000", "2000"] {
+        rig.submit(checked_service(command));
+        rig.run(1.0);
+        rig.check_health(true);
+        rig.run(8.0);
+        rig.fail_over();
+        rig.run(9.0);
+        assert_eq!(ready(&rig), 0, "{command}");
+        rig.run(2.0);
+        assert_ne!(ready(&rig), 0, "{command}");
+    }
 }

@@ -57,6 +57,9 @@ pub struct Live {
     /// Its agent has not answered for a few seconds, so service discovery omits it.
     pub is_withdrawn: bool,
     pub healthy_since: Option<Millis>,
+    /// Since when its checks had passed according to the log, if an earlier leader launched it. It
+    /// counts once, when this leader first finds the task healthy.
+    pub passed_checks_at: Option<Millis>,
     /// Whether the task has been healthy for the service's `min_healthy_time`.
     pub stable: bool,
     /// The running time at which the task became unreachable.
@@ -137,6 +140,13 @@ impl Live {
             }),
         };
         facts.unready()
+    }
+
+    /// Makes the task prove itself again for the service's `min_healthy_time`.
+    pub(crate) fn forget_health(&mut self) {
+        self.healthy_since = None;
+        self.passed_checks_at = None;
+        self.stable = false;
     }
 
     /// Records the result in a `TASK_RUNNING` status of the task, or of one of its sidecars.

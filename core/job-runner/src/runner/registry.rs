@@ -116,6 +116,9 @@ pub(crate) fn known_task(
             .map(Millis::from_seconds_f64),
         running_since: since.map(Millis::from_seconds_f64),
         healthy: last.and_then(|last| last.healthy),
+        reported_at: last
+            .and_then(|last| last.timestamp)
+            .map(Millis::from_seconds_f64),
         has_lost_launch: registry
             .quarantine()
             .is_some_and(|it| it.has_lost_launch(task)),

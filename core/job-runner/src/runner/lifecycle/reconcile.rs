@@ -38,16 +38,26 @@ pub struct KnownTask {
     /// The time of its terminal status.
     pub ended_at: Option<Millis>,
     pub healthy: Option<bool>,
+    /// The time of its latest status.
+    pub reported_at: Option<Millis>,
     /// Whether a restore or a recovery has lost the entry that launched it.
     pub has_lost_launch: bool,
 }
 
 impl KnownTask {
+    /// Returns since when its health check has passed. An agent reports only changes of health, so
+    /// that is the time of the latest status. The agent's clock may be behind, though.
+    fn passed_check_at(&self) -> Option<Millis> {
+        let reported_at = self.reported_at.filter(|_| self.healthy == Some(true))?;
+        Some(reported_at.max(self.launched_at))
+    }
+
     pub(crate) fn live(&self, place: &Place, sidecars: &Resources, running: Millis) -> Live {
         Live {
             state: self.state,
             running_since: self.running_since,
             healthy: self.healthy,
+            passed_checks_at: self.passed_check_at(),
             unreachable_since: (self.state == TaskState::TaskUnreachable).then_some(running),
             killed: (self.state == TaskState::TaskKilling).then_some(Killed::Replaced),
             seen_whole: false,
@@ -226,7 +236,14 @@ impl Jobs {
         }
         prepared.for_each(|next| self.adopt_prepared(next));
         for task in checked {
-            self.note_check(&task.info.task_id.value, task.healthy, &task.message);
+            let id = &task.info.task_id.value;
+            self.note_check(id, task.healthy, &task.message);
+            // An instance has been healthy only since the last of its checks began to pass.
+            if let Some(main) = JobTaskId::main_of(id).and_then(|it| self.jobs.task_mut(it))
+                && let Some(since) = &mut main.passed_checks_at
+            {
+                *since = task.passed_check_at().unwrap_or(now).max(*since);
+            }
         }
         let missing = may_miss.then(|| self.jobs.missing(&seen));
         for (id, index, task) in missing.unwrap_or_default() {

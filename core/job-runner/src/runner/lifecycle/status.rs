@@ -26,10 +26,16 @@ impl Job {
 }
 
 impl JobTable {
+    /// Returns the task with this ID, if a run has it.
+    pub(super) fn task_mut(&mut self, id: &str) -> Option<&mut Live> {
+        let place = self.place(id)?;
+        let run = self.run_mut(place.job, place.index)?;
+        run.tasks_mut().find(|task| task.task == id)
+    }
+
     /// Records that an operator was the first to kill a task.
     pub(crate) fn note_killer(&mut self, id: &str, cause: Cause) {
-        let run = self.place(id).and_then(|it| self.run_mut(it.job, it.index));
-        if let Some(task) = run.and_then(|run| run.tasks_mut().find(|it| it.task == id)) {
+        if let Some(task) = self.task_mut(id) {
             task.stop = Some(Box::new(cause));
         }
     }
@@ -77,7 +83,7 @@ impl Jobs {
             _ => None,
         };
         if !live.is_healthy() {
-            (live.healthy_since, live.stable) = (None, false);
+            live.forget_health();
         }
         self.hosts.have_changed |= state == TaskState::TaskUnreachable;
         self.wake_service(job);
@@ -99,7 +105,7 @@ impl Jobs {
         if let Some(live) = run.and_then(|run| run.tasks_mut().find(|it| it.task == main)) {
             live.note_check(id, healthy, message);
             if !live.failing_sidecars.is_empty() {
-                (live.healthy_since, live.stable) = (None, false);
+                live.forget_health();
             }
             self.wake_service(place.job);
         }

@@ -377,6 +377,7 @@ impl World {
             running_since: task.running_since,
             has_lost_launch: false,
             healthy: task.healthy,
+            reported_at: task.running_since,
         };
         let tasks = self.tasks.values().map(known).collect();
         self.jobs.reconcile(self.now, tasks);

@@ -41,14 +41,22 @@ impl Job {
         });
         for (task, probation) in tasks {
             if !task.is_healthy() {
-                (task.healthy_since, task.stable) = (None, false);
+                // An agent that is only looking for the new leader has not been cut off.
+                let is_cut_off = task.is_withdrawn || task.unreachable_since.is_some();
+                let passed_checks_at = task.passed_checks_at.filter(|_| !is_cut_off);
+                task.forget_health();
+                task.passed_checks_at = passed_checks_at;
                 continue;
             }
-            // The registry does not record when a health check first passed. And the report that a
-            // new version has crashed may still be on its way to a new leader.
+            let recorded = if task.checked {
+                task.passed_checks_at.take()
+            } else {
+                task.running_since
+            };
+            // The report that a new version has crashed may still be on its way to a new leader, so
+            // only the time that this leader has seen counts for it.
             let is_new = Some(task.version) == new_version;
-            let started = task.running_since.filter(|_| !task.checked && !is_new);
-            let started = started.map_or(now, |started| started.min(now));
+            let started = recorded.filter(|_| !is_new).map_or(now, |at| at.min(now));
             let needed = if is_new { probation } else { minimum };
             let stable_at = *task.healthy_since.get_or_insert(started) + needed;
             task.stable |= stable_at <= now;
