@@ -70,6 +70,7 @@ impl Case {
         jobs::plan_gangs(&mut case, &mut Rng::new(seed, 23));
         jobs::plan_arrays(&mut case, &mut Rng::new(seed, 24));
         jobs::plan_teams(&mut case, &mut Rng::new(seed, 75));
+        crate::lost_machines::plan(&mut case, &mut Rng::new(seed, 103));
         case
     }
 

@@ -16,6 +16,10 @@ pub enum Fault {
     CrashLeader {
         back: i64,
     },
+    /// The leader's machine loses its power, and with it the agent that has the leader's number.
+    PowerOffLeader {
+        back: i64,
+    },
     CrashMember {
         member: usize,
         back: i64,
@@ -263,6 +267,12 @@ impl World {
             Fault::CrashLeader { back } => {
                 if let Some(member) = leader {
                     self.crash_for(member, back);
+                }
+            }
+            Fault::PowerOffLeader { back } => {
+                if let Some(member) = leader {
+                    self.crash_for(member, back);
+                    self.reboot_agent(member % self.agents.len(), back);
                 }
             }
             Fault::CrashMember { member, back } => self.crash_for(member % count, back),

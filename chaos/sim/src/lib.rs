@@ -30,6 +30,7 @@ pub mod fault;
 pub mod framework;
 pub mod jobs;
 pub mod lending;
+pub mod lost_machines;
 pub mod member;
 pub mod mutants;
 pub mod network;

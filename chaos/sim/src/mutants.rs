@@ -61,6 +61,7 @@ pub fn all() -> Vec<Mutant> {
         ("KeepCertificates", &[CERTIFICATES]),
         ("ForgetVolumes", &[VOLUMES]),
         ("OfferUnhealthy", &[CONDITIONS]),
+        ("LaunchUnasked", &[CONDITIONS]),
     ];
     let size_faults = [
         ("KeepHugeStatuses", ""),
@@ -200,6 +201,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
             "ForgetPlaces" => Case::of(full_queue::FIRST_SEED + seed),
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
+            "LaunchUnasked" => Case::of(crate::lost_machines::seed(seed)),
             _ => Case::of(seed),
         };
         if mutant.caught_by == [property::JOBS] && !may_expose(mutant.fault, &case) {

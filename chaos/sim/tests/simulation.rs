@@ -77,6 +77,12 @@ fn default_schedulers_survive_long_outages_of_masters() {
         .for_each(run);
 }
 
+#[test]
+fn promises_hold_when_an_agent_dies_with_the_leader() {
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 2);
+    (0..seeds).for_each(|number| run(caprock_sim::lost_machines::seed(number)));
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn regressions_reach_their_marks_and_pass() {

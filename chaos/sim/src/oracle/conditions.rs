@@ -1,10 +1,12 @@
 //! Property: an agent is not offered once its leader has been told of a condition, and every
 //! condition clears after its cause has gone. An agent that has not attached is offered only while
-//! the leader holds its notice that it is in sync.
+//! the leader holds its notice that it is in sync, and no job is launched on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::AgentId;
+use caprock_leader::Effect;
+use caprock_model::{AgentId, job_runner};
+use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::mesos::v1::Offer;
 
 use super::property::CONDITIONS;
@@ -70,6 +72,22 @@ impl World {
         if let Some(id) = ids.find(|id| !is_known(id)) {
             let text = format!("agent {id} is offered, but is neither attached nor in sync");
             self.fail(CONDITIONS, text);
+        }
+    }
+
+    pub fn judge_job_launches(&mut self, member: usize, effects: &[Effect]) {
+        for effect in effects {
+            if let Effect::Propose { entry, .. } = effect
+                && let Some(Command::Launch(launch)) = &entry.command
+                && job_runner::is_reserved_id(&launch.framework_id)
+            {
+                let (view, agent) = (self.members[member].leader.view(), &launch.agent_id);
+                if !view.attached_at.contains_key(agent.as_str()) {
+                    let text =
+                        format!("a job is launched on agent {agent}, which has not answered");
+                    return self.fail(CONDITIONS, text);
+                }
+            }
         }
     }
 

@@ -175,6 +175,7 @@ impl World {
             // checks it.
             return;
         }
+        self.judge_job_launches(member, effects);
         self.judge_reconciliation(member, effects);
         // Check this last, because the other oracles give more specific reports.
         self.judge_soundness(member);
