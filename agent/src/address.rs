@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use caprock_agent_core::recovery;
-use futures::future::join_all;
-use tokio::net::lookup_host;
+use caprock_pki::names::host_of;
+use caprock_process::own_address;
 
 use crate::Recover;
 use crate::checkpoint_store::{CheckpointStore, StoreError};
@@ -16,21 +16,21 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const WARN_EVERY: u32 = 60;
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Returns `host:port` from `--advertise`, else from `--listen`, else the source address of packets
-/// to a master. If no master resolves or has a route yet, the address from the previous run is used
-/// so that running tasks are recovered without delay. If there is no previous address either, this
-/// function waits.
+/// Returns `host:port` from `--advertise`, else from `--listen`, else an address of this machine:
+/// see [`choose`]. If no master resolves or has a route yet, the address from the previous run is
+/// used so that running tasks are recovered without delay. If there is no previous address either,
+/// this function waits.
 pub async fn advertised(
     config: &AgentConfig,
     store: &CheckpointStore,
 ) -> Result<String, StoreError> {
-    if let Some(address) = &config.advertise {
-        return Ok(address.clone());
-    }
     let listen = config.listen;
-    if !listen.ip().is_unspecified() {
-        return Ok(listen.to_string());
-    }
+    let given = config.advertise.clone().unwrap_or(listen.to_string());
+    // `--advertise-port` leaves the IP address open.
+    let port = match given.parse::<SocketAddr>() {
+        Ok(open) if open.ip().is_unspecified() => open.port(),
+        _ => return Ok(given),
+    };
     let mut masters = config.masters.clone();
     // Recovery reports damaged records.
     masters.extend(recovery::masters_in(&store.records()?).unwrap_or_default());
@@ -38,7 +38,7 @@ pub async fn advertised(
     let fallback = previous.or((config.recover == Recover::Cleanup).then_some(LOOPBACK));
     let mut attempts = 0_u32;
     let ip = loop {
-        if let Some(ip) = source_ip(listen.ip(), &masters).await {
+        if let Some(ip) = choose(listen.ip(), &masters, previous).await {
             store.note_ip(ip)?;
             break ip;
         }
@@ -55,27 +55,39 @@ pub async fn advertised(
         attempts = attempts.wrapping_add(1);
         tokio::time::sleep(RETRY_INTERVAL).await;
     };
-    Ok(SocketAddr::new(ip, listen.port()).to_string())
+    Ok(SocketAddr::new(ip, port).to_string())
 }
 
-/// Returns the address from which packets to the first routable master leave.
-async fn source_ip(listen: IpAddr, masters: &[String]) -> Option<IpAddr> {
-    let lookups = masters.iter().map(|master| {
-        let master = master.strip_prefix("https://").unwrap_or(master);
-        lookup_host(master.to_owned())
-    });
-    let found = join_all(lookups).await.into_iter().flatten().flatten();
-    let targets: Vec<SocketAddr> = found.collect();
-    let routed = targets.iter().find_map(|target| {
-        let socket = UdpSocket::bind((listen, 0)).ok()?;
-        // This only queries the routing table; nothing is sent.
-        socket.connect(target).ok()?;
-        Some(socket.local_addr().ok()?.ip().to_canonical())
-    });
+/// Returns the address from which packets to the first master on another machine leave. If only a
+/// master on this machine can be reached, other machines may still be in the cluster, so the result
+/// is loopback only on a machine without another address.
+async fn choose(listen: IpAddr, masters: &[String], previous: Option<IpAddr>) -> Option<IpAddr> {
+    let found = own_address::resolve_all(masters).await;
+    let targets = found.concat();
+    if let Some(ip) = own_address::source_towards(listen, &targets) {
+        return Some(ip);
+    }
     // Waiting does not help an agent that listens on IPv4 and has only IPv6 masters.
     let other_family =
         listen.is_ipv4() && !targets.is_empty() && targets.iter().all(SocketAddr::is_ipv6);
-    routed.or(other_family.then_some(LOOPBACK))
+    let (here, elsewhere): (Vec<_>, Vec<_>) = masters
+        .iter()
+        .zip(&found)
+        .partition(|(_, found)| own_address::is_on_loopback(found));
+    if here.is_empty() && !other_family {
+        return None;
+    }
+    // Masters that cannot be reached suggest that the network is not up yet, unless a master is
+    // given as a loopback address, as in a cluster on one machine.
+    let is_explicit = |master: &str| {
+        let host = host_of(master.trim_start_matches("https://"));
+        !own_address::means_this_machine(host, LOOPBACK)
+    };
+    let is_alone = other_family || elsewhere.is_empty() || here.iter().any(|it| is_explicit(it.0));
+    previous
+        .filter(|ip| !ip.is_loopback())
+        .or_else(|| own_address::of_this_machine(listen))
+        .or(is_alone.then_some(LOOPBACK))
 }
 
 fn is_local(ip: IpAddr) -> bool {
@@ -91,10 +103,11 @@ mod tests {
     const UNRESOLVED: &str = "unresolved";
 
     #[tokio::test]
-    async fn source_address_comes_from_the_first_master_that_resolves() {
+    async fn agent_beside_its_only_reachable_master_keeps_its_previous_address() {
         let masters = [UNRESOLVED.to_owned(), "https://127.0.0.1:9".to_owned()];
-        assert_eq!(source_ip(ANY, &masters).await, Some(LOOPBACK));
-        assert_eq!(source_ip(ANY, &masters[..1]).await, None);
+        let previous = Some(IpAddr::from([192, 0, 2, 1]));
+        assert_eq!(choose(ANY, &masters, previous).await, previous);
+        assert_eq!(choose(ANY, &masters[..1], previous).await, None);
     }
 
     #[tokio::test]

@@ -19,6 +19,7 @@ use caprock_pki::names::names_of;
 use caprock_pki::{Applicant, JoinFlags, Keeper, MasterList};
 use caprock_process::invalid_setting::InvalidSetting;
 use caprock_process::open_files::{self, Rank};
+use caprock_process::own_address::Own;
 use caprock_process::supervise;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{LeaderChange, WatchLeaderRequest};
@@ -187,7 +188,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let directory = config
         .data_dir
         .join(format!("drivers-{}", config.listen.port()));
-    let advertised = libmesos::advertised(config.advertise.as_deref());
+    let advertised = advertised(&config, listener.local_addr()?).await;
     let (drivers, _sessions) = Drivers::start(gateway.clone(), directory, advertised)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, None, leadership)?;
@@ -206,6 +207,16 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let cors = config.cors_allow_origin;
     server::serve(listener, service, tls, cors, shutdown, DRAIN).await;
     Ok(())
+}
+
+/// Returns the numeric form of `--advertise`.
+async fn advertised(config: &GatewayConfig, bound: SocketAddr) -> Option<SocketAddr> {
+    let own = Own {
+        advertised: config.advertise.clone()?,
+        bound,
+        masters: config.masters.clone(),
+    };
+    libmesos::advertised(Some(&own.advertised), own.published().await.address.ip())
 }
 
 /// Returns the settings with which the gateway obtains its certificate.

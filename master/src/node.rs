@@ -5,7 +5,6 @@ mod parts;
 mod reload;
 mod settings;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +20,8 @@ use caprock_master_mesos_api::mesos_agents::MesosAgents;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events;
 use caprock_master_state::machine::RegistryStore;
+use caprock_master_state::member::{self, MemberInfo};
+use caprock_process::own_address::Published;
 use caprock_process::{invalid_setting, open_files, supervise};
 use caprock_raft_store::{OpenError, wait_for_free_space};
 use futures::future::BoxFuture;
@@ -68,8 +69,12 @@ async fn run_until(
 ) -> anyhow::Result<()> {
     // This precedes the first reading of the files, so that no change is missed.
     let mut hangups = signal(SignalKind::hangup()).context("cannot handle SIGHUP")?;
-    while let Err(error) = run_until_disk_full(&mut config, &mut hangups, shutdown.as_mut()).await {
-        if error.is::<AddressResolved>() {
+    let mut corrected = None;
+    while let Err(error) =
+        run_until_disk_full(&mut config, corrected, &mut hangups, shutdown.as_mut()).await
+    {
+        if let Some(AddressResolved(address)) = error.downcast_ref() {
+            corrected = Some(*address);
             continue;
         }
         if !is_disk_full(&error) {
@@ -101,11 +106,11 @@ pub fn is_permanent(error: &anyhow::Error) -> bool {
     error.is::<Excluded>() || error.downcast_ref().is_some_and(OpenError::is_permanent)
 }
 
-/// The master's own name has started to resolve. The IP address is part of `MasterInfo`, of the
+/// The master's IP address was a guess, and is known now. It is part of `MasterInfo`, of the
 /// ZooKeeper announcement and of the certificate, so all parts are assembled again.
 #[derive(Debug, thiserror::Error)]
 #[error("the address of this master has resolved")]
-struct AddressResolved;
+struct AddressResolved(Published);
 
 fn is_disk_full(error: &anyhow::Error) -> bool {
     let opening = error.downcast_ref::<OpenError>();
@@ -114,6 +119,7 @@ fn is_disk_full(error: &anyhow::Error) -> bool {
 
 async fn run_until_disk_full(
     config: &mut MasterConfig,
+    corrected: Option<Published>,
     hangups: &mut Signal,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
@@ -127,7 +133,12 @@ async fn run_until_disk_full(
     let dns = discovery::dns::Sockets::bind(&config.dns).await?;
     authenticator.warn_if_open(config);
     let tls = config.tls.start()?;
-    let keystore = Keystore::start(config, tls.clone()).await?;
+    let published = match corrected {
+        Some(corrected) => corrected,
+        None => member::own_address(config).published().await,
+    };
+    let own = published.address;
+    let keystore = Keystore::start(config, own.ip(), tls.clone()).await?;
     let Parts {
         raft_threads,
         master,
@@ -135,6 +146,7 @@ async fn run_until_disk_full(
         job_requests,
     } = assemble(
         config.clone(),
+        MemberInfo::new(config, own),
         leader_config,
         authenticator,
         acls,
@@ -143,14 +155,13 @@ async fn run_until_disk_full(
     )
     .await?;
 
-    let advertised = libmesos::advertised(config.advertise.as_deref());
+    let advertised = libmesos::advertised(config.advertise.as_deref(), own.ip());
     let (drivers, driver_sessions) = Drivers::start(
         master.gateway.clone(),
         config.data_dir.join("drivers"),
         advertised,
     )?;
     let mesos_agents = MesosAgents::start(Arc::clone(&master.mesos_host), advertised);
-    let own = SocketAddr::new(master.member.ip, master.member.port);
     let (own, member) = (advertised.unwrap_or(own), Some(master.takeover.member()));
     let announcement = (config.zookeeper).start(own, member, master.store.leadership())?;
     let mut chores = chores::start(&master);
@@ -164,7 +175,7 @@ async fn run_until_disk_full(
         member = master.member.id, address = %master.member.address, "master started"
     );
 
-    let failure = wait_for_stop(&master, hangups, shutdown).await;
+    let failure = wait_for_stop(&master, published, hangups, shutdown).await;
     master.gateway.prepare_to_stop();
     drop(announcement);
     chores.abort_all();
@@ -222,15 +233,24 @@ fn start_server(
 /// unless it is a shutdown.
 async fn wait_for_stop(
     master: &Arc<Master>,
+    published: Published,
     hangups: &mut Signal,
     shutdown: impl Future<Output = ()>,
 ) -> Option<anyhow::Error> {
+    if !published.is_resolved {
+        tracing::warn!(
+            address = master.member.address,
+            publishing = %published.address,
+            "the address of this master does not resolve"
+        );
+    }
+    let own = member::own_address(&master.config);
     tokio::select! {
         () = shutdown => None,
         failure = log_failure(&master.store) => Some(failure),
-        () = master.member.resolved_late() => {
+        corrected = own.corrected(published) => {
             tracing::info!(address = master.member.address, "address resolved; reinitializing");
-            Some(AddressResolved.into())
+            Some(AddressResolved(corrected).into())
         }
         never = reload::on(hangups, master) => match never {},
         never = master.answers.evict_expired() => match never {},

@@ -16,6 +16,7 @@
 //! | [`atomic_file`] | replaces a file atomically, with a stated durability |
 //! | [`tree`] | removes and measures directory trees, without following links or entering mounts |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
+//! | [`own_address`] | the IP address that other machines are given for this one |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
 //! | [`manual`] | the installed pages that messages refer to |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
@@ -37,6 +38,7 @@ pub mod manual;
 pub mod memory;
 pub mod metrics;
 pub mod open_files;
+pub mod own_address;
 pub mod parent;
 pub mod pauses;
 pub mod prerequisites;

@@ -22,6 +22,8 @@ use caprock_http::{Reply, reply};
 use caprock_libprocess::scheduler::{self, FromScheduler};
 use caprock_libprocess::{Letter, Pid, Records};
 use caprock_master_api::table::MESSAGES;
+use caprock_pki::names::host_of;
+use caprock_process::own_address::means_this_machine;
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_tls::Peer;
 use http::{Request, StatusCode};
@@ -52,12 +54,18 @@ pub struct Drivers {
     stopping: CancellationToken,
 }
 
-/// Resolves `--advertise` to the address that drivers connect to.
-pub fn advertised(flag: Option<&str>) -> Option<SocketAddr> {
-    let found = flag?.to_socket_addrs().inspect_err(|error| {
+/// Resolves `--advertise` to the address that drivers connect to. `own` is the IP address that this
+/// process publishes, and replaces the loopback address of the machine's own name.
+pub fn advertised(flag: Option<&str>, own: IpAddr) -> Option<SocketAddr> {
+    let flag = flag?;
+    let found = flag.to_socket_addrs().inspect_err(|error| {
         tracing::warn!(%error, "cannot resolve --advertise; drivers must connect to --listen");
     });
-    found.ok()?.find(SocketAddr::is_ipv4)
+    let for_others = |found: SocketAddr| {
+        let is_open = found.ip().is_unspecified() || means_this_machine(host_of(flag), found.ip());
+        SocketAddr::new(if is_open { own } else { found.ip() }, found.port())
+    };
+    found.ok()?.map(for_others).find(SocketAddr::is_ipv4)
 }
 
 impl Drivers {

@@ -7,6 +7,7 @@ mod hosts;
 mod stale;
 mod udp;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -121,9 +122,10 @@ async fn run(discovery: Arc<Discovery>) {
     }
 }
 
-/// Starts DNS, and the task that keeps the catalog current.
-pub fn start(discovery: &Arc<Discovery>, dns: dns::Sockets) -> JoinSet<()> {
-    let mut tasks = dns.serve(discovery);
+/// Starts DNS, and the task that keeps the catalog current. `own` is the IP address that this
+/// master publishes.
+pub fn start(discovery: &Arc<Discovery>, dns: dns::Sockets, own: IpAddr) -> JoinSet<()> {
+    let mut tasks = dns.serve(discovery, own);
     tasks.spawn(restarting("service catalog", discovery, run));
     tasks
 }

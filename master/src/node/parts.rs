@@ -100,6 +100,7 @@ pub(super) struct Master {
 
 pub(super) async fn assemble(
     config: MasterConfig,
+    member: MemberInfo,
     leader_config: caprock_leader::Config,
     authenticator: Authenticator,
     acls: Acls,
@@ -108,7 +109,6 @@ pub(super) async fn assemble(
 ) -> anyhow::Result<Parts> {
     let config = Arc::new(config);
     let admission = Arc::new(Admission::new(&config)?);
-    let member = MemberInfo::new(&config, config.listen);
     let keyring = Arc::clone(&keystore.keyring);
     let published = Arc::new(Published::new(shown(&config)));
     let authenticator = Arc::new(authenticator.with_revocations_of(&published));

@@ -1,15 +1,13 @@
 //! The names and addresses of this master, as clients see them: `MasterInfo` and pid.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
-use std::time::Duration;
+use std::net::{IpAddr, SocketAddr};
 
 use caprock_process::hostname;
+use caprock_process::own_address::Own;
 use caprock_process::version::MESOS_VERSION;
 use caprock_proto::mesos::v1::{Address, DomainInfo, MasterInfo, master_info};
 
 use crate::config::{MasterConfig, MemberId};
-
-const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The address and names of this member.
 #[derive(Debug, Clone)]
@@ -22,24 +20,21 @@ pub struct MemberInfo {
     pub hostname: String,
     /// The region and zone, if `--domain` names them.
     pub domain: Option<DomainInfo>,
-    /// `address` did not resolve, so `ip` is a placeholder that other hosts cannot reach.
-    is_unresolved: bool,
+}
+
+/// Returns the facts that decide which IP address this master publishes.
+pub fn own_address(config: &MasterConfig) -> Own {
+    Own {
+        advertised: config.advertised_address(),
+        bound: config.listen,
+        masters: config.quorum.values().cloned().collect(),
+    }
 }
 
 impl MemberInfo {
-    /// Determines the names of a member that listens on `bound`.
-    pub fn new(config: &MasterConfig, bound: SocketAddr) -> Self {
+    /// Determines the names of a member that publishes this address.
+    pub fn new(config: &MasterConfig, published: SocketAddr) -> Self {
         let address = config.advertised_address();
-        let resolved = address
-            .to_socket_addrs()
-            .ok()
-            .and_then(|mut found| found.next());
-        let known = resolved.unwrap_or(bound);
-        let ip = match (known.ip().is_unspecified(), bound.ip().is_unspecified()) {
-            (false, _) => known.ip(),
-            (true, false) => bound.ip(),
-            (true, true) => IpAddr::V4(Ipv4Addr::LOCALHOST),
-        };
         let hostname = config.hostname.clone().unwrap_or_else(|| {
             let named = hostname::named_address(&address);
             named
@@ -49,29 +44,10 @@ impl MemberInfo {
         Self {
             id: config.id,
             address,
-            ip,
-            port: known.port(),
+            ip: published.ip(),
+            port: published.port(),
             hostname,
             domain: config.domain.clone(),
-            is_unresolved: resolved.is_none() && bound.ip().is_unspecified(),
-        }
-    }
-
-    /// Completes when an address that did not resolve at startup resolves, and otherwise never.
-    pub async fn resolved_late(&self) {
-        if !self.is_unresolved {
-            return std::future::pending().await;
-        }
-        tracing::warn!(
-            address = self.address,
-            "the address of this master does not resolve; publishing 127.0.0.1 until it does"
-        );
-        loop {
-            tokio::time::sleep(RESOLVE_INTERVAL).await;
-            let found = tokio::net::lookup_host(&self.address).await;
-            if found.is_ok_and(|mut addresses| addresses.next().is_some()) {
-                return;
-            }
         }
     }
 
@@ -118,6 +94,8 @@ fn ip_number(ip: IpAddr) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,7 @@
 //! The DNS server of a master: its UDP and TCP sockets.
 
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::sync::Arc;
@@ -69,7 +70,7 @@ impl Sockets {
     }
 
     /// Answers queries until the result is dropped.
-    pub fn serve(self, discovery: &Arc<Discovery>) -> JoinSet<()> {
+    pub fn serve(self, discovery: &Arc<Discovery>, own: IpAddr) -> JoinSet<()> {
         let flags = &discovery.config.dns;
         let responder = Arc::new(Responder {
             discovery: Arc::clone(discovery),
@@ -78,7 +79,7 @@ impl Sockets {
                 ttl_seconds: flags.ttl_seconds,
                 forwards: !flags.forward.is_empty(),
             },
-            hosts: Hosts::default(),
+            hosts: Hosts::new(own),
             forwarder: Forwarder::new(&flags.forward),
         });
         let mut tasks = JoinSet::new();

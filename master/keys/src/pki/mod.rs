@@ -21,6 +21,7 @@ pub mod restore;
 mod unlock;
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -101,15 +102,20 @@ struct State {
 }
 
 impl Keystore {
-    /// Loads the certificate of this master, or obtains one with its join token.
+    /// Loads the certificate of this master, or obtains one with its join token. `own` is the IP
+    /// address that this master publishes.
     ///
     /// # Errors
     /// Fails if TLS is required and there is no way to get a certificate, or the masters refuse.
-    pub fn start(config: &MasterConfig, tls: Tls) -> BoxFuture<'_, anyhow::Result<Self>> {
-        Box::pin(Self::load(config, tls))
+    pub fn start(
+        config: &MasterConfig,
+        own: IpAddr,
+        tls: Tls,
+    ) -> BoxFuture<'_, anyhow::Result<Self>> {
+        Box::pin(Self::load(config, own, tls))
     }
 
-    async fn load(config: &MasterConfig, tls: Tls) -> anyhow::Result<Self> {
+    async fn load(config: &MasterConfig, own: IpAddr, tls: Tls) -> anyhow::Result<Self> {
         let managed = tls.mode() != Mode::Off && config.tls.tls_cert.is_none();
         let outside = config.unlock_key_file.as_deref();
         let outside = outside.map(UnlockKey::from_file).transpose();
@@ -128,7 +134,7 @@ impl Keystore {
             tls,
             directory: directory_in(&config.data_dir),
             member: config.id,
-            names: names::of_master(config).map_err(caprock_process::invalid_setting::mark)?,
+            names: names::of_master(config, own).map_err(caprock_process::invalid_setting::mark)?,
             keyring: Arc::new(Keyring::load(&config.data_dir, given)?),
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),

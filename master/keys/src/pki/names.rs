@@ -17,8 +17,9 @@ use super::Pki;
 /// Maximum number of names that an agent can request.
 const AGENT_NAMES_MAX: usize = 4;
 
-/// Returns the names of this master, including `--tls-extra-names`.
-pub(super) fn of_master(config: &MasterConfig) -> anyhow::Result<BTreeSet<String>> {
+/// Returns the names of this master, including `--tls-extra-names` and the IP address that it
+/// publishes.
+pub(super) fn of_master(config: &MasterConfig, ip: IpAddr) -> anyhow::Result<BTreeSet<String>> {
     let own = names_of(&config.advertised_address(), config.hostname.as_deref());
     let mut names = BTreeSet::from_iter(own);
     for name in config
@@ -39,6 +40,10 @@ pub(super) fn of_master(config: &MasterConfig) -> anyhow::Result<BTreeSet<String
          master's own, not {}",
         names.len()
     );
+    // Flags that fill the certificate remain valid.
+    if names.len() < NAMES_MAX {
+        names.insert(ip.to_string());
+    }
     Ok(names)
 }
 
@@ -101,10 +106,11 @@ mod tests {
     use super::*;
 
     fn with_extra(names: &[String]) -> anyhow::Result<BTreeSet<String>> {
-        of_master(&MasterConfig {
+        let config = MasterConfig {
             tls_extra_names: names.to_vec(),
             ..MasterConfig::default()
-        })
+        };
+        of_master(&config, config.listen.ip())
     }
 
     #[test]
