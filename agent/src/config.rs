@@ -92,6 +92,10 @@ pub struct AgentConfig {
     /// Base directory for relative URIs
     #[arg(long, value_name = "DIR", help_heading = "Executors")]
     pub frameworks_home: Option<PathBuf>,
+    /// Directory of the Hadoop client that fetches hdfs:// and other URIs; without it,
+    /// $HADOOP_HOME or the hadoop command in the PATH
+    #[arg(long, value_name = "DIR", help_heading = "Executors")]
+    pub hadoop_home: Option<PathBuf>,
     /// Abort a download that receives no data for this long
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Tuning")]

@@ -2,8 +2,8 @@
 //! task's user, so that it has no root privileges and can be killed if it hangs (Mesos:
 //! src/launcher/fetcher.cpp).
 //!
-//! Reading order: `source`, `download` with `http` and `ftp`, `checksum`, `archive` with `sparse`
-//! and `merge`.
+//! Reading order: `source`, `download` with `http` and `ftp`, `hadoop`, `checksum`, `archive` with
+//! `sparse` and `merge`.
 
 mod archive;
 pub mod cache;
@@ -12,6 +12,7 @@ mod destination;
 mod download;
 mod error;
 mod ftp;
+mod hadoop;
 mod http;
 mod merge;
 mod own_files;
@@ -45,6 +46,9 @@ pub struct FetchSpec {
     pub items: Vec<Item>,
     /// `--frameworks-home`, the base of relative paths.
     pub frameworks_home: Option<PathBuf>,
+    /// `--hadoop-home`.
+    #[serde(default)]
+    pub hadoop_home: Option<PathBuf>,
     /// `None` means the agent's user.
     pub account: Option<Account>,
     /// `--fetcher-stall-timeout`: a download fails after this long without data.
@@ -58,6 +62,15 @@ pub struct FetchSpec {
     /// The directories that a confined task must not read through a local URI.
     #[serde(default)]
     pub hidden: Vec<PathBuf>,
+}
+
+impl FetchSpec {
+    /// Returns whether one of the URIs is fetched by the Hadoop client.
+    pub fn needs_hadoop(&self) -> bool {
+        let source = |item: &Item| Source::parse(checksum::split(&item.uri).1, None);
+        let mut sources = self.items.iter().map(source);
+        sources.any(|it| matches!(it, Ok(Source::Hadoop)))
+    }
 }
 
 /// One URI to fetch, with its options.
@@ -145,22 +158,21 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
         fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     }
     let cache = spec.cache.as_ref().filter(|_| item.cache);
-    match source {
-        Source::Local(path) => {
-            copy(&path, &target)?;
-            checksum::verify(&target, checksum)?;
-        }
-        Source::Remote(url) => {
-            // A download is verified before it enters the cache, whose key includes the checksum.
-            let download = |path: &Path| {
-                download::download(url.clone(), path, spec.stall_timeout)?;
-                checksum::verify(path, checksum)
-            };
-            match cache {
-                Some(directory) => cache::fetch(directory, &item.uri, &target, download)?,
-                None => download(&target)?,
+    // A download is verified before it enters the cache, whose key includes the checksum.
+    let save = |path: &Path| {
+        match &source {
+            Source::Local(from) => copy(from, path)?,
+            Source::Remote(url) => download::download(url.clone(), path, spec.stall_timeout)?,
+            Source::Hadoop => {
+                let scratch = target.parent().unwrap_or(sandbox);
+                hadoop::download(spec.hadoop_home.as_deref(), uri, scratch, path)?;
             }
         }
+        checksum::verify(path, checksum)
+    };
+    match cache.filter(|_| !matches!(source, Source::Local(_))) {
+        Some(directory) => cache::fetch(directory, &item.uri, &target, save)?,
+        None => save(&target)?,
     }
     if item.executable {
         fs::set_permissions(&target, Permissions::from_mode(0o755))

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -30,6 +30,10 @@ fn fetch(
         "account": account,
         "stall_timeout": 20_000,
     });
+    run_fetcher(&spec, variables)
+}
+
+fn run_fetcher(spec: &Value, variables: &[(&str, &str)]) -> Result<(), String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_agent-under-test"));
     for name in ["http_proxy", "https_proxy", "all_proxy", "no_proxy"] {
         command.env_remove(name).env_remove(name.to_uppercase());
@@ -286,4 +290,135 @@ fn unprivileged_user_extracts_archives_below_a_private_directory() {
     }
     let other = private.join("other");
     assert!(fetch(&sandbox, other.to_str().unwrap(), &[], &account).is_err());
+}
+
+/// A sandbox, and a shell script in the place of the Hadoop client.
+struct Hadoop {
+    dir: tempfile::TempDir,
+    sandbox: PathBuf,
+}
+
+impl Hadoop {
+    /// The script's arguments are the URI and the file, which must not exist, as with Hadoop.
+    fn new(script: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let sandbox = dir.path().join("a sandbox:1");
+        for name in ["bin", "cache", "a sandbox:1"] {
+            let path = dir.path().join(name);
+            fs::create_dir(&path).unwrap();
+            fs::set_permissions(path, fs::Permissions::from_mode(0o777)).unwrap();
+        }
+        let checks = r#"[ "$1 $2" = "fs -copyToLocal" ] && [ ! -e "$4" ] || exit 9; shift 2"#;
+        let program = dir.path().join("bin/hadoop");
+        fs::write(&program, format!("#!/bin/sh\n{checks}\n{script}\n")).unwrap();
+        for path in [&program, dir.path()] {
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        Self { dir, sandbox }
+    }
+
+    fn spec(&self, uri: &str) -> Value {
+        json!({
+            "directory": self.sandbox,
+            "items": [{"uri": uri, "executable": false, "extract": true}],
+            "hadoop_home": self.dir.path(),
+            "stall_timeout": 20_000,
+        })
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.sandbox.join(name)).unwrap()
+    }
+}
+
+#[test]
+fn hadoop_client_is_found_by_the_flag_the_variable_or_the_path() {
+    let hadoop = Hadoop::new(r#"echo "$1" >"$2""#);
+    let home = hadoop.dir.path().to_str().unwrap();
+    let bin = format!("{home}/bin");
+    let missing = format!("{home}/missing");
+    run_fetcher(&hadoop.spec("hdfs:///a/f"), &[("HADOOP_HOME", &missing)]).unwrap();
+    assert_eq!(hadoop.read("f"), "hdfs:///a/f\n");
+
+    let fetch = |uri, variables: &[(&str, &str)]| {
+        fetch(&hadoop.sandbox, uri, variables, &Value::Null).map(|()| hadoop.read("f"))
+    };
+    assert_eq!(
+        fetch("s3a://b/f", &[("HADOOP_HOME", home)]).unwrap(),
+        "s3a://b/f\n"
+    );
+    let in_path = [("HADOOP_HOME", ""), ("PATH", &bin)];
+    assert_eq!(fetch("viewfs://c/f", &in_path).unwrap(), "viewfs://c/f\n");
+    let error = fetch("hdfs:///f", &[("HADOOP_HOME", &missing)]).unwrap_err();
+    assert!(error.contains("--hadoop-home"), "{error}");
+    assert_eq!(fs::read_dir(&hadoop.sandbox).unwrap().count(), 1);
+}
+
+#[test]
+fn hadoop_downloads_are_cached_and_extracted_and_may_be_directories() {
+    let hadoop = Hadoop::new(
+        r#"case "$1" in
+             *.gz) echo "process $$" | gzip >"$2" ;;
+             *) mkdir "$2" && echo inner >"$2/file" ;;
+           esac"#,
+    );
+    let cached = |uri: &str| {
+        let mut spec = hadoop.spec(uri);
+        spec["cache"] = json!(hadoop.dir.path().join("cache"));
+        spec["items"][0]["cache"] = json!(true);
+        run_fetcher(&spec, &[]).unwrap();
+    };
+    cached("hdfs:///a.gz");
+    let first = hadoop.read("a");
+    assert!(first.starts_with("process "), "{first}");
+    fs::remove_file(hadoop.sandbox.join("a")).unwrap();
+    cached("hdfs:///a.gz");
+    assert_eq!(hadoop.read("a"), first);
+    cached("hdfs:///conf");
+    assert_eq!(hadoop.read("conf/file"), "inner\n");
+}
+
+#[test]
+fn hadoop_error_is_reported_without_the_password() {
+    let hadoop = Hadoop::new(
+        r#"echo part >"$2"; echo noise
+           echo "copyToLocal: $1: No such file" >&2; echo Usage >&2; exit 1"#,
+    );
+    let error = run_fetcher(&hadoop.spec("s3n://key:s3cret@b/f"), &[]).unwrap_err();
+    assert!(error.contains("s3n://b/f: No such file"), "{error}");
+    assert!(
+        !error.contains("s3cret") && !error.contains("noise"),
+        "{error}"
+    );
+    assert_eq!(fs::read_dir(&hadoop.sandbox).unwrap().count(), 0);
+}
+
+#[test]
+fn hadoop_client_runs_as_the_user_without_the_agents_settings_and_processes() {
+    if caprock_process::prerequisites::skip_without_root() {
+        // Only root can switch users.
+        return;
+    }
+    let hadoop = Hadoop::new(
+        r#"case "$1" in */missing) exit 1 ;; esac
+           [ -e /proc/self/exe ] && own=visible
+           [ -e "/proc/$OTHER" ] || other=hidden
+           echo "$(id -u) $USER $own $other ${CAPROCK_JOIN_TOKEN-unset} $HADOOP_CONF_DIR" >"$2""#,
+    );
+    let other = std::process::id().to_string();
+    let variables = [
+        ("OTHER", other.as_str()),
+        ("CAPROCK_JOIN_TOKEN", "secret"),
+        ("HADOOP_CONF_DIR", "conf"),
+    ];
+    let confined = |uri: &str| {
+        let mut spec = hadoop.spec(uri);
+        spec["account"] = json!({"uid": 65_534, "gid": 65_534, "groups": [65_534]});
+        spec["hidden"] = json!(["/proc"]);
+        run_fetcher(&spec, &variables)
+    };
+    confined("hdfs:///f").unwrap();
+    assert_eq!(hadoop.read("f"), "65534 nobody visible hidden unset conf\n");
+    let error = confined("hdfs:///missing").unwrap_err();
+    assert!(error.contains("copyToLocal failed"), "{error}");
 }

@@ -4,17 +4,31 @@ use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::error::Error;
 use super::prepare::Prepared;
 use super::state::Containerizer;
+use crate::container::signal::signal_group;
 use crate::fetcher::FetchSpec;
 use crate::launcher::FETCH;
 use crate::processes::Identity;
 
 /// Maximum length of the fetcher's error message.
 const FETCH_ERROR_MAX_BYTES: u64 = 4096;
+
+/// A fetcher process. If its launch is cancelled, it is killed together with its Hadoop client.
+struct Fetcher(tokio::process::Child);
+
+impl Drop for Fetcher {
+    fn drop(&mut self) {
+        // There is no ID once the process was reaped, so it cannot have been reused.
+        if let Some(leader) = self.0.id() {
+            signal_group(leader, Signal::KILL);
+        }
+    }
+}
 
 impl Containerizer {
     /// Returns when all URIs are fetched.
@@ -46,6 +60,7 @@ impl Containerizer {
             directory: prepared.launch_info.directory.clone(),
             items: prepared.items.clone(),
             frameworks_home: self.settings().frameworks_home.clone(),
+            hadoop_home: self.settings().hadoop_home.clone(),
             account: prepared.launch_info.account.clone(),
             stall_timeout: self.settings().fetcher_stall_timeout,
             cache,
@@ -58,10 +73,10 @@ impl Containerizer {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(prepared.stderr.try_clone().map_err(failed)?)
-            .process_group(0)
-            .kill_on_drop(true);
-        let mut child = command.spawn().map_err(failed)?;
-        let leader = Identity::of_child(&child).map_err(failed)?;
+            .process_group(0);
+        let mut fetcher = Fetcher(command.spawn().map_err(failed)?);
+        let child = &mut fetcher.0;
+        let leader = Identity::of_child(child).map_err(failed)?;
         let _recorded = self.settings().tools.helpers.guard(leader).await;
         if let Some(mut input) = child.stdin.take() {
             // If the child has exited already, its status reports why.

@@ -21,6 +21,8 @@ pub struct Settings {
     pub switch_user: bool,
     /// The base directory for relative URIs (`--frameworks_home`).
     pub frameworks_home: Option<PathBuf>,
+    /// The directory of the Hadoop client (`--hadoop_home`).
+    pub hadoop_home: Option<PathBuf>,
     /// How long a download may stall (`--fetcher_stall_timeout`).
     pub fetcher_stall_timeout: DurationMs,
     /// The launcher binary, and the arguments that precede the launcher's own.

@@ -3,6 +3,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use suppaftp::FtpError;
@@ -31,10 +32,13 @@ pub enum Error {
     #[error("a relative path needs the agent's flag --frameworks-home")]
     NoFrameworksHome,
     #[error(
-        "the scheme '{0}' is not supported, because there is no Hadoop client: use http, https, \
-         ftp, ftps, file or a path"
+        "this scheme is not supported without a Hadoop client, and '{}' cannot be started: \
+         {source}; set the agent's flag --hadoop-home, or use http, https, ftp, ftps, file or a path",
+        program.display()
     )]
-    Scheme(String),
+    NoHadoop { program: PathBuf, source: io::Error },
+    #[error("HDFS copyToLocal failed ({status}): {cause}")]
+    Hadoop { status: ExitStatus, cause: String },
     #[error("the output file '{0}' is not inside the sandbox")]
     OutsideSandbox(String),
     #[error("the destination '{0}' leads through a link: choose another path")]

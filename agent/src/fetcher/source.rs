@@ -12,10 +12,12 @@ pub enum Source {
     Local(PathBuf),
     /// A URL with the scheme HTTP, HTTPS, FTP or FTPS.
     Remote(Url),
+    /// A URI with any other scheme. The configuration of the Hadoop client decides which work.
+    Hadoop,
 }
 
 impl Source {
-    /// Accepts these URL schemes, `file://`, absolute paths, and paths relative to
+    /// Accepts URLs, `file://`, absolute paths, and paths relative to
     /// `--frameworks-home` (Mesos: src/slave/containerizer/fetcher.cpp `uriToLocalPath`).
     pub fn parse(uri: &str, frameworks_home: Option<&Path>) -> Result<Self, Error> {
         let Some((scheme, rest)) = uri.split_once("://") else {
@@ -32,7 +34,9 @@ impl Source {
                 }
                 local(path, None)
             }
-            other => Err(Error::Scheme(other.into())),
+            // The client would take a text that starts with a dash for an option.
+            other if other.starts_with(|it: char| it.is_ascii_alphabetic()) => Ok(Source::Hadoop),
+            _ => Err(Error::Malformed("a scheme must start with a letter".into())),
         }
     }
 }
@@ -130,13 +134,12 @@ mod tests {
     }
 
     #[test]
-    fn other_schemes_are_refused_by_name() {
-        for scheme in ["hdfs", "s3", "s3n"] {
-            let text = Source::parse(&format!("{scheme}://h/x"), None)
-                .unwrap_err()
-                .to_string();
-            let start = format!("the scheme '{scheme}' is not supported");
-            assert!(text.starts_with(&start), "{text}");
+    fn other_schemes_are_left_to_hadoop() {
+        for uri in ["hdfs://h:8020/x", "hdfs:///x", "s3a://b/x", "viewfs://c/x"] {
+            assert_eq!(Source::parse(uri, None).ok(), Some(Source::Hadoop), "{uri}");
+        }
+        for uri in ["://h/x", "-Dfs.defaultFS=hdfs://h/x"] {
+            assert!(Source::parse(uri, None).is_err(), "{uri}");
         }
     }
 

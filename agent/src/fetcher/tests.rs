@@ -33,6 +33,7 @@ fn spec_of(sandbox: &Path, items: &[Item]) -> FetchSpec {
         directory: sandbox.to_path_buf(),
         items: items.to_vec(),
         frameworks_home: None,
+        hadoop_home: None,
         account: None,
         cache: None,
         stall_timeout: DurationMs::from_secs(60),

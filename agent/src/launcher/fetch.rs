@@ -4,12 +4,18 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use fork::Fork;
 use rustix::fs::{Access, Mode, access};
+use rustix::mount::{MountFlags, mount};
+use rustix::process::{WaitOptions, wait};
+use rustix::thread::UnshareFlags;
 
 use super::error::Error;
 use crate::container::account::Account;
 use crate::container::view;
 use crate::fetcher::{self, FetchSpec};
+
+const PROC: &str = "/proc";
 
 /// Reads the work from stdin, and prints an error to stdout for the agent.
 pub(super) fn run() -> Result<(), Error> {
@@ -19,6 +25,12 @@ pub(super) fn run() -> Result<(), Error> {
 fn fetch() -> Result<(), Error> {
     let spec = serde_json::from_reader(io::stdin().lock());
     let mut spec: FetchSpec = spec.map_err(|error| Error::io("read the URIs to fetch", error))?;
+    // A JVM cannot start without `/proc`, so it gets one that shows no other processes.
+    let hides_proc = spec.account.is_some() && spec.hidden.contains(&PROC.into());
+    if hides_proc && spec.needs_hadoop() {
+        continue_in_pid_namespace().map_err(|error| Error::io("create a PID namespace", error))?;
+        spec.hidden.retain(|it| it != Path::new(PROC));
+    }
     if let Some(account) = &spec.account {
         let directories = [Some(&mut spec.directory), spec.cache.as_mut()];
         make_reachable(directories.into_iter().flatten(), &spec.hidden, account).map_err(
@@ -28,6 +40,19 @@ fn fetch() -> Result<(), Error> {
         switched.map_err(|error| Error::io(format!("switch to user {}", account.uid), error))?;
     }
     Ok(fetcher::fetch(&spec)?)
+}
+
+/// Returns in a child that has its own PID namespace and `/proc`. This process exits with the
+/// child's status.
+fn continue_in_pid_namespace() -> io::Result<()> {
+    view::unshare(UnshareFlags::NEWPID)?;
+    if let Fork::Parent(_) = fork::fork()? {
+        let status = wait(WaitOptions::empty())?.and_then(|(_, status)| status.exit_status());
+        std::process::exit(status.unwrap_or(1));
+    }
+    caprock_runtime::unshare_mounts()?;
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    Ok(mount("proc", PROC, "proc", flags, None)?)
 }
 
 /// Lets the user reach directories below one that it may not enter, such as a work directory in

@@ -100,6 +100,7 @@ pub fn containerizer(
         },
         switch_user: config.switch_user,
         frameworks_home: config.frameworks_home.clone(),
+        hadoop_home: config.hadoop_home.clone(),
         fetcher_stall_timeout: config.fetcher_stall_timeout,
         launcher_program: config.launcher_program.clone(),
         launcher_arguments: config.launcher_arguments.clone(),
