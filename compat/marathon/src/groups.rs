@@ -10,7 +10,8 @@ use crate::{Converted, Error, Service, app, pod};
 /// Leaves room for a suffix within a DNS label.
 const NAME_MAX: usize = 58;
 
-/// Converts an app, a list of apps, a group, or a response of `/v2/apps` or `/v2/groups`.
+/// Converts an app, a pod, a list of them, a group, or a response of `/v2/apps`, `/v2/pods` or
+/// `/v2/groups`.
 ///
 /// # Errors
 /// Fails if the text is none of these.
@@ -50,6 +51,10 @@ impl Walk {
             .any(|it| fields.contains_key(*it));
         match id {
             _ if is_group => self.group(id.as_deref().unwrap_or(parent), fields)?,
+            // `/v2/groups` and `/v2/pods/::status` list a pod by its status, around its definition.
+            Some(_) if fields.get("spec").is_some_and(Value::is_object) => {
+                self.visit(fields["spec"].take(), parent)?;
+            }
             Some(id) if fields.contains_key("containers") => {
                 let name = self.name(&id);
                 self.record(&id, fields, |source| pod::convert(source, &id, &name));

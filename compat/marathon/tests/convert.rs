@@ -238,6 +238,27 @@ fn groups_and_lists_give_jobs_with_unique_names() {
 }
 
 #[test]
+fn pod_in_a_status_is_converted_like_its_definition() {
+    let when = "2024-05-06T12:00:00.000Z";
+    // Marathon fills in these defaults when it lists a pod.
+    let pod = json!({"id": "/prod/shop", "version": when, "role": "slave_public",
+        "containers": [{"name": "front", "exec": {"command": {"shell": "serve"}},
+            "resources": {"cpus": 0.1, "mem": 32.0, "disk": 0.0, "gpus": 0}}],
+        "networks": [{"mode": "host"}], "scaling": {"kind": "fixed", "instances": 2},
+        "executorResources": {"cpus": 0.1, "mem": 32.0, "disk": 10.0}});
+    let status = json!({"id": "/prod/shop", "spec": pod, "status": "DEGRADED", "statusSince": when,
+        "instances": [{"id": "prod_shop.instance-1", "status": "STABLE", "containers": []}],
+        "terminationHistory": [], "lastUpdated": when, "lastChanged": when});
+    let group = json!({"id": "/prod", "apps": [], "pods": [status], "enforceRole": false});
+    let groups = json!({"id": "/", "apps": [], "pods": [], "groups": [group], "version": when});
+    let expected = all(&pod);
+    assert_eq!(expected[0].job.as_ref().unwrap().fields["count"], 2);
+    for response in [groups, json!([status]), status] {
+        assert_eq!(all(&response), expected, "{response}");
+    }
+}
+
+#[test]
 fn other_input_is_rejected_or_marked_invalid() {
     for (text, expected) in [
         ("{\n\"id\": {{ id }}}", "line 2"),
