@@ -240,6 +240,16 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns whether a requested address can be the cause. Plugins have no error code for that.
+    pub(crate) fn may_concern_an_address(&self) -> bool {
+        match self {
+            Self::Join { source, .. } => source.may_concern_an_address(),
+            Self::Plugin { source, .. } => matches!(source, PluginError::Reported { .. }),
+            Self::AddressIgnored { .. } => true,
+            _ => false,
+        }
+    }
+
     pub(crate) fn io(action: impl Into<String>, source: impl Into<io::Error>) -> Self {
         Self::Io {
             action: action.into(),

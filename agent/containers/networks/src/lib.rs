@@ -24,6 +24,7 @@ mod firewall;
 mod firewalld;
 mod names;
 pub mod namespace;
+mod optional;
 mod options;
 mod plugin;
 mod ports;
@@ -54,6 +55,7 @@ pub use error::{ConfigError, Error, PluginError, RequestError};
 use etc::{Files, Host};
 pub use ipnet::Ipv4Net;
 use names::Names;
+pub use optional::Optional;
 pub use options::{Dns, ExtraHost};
 use plugin::Plugins;
 pub use plugin::{PluginTracker, Tracking};
@@ -228,7 +230,7 @@ impl Networks {
         let busy = self.lock_container(container).await;
         let (this, container, request) = (self.clone(), container.to_string(), request.clone());
         let attached = tokio::spawn(async move {
-            let attached = this.attach_now(&container, &request).await;
+            let attached = this.attach_with_optional(&container, &request).await;
             this.unlock_container(&container, busy);
             attached
         });

@@ -18,6 +18,14 @@ pub struct PortMapping {
     pub protocol: Protocol,
 }
 
+impl PortMapping {
+    /// Returns whether both mappings listen on the same port of the host.
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        let listener = |it: &Self| (it.host_address, it.host_port, it.protocol);
+        self.host_port != 0 && listener(self) == listener(other)
+    }
+}
+
 /// The transport protocol of a mapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -1,5 +1,5 @@
 //! Determines a container's networks from its `ContainerInfo`. Every network field and Docker
-//! option is either applied or rejected by name.
+//! option is either applied or rejected by name, except for those in [`Optional`].
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -9,6 +9,7 @@ use caprock_proto::mesos::v1::container_info::{DockerInfo, Type};
 use caprock_proto::mesos::v1::{ContainerInfo, NetworkInfo};
 
 use crate::error::RequestError;
+use crate::optional::Optional;
 use crate::options::{self, Dns, ExtraHost, Options, host_name};
 use crate::ports::{self, PortMapping};
 use crate::teams::Peers;
@@ -54,6 +55,8 @@ pub struct Joined {
     /// Names by which other containers in the network can reach this one.
     pub aliases: Vec<String>,
     pub mac_address: Option<String>,
+    /// Further ports and addresses, which the container gets only if they are available.
+    pub optional: Optional,
 }
 
 impl Request {
@@ -91,11 +94,12 @@ impl Request {
     }
 
     /// Checks that mapped host ports are among the task's `ports`, and assigns one of them to each
-    /// mapping that has none.
+    /// mapping that has none. Optional mappings are added if the task has a port for them.
     pub fn take_ports(&mut self, offered: &[RangeInclusive<u64>]) -> Result<(), RequestError> {
         let Network::Joined(joined) = &mut self.network else {
             return Ok(());
         };
+        Optional::add_ports(joined, offered);
         let mut all: Vec<PortMapping> = joined
             .iter()
             .flat_map(|joined| joined.ports.clone())
@@ -147,7 +151,14 @@ fn of_docker(
         ports.extend(described.map_err(|error| error.in_field("DockerInfo.port_mappings"))?);
     }
     ports.append(&mut options.ports);
-    let infos: Vec<Joined> = infos.iter().map(Joined::of).collect::<Result<_, _>>()?;
+    let read = |info: &NetworkInfo| match docker.network() {
+        DockerNetwork::Bridge => Ok(Joined {
+            optional: Optional::of(info),
+            ..Joined::named(info)
+        }),
+        _ => Joined::of(info),
+    };
+    let infos: Vec<Joined> = infos.iter().map(read).collect::<Result<_, _>>()?;
     let mut joined = match networks_of_docker(docker, &infos, &options.networks)? {
         Network::Joined(joined) => joined,
         other => {
@@ -248,12 +259,19 @@ impl Joined {
             addresses.push(address.map_err(|error| error.in_field("NetworkInfo.ip_addresses"))?);
         }
         Ok(Self {
-            name: info.name().trim().to_string(),
-            info: info.clone(),
             ports,
             addresses,
-            ..Self::default()
+            ..Self::named(info)
         })
+    }
+
+    /// Joins the network of a `NetworkInfo` without its ports and addresses.
+    fn named(info: &NetworkInfo) -> Self {
+        Self {
+            name: info.name().trim().to_string(),
+            info: info.clone(),
+            ..Self::default()
+        }
     }
 }
 
@@ -283,11 +301,7 @@ fn joined_once(mut joined: Vec<Joined>) -> Result<Network, RequestError> {
         one.ports.sort();
         one.ports.dedup();
         for mapping in one.ports.iter().filter(|mapping| mapping.host_port != 0) {
-            let is_same = |other: &&PortMapping| {
-                (other.host_address, other.host_port, other.protocol)
-                    == (mapping.host_address, mapping.host_port, mapping.protocol)
-            };
-            if taken.iter().any(|other| is_same(&other)) {
+            if taken.iter().any(|other| other.conflicts_with(mapping)) {
                 return Err(RequestError::DuplicatePort(mapping.host_port));
             }
             taken.push(*mapping);
@@ -420,6 +434,52 @@ mod tests {
             let error = refused.unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
+    }
+
+    #[test]
+    fn bridge_skips_the_ports_of_a_network_info_that_cannot_be_mapped() {
+        type Pairs<'a> = &'a [(u16, u16)];
+        let mappings = |pairs: Pairs<'_>| {
+            let mapping = |(host, inner): &(u16, u16)| {
+                format!(r#"{{"host_port":{host},"container_port":{inner}}}"#)
+            };
+            pairs.iter().map(mapping).collect::<Vec<_>>().join(",")
+        };
+        let mapped = |network: &str, own: Pairs<'_>, copied: Pairs<'_>| {
+            let (own, copied) = (mappings(own), mappings(copied));
+            let mut request = request(&format!(
+                r#"{{"type":"DOCKER","network_infos":[{{"name":"n","port_mappings":[{copied}]}}],
+                "docker":{{"image":"a","network":"{network}","port_mappings":[{own}]}}}}"#
+            ))?;
+            request.take_ports(&[31000..=31001])?;
+            let ports = joined(Ok(request)).remove(0).ports.into_iter();
+            let mut pairs: Vec<_> = ports.map(|it| (it.host_port, it.container_port)).collect();
+            pairs.sort_unstable();
+            Ok::<_, RequestError>(pairs)
+        };
+        let (one, both) = (&[(31000, 80)], &[(31000, 80), (31001, 81)]);
+        let available: [(Pairs<'_>, Pairs<'_>, Pairs<'_>); 4] = [
+            (&[], one, one),
+            (one, one, one),
+            (one, &[(31001, 81)], both),
+            (one, &[(0, 81)], both),
+        ];
+        for (own, copied, expected) in available {
+            assert_eq!(mapped("BRIDGE", own, copied).unwrap(), expected);
+            assert_eq!(mapped("USER", own, copied).unwrap(), expected);
+        }
+        let unavailable: [(Pairs<'_>, Pairs<'_>, Pairs<'_>); 5] = [
+            (one, &[(30999, 80), (31001, 81)], both),
+            (one, &[(31000, 81)], one),
+            (one, &[(31001, 0)], one),
+            (both, &[(0, 82)], both),
+            (&[(0, 80), (0, 81)], &[(31000, 82)], both),
+        ];
+        for (own, copied, expected) in unavailable {
+            assert_eq!(mapped("BRIDGE", own, copied).unwrap(), expected);
+            assert!(mapped("USER", own, copied).is_err(), "{copied:?}");
+        }
+        assert!(mapped("BRIDGE", &[(30999, 80)], one).is_err());
     }
 
     #[test]

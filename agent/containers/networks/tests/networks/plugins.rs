@@ -50,6 +50,47 @@ fn mapped_port_reaches_a_bridged_container() {
 }
 
 #[test]
+fn bridge_skips_the_addresses_of_a_network_info_that_it_cannot_assign() {
+    let name = "plugins::bridge_skips_the_addresses_of_a_network_info_that_it_cannot_assign";
+    on_own_host(name, async {
+        let fixture = Fixture::new();
+        let networks = &fixture.networks;
+        let asking = |network: &str, addresses: &[&str]| {
+            let entry = |it: &&str| format!(r#"{{"ip_address":"{it}"}}"#);
+            let entries = addresses.iter().map(entry).collect::<Vec<_>>().join(",");
+            let infos = format!(r#"[{{"name":"bridge","ip_addresses":[{entries}]}}]"#);
+            docker(network, &[], &format!(r#","network_infos":{infos}"#))
+        };
+        let first = networks.attach("first", &asking("BRIDGE", &[])).await;
+        let first = first.unwrap();
+        let taken = address(&first, 0);
+        let (subnet, _) = taken.rsplit_once('.').unwrap();
+        let free = format!("{subnet}.77");
+        let before = fixture.traces();
+        for (addresses, is_honoured) in [
+            (vec![free.as_str()], true),
+            (vec!["fd00::1", taken, &free], true),
+            (vec![taken], false),
+            (vec!["192.0.2.1"], false),
+            (vec![""], false),
+        ] {
+            let attached = networks.attach("c", &asking("BRIDGE", &addresses)).await;
+            let attached = attached.unwrap();
+            assert_eq!(address(&attached, 0) == free, is_honoured, "{addresses:?}");
+            assert_ne!(address(&attached, 0), taken);
+            networks.detach("c").await;
+            assert_eq!(fixture.traces(), before, "{addresses:?}");
+        }
+        for required in [
+            asking("USER", &[taken]),
+            docker("BRIDGE", &[("ip", taken)], ""),
+        ] {
+            assert!(networks.attach("c", &required).await.is_err());
+        }
+    });
+}
+
+#[test]
 fn containers_find_each_other_by_alias() {
     on_own_host("plugins::containers_find_each_other_by_alias", async {
         let fixture = Fixture::new();
