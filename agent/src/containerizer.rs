@@ -12,7 +12,7 @@
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
-//!                 outside_writes
+//!                 outside_writes, java_library
 //!  pure rules     environment, limits, subject, supported, error
 //! ```
 //!
@@ -44,6 +44,7 @@ mod gpus;
 mod home;
 mod identity;
 mod image_collector;
+mod java_library;
 mod launch;
 mod launchers;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The common description of a container, whether it is for an executor, a task or the operator API
 //! (Mesos: `ContainerConfig` in include/mesos/slave/containerizer.proto).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use caprock_agent_core::{ContainerResources, LaunchSpec, VolumeMount};
 use caprock_model::{Confinement, Protection};
@@ -13,7 +13,7 @@ use super::pod::Pod;
 use super::state::Containerizer;
 use super::supported::plain;
 use super::templates::Templates;
-use super::{cgroups, confinement, environment, supported};
+use super::{cgroups, confinement, environment, java_library, supported};
 use crate::container::account::{self, Account};
 use crate::container::run_dir::{ExecSpec, RunDir};
 use crate::container::sandbox::Sandbox;
@@ -130,6 +130,11 @@ impl Containerizer {
         let mounts = spec.pod_volumes.iter().chain(&spec.volumes);
         let read_only = volumes::read_only(work_dir, mounts, inherited.unwrap_or_default())
             .map_err(Error::Volumes)?;
+        let mut environment = environment::environment(&settings.environment, &spec, &sandbox.path);
+        // An image has its own files, and does not see the machine's library.
+        if spec.task_id.is_none() && !supported::has_image(&info) {
+            environment.extend(java_library::variable(Path::new("/"), &environment));
+        }
         Ok(ContainerConfig {
             id: spec.container.to_string(),
             team: spec.owner.clone().and_then(|owner| owner.team),
@@ -142,7 +147,7 @@ impl Containerizer {
             network_of: None,
             pod,
             run,
-            environment: environment::environment(&settings.environment, &spec, &sandbox.path),
+            environment,
             sandbox,
             templates,
             command: spec.command,
