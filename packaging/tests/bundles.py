@@ -1,23 +1,14 @@
-"""Makes an OCI bundle of each service in a file, so that they run without an engine or Kubernetes.
-
-bundles.py FILE IMAGE_BUNDLE OUT PREFIX ADDRESS...
-
-IMAGE_BUNDLE is what `umoci unpack` has made of the image. Each service has the network namespace
-PREFIX-N and the address of its place in the file. Prints their names, each followed by
-"once" or "daemon". Volumes are directories in OUT/volumes.
-"""
-
-from __future__ import annotations
+"""Makes an OCI bundle of each service in a file, to run it without an engine or Kubernetes."""
 
 import copy
 import json
 import os
 import pathlib
 import subprocess
-import sys
 from typing import Any
 
 import services
+from harness import network
 
 
 def make_privileged(config: dict[str, Any]) -> None:
@@ -70,29 +61,28 @@ def bundle(image: dict[str, Any], service: services.Service, dir: pathlib.Path) 
     return config
 
 
-def main(path: str, unpacked: str, out: str, prefix: str, *addresses: str) -> None:
-    found = services.read(pathlib.Path(path), list(addresses))
-    image = json.loads(pathlib.Path(unpacked, "config.json").read_text())
+def make_all(found: list[services.Service], unpacked: pathlib.Path, out: pathlib.Path) -> None:
+    """Writes the bundles to OUT/NAME, and their volumes to OUT/volumes.
+
+    `unpacked` is what `umoci unpack` has made of the image. Each service has the port of the switch
+    that matches its place in the list.
+    """
+    image = json.loads((unpacked / "config.json").read_text())
     # An engine creates missing mount points before it makes the root filesystem read-only.
-    pathlib.Path(unpacked, "rootfs/etc/caprock").mkdir(exist_ok=True)
-    hosts = pathlib.Path(out, "hosts")
+    (unpacked / "rootfs/etc/caprock").mkdir(exist_ok=True)
+    hosts = out / "hosts"
     with hosts.open("w") as file:
-        for address, service in zip(addresses, found, strict=False):
-            print(address, service.name, *service.aliases, file=file)
+        for number, service in enumerate(found, 1):
+            print(network.address(number), service.name, *service.aliases, file=file)
     for number, service in enumerate(found, 1):
-        dir = pathlib.Path(out, service.name)
-        dir.mkdir()
-        config = bundle(image, service, pathlib.Path(out, "volumes"))
+        config = bundle(image, service, out / "volumes")
         config["hostname"] = service.name
-        config["root"]["path"] = str(pathlib.Path(unpacked, "rootfs").resolve())
+        config["root"]["path"] = str((unpacked / "rootfs").resolve())
         bind(config, hosts, "/etc/hosts")
         for namespace in config["linux"]["namespaces"]:
             if namespace["type"] == "network":
-                namespace["path"] = f"/run/netns/{prefix}-{number}"
-        config["linux"]["cgroupsPath"] = f"/{prefix}/{service.name}"
-        (dir / "config.json").write_text(json.dumps(config))
-        print(service.name, "once" if service.entrypoint else "daemon")
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])
+                namespace["path"] = network.namespace(number)
+        # A relative path keeps the container within the cgroup of the sandbox.
+        config["linux"]["cgroupsPath"] = service.name
+        (out / service.name).mkdir()
+        (out / service.name / "config.json").write_text(json.dumps(config))

@@ -13,8 +13,9 @@ import subprocess
 import sys
 
 import jsonschema
+import yaml  # type: ignore[import-untyped]
+
 import services
-import yaml
 
 COMPOSE, KUBERNETES = pathlib.Path("compose.yaml"), pathlib.Path("kubernetes.yaml")
 

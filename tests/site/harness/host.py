@@ -4,24 +4,30 @@ import json
 import shlex
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
 CHECKOUT = Path(__file__).resolve().parents[3]
 # No test measures speed, so the deadline only has to end a test that is stuck.
 DEADLINE_SECONDS = 120
+PAUSE_SECONDS = 0.2
 
 T = TypeVar("T")
 # A string is a script for bash, in which every command must succeed.
-Command = str | list[str | Path]
+Command = str | Sequence[str | Path]
 
 
 class CommandError(Exception):
     """A command has failed, or could not be started because its machine is off."""
 
 
-def wait_until(what: str, poll: Callable[[], T | None], seconds: float = DEADLINE_SECONDS) -> T:
+def wait_until(
+    what: str,
+    poll: Callable[[], T | None],
+    seconds: float = DEADLINE_SECONDS,
+    pause_seconds: float = PAUSE_SECONDS,
+) -> T:
     """Returns the first true result of `poll`, whose commands may fail until then."""
     deadline = time.monotonic() + seconds
     while True:
@@ -33,7 +39,7 @@ def wait_until(what: str, poll: Callable[[], T | None], seconds: float = DEADLIN
             failure = error
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out waiting for {what}") from failure
-        time.sleep(0.2)
+        time.sleep(pause_seconds)
 
 
 class Host:
@@ -41,6 +47,7 @@ class Host:
 
     name = "this machine"
     deadline_seconds: float = DEADLINE_SECONDS
+    pause_seconds: float = PAUSE_SECONDS
 
     def entry(self) -> list[str]:
         """Returns the arguments that precede a command to run it on this host."""
@@ -78,7 +85,9 @@ class Host:
     def retry(self, command: Command) -> str:
         """Repeats a command until it succeeds."""
         what = f"`{command}` on {self.name}"
-        return wait_until(what, lambda: [self.run(command)], self.deadline_seconds)[0]
+        return wait_until(
+            what, lambda: [self.run(command)], self.deadline_seconds, self.pause_seconds
+        )[0]
 
     def json(self, command: Command) -> Any:
         return json.loads(self.run(command))

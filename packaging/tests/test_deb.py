@@ -1,0 +1,120 @@
+"""Installs the Debian package on a minimal system, and forms a cluster with it on a site."""
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from common import check_documents
+from harness import debian
+from harness.host import Host, wait_until
+from harness.site import empty_site, on_each
+
+UNITS = ["caprock-master", "caprock-agent", "caprock-gateway"]
+
+
+class System(Host):
+    """A copy of a minimal Debian system. Unlike a site, it can fetch dependencies with apt."""
+
+    name = "the minimal system"
+    deadline_seconds = 600
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        Host().run(["cp", "--archive", debian.system(debian.MINIMAL), root])
+        shutil.copy("/etc/resolv.conf", root / "etc")
+
+    def entry(self) -> list[str]:
+        # Mounts end with the command that has made them.
+        return ["unshare", "--mount", "chroot", str(self.root)]
+
+    def apt(self, arguments: str) -> None:
+        self.run(f"apt-get --quiet --yes {arguments}")
+
+
+@pytest.fixture
+def system(package: Path, tmp_path: Path) -> Iterator[System]:
+    created = System(tmp_path / "root")
+    shutil.copy(package, created.root / "package.deb")
+    yield created
+    shutil.rmtree(created.root)
+
+
+def check_installation(system: System, package: Path) -> None:
+    version = Host().run(["dpkg-deb", "--field", package, "Version"])
+    assert system.run("caprock --version") == f"caprock {version}"
+    check_documents(system.root / "usr")
+    assert system.run("env LD_PRELOAD=/usr/lib/caprock/libcaprock_mesos.so true 2>&1") == ""
+    system.run(["systemd-analyze", "verify", "--man=no", *(f"{it}.service" for it in UNITS)])
+    for unit in UNITS:
+        assert system.attempt(["systemctl", "is-enabled", unit]).stdout == "disabled\n"
+
+
+def check_upgrade_keeps_settings(system: System) -> None:
+    system.run("""
+        dpkg-deb --raw-extract /package.deb /newer
+        sed -i 's/^Version: .*/&+1/' /newer/DEBIAN/control
+        echo '# new' >>/newer/etc/caprock/master.toml
+        dpkg-deb -Znone --build /newer /newer.deb
+        echo '# mine' >>/etc/caprock/master.toml""")
+    options = "-o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
+    system.apt(f"install {options} /newer.deb")
+    assert system.run("tail -n 1 /etc/caprock/master.toml") == "# mine"
+
+
+def check_purge(system: System) -> None:
+    system.run("mkdir -p /var/lib/caprock/agent")
+    system.apt("purge caprock")
+    search = "find /etc /usr /var/lib /lib -xdev -name '*caprock*' ! -path '*/deb-systemd-helper*'"
+    assert system.run(search) == ""
+    assert not system.succeeds("getent passwd caprock")
+
+    system.apt("install /package.deb")
+    system.run("mount --mkdir -t tmpfs data /var/lib/caprock; dpkg --purge caprock")
+    system.apt("install /package.deb")
+
+
+def test_package_is_installed_upgraded_and_purged(system: System, package: Path) -> None:
+    system.apt("update")
+    system.apt("install /package.deb")
+    check_installation(system, package)
+    check_upgrade_keeps_settings(system)
+    check_purge(system)
+
+
+def test_three_machines_form_a_cluster_whose_tasks_outlive_a_restart(package: Path) -> None:
+    with empty_site(package) as site:
+        on_each(site.servers, lambda it: it.install(package))
+        first, second, third = site.servers
+
+        first.run("systemctl start --no-block caprock-master")
+        first.retry("systemctl is-failed caprock-master")
+        # The journal may receive the message after systemd has seen the exit.
+        journal = "journalctl --unit=caprock-master"
+        wait_until("the error", lambda: "invalid member '1='" in first.run(journal))
+
+        masters = f"{first.address} {second.address}:5050 {third.address}"
+        token = first.run(f"caprock-setup master --new-cluster {masters}")
+        for machine in second, third:
+            machine.run(f"caprock-setup master {masters}", stdin=token)
+        first.retry("caprock login")
+        first.retry("caprock quorum status")
+        first.run(f"caprock-setup agent {masters}")
+        token = first.run("caprock token create --role gateway")
+        first.run(f"caprock-setup gateway {masters}", stdin=token)
+        assert not first.succeeds(f"caprock-setup agent {masters}"), "a second setup is accepted"
+        assert not first.succeeds("CAPROCK_IDENTITY=none caprock agents")
+
+        # The scheduler knows only the gateway, and its tasks run as an ordinary user.
+        run = ["caprock", "run", "--masters=127.0.0.1:5060", "--user=games", "--deadline=60secs"]
+        command = 'echo "$(id -un) on $(hostname)"'
+        assert "games on m1" in first.run([*run, "--name=hello", "--command", command])
+
+        log = site.directory / "steady.log"
+        command = "touch /tmp/steady; until [ -e /tmp/restarted ]; do sleep 0.1; done; echo resumed"
+        steady = first.start([*run, "--name=steady", "--command", command], log)
+        first.retry("test -e /tmp/steady")
+        first.run("systemctl restart caprock-agent caprock-master; touch /tmp/restarted")
+        assert steady.wait(first.deadline_seconds) == 0, "the task has exited with its agent"
+        assert "resumed" in log.read_text()
