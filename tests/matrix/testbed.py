@@ -13,31 +13,25 @@ import subprocess
 from typing import Any
 
 from clusters import WAIT_TIMEOUT, Cluster, Login, request, url, wait_until
+from harness import network
+from harness.host import Host
 
-HOSTS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
-CLIENT_HOST = "10.0.0.9"
+MASTER_NUMBERS = [1, 2, 3]
+CLIENT_NUMBER = 9
+HOSTS = [network.address(number) for number in MASTER_NUMBERS]
+CLIENT_HOST = network.address(CLIENT_NUMBER)
+SWITCH = network.Switch(Host())
 GATEWAY = "127.0.0.1:5060"
 DNS_PORT = 8600
 PRINCIPAL = "ops"
 
 
-def ip(arguments: str) -> None:
-    subprocess.run(["ip", *arguments.split()], check=True)
-
-
 def create_network() -> None:
     # This hides the machine's named namespaces, and keeps the agent's runtime state apart.
     subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "tmpfs", "/run"], check=True)
-    ip("link set lo up")
-    # Without an address of its own, a bridge changes it when a port is removed.
-    ip("link add switch address 02:00:00:00:00:09 up type bridge")
-    ip(f"address add {CLIENT_HOST}/24 dev switch")
-    for number, host in enumerate(HOSTS, 1):
-        ip(f"netns add m{number}")
-        ip(f"link add cable{number} master switch up type veth peer name eth0 netns m{number}")
-        ip(f"-n m{number} address add {host}/24 dev eth0")
-        ip(f"-n m{number} link set eth0 up")
-        ip(f"-n m{number} link set lo up")
+    SWITCH.create(CLIENT_NUMBER)
+    for number in MASTER_NUMBERS:
+        SWITCH.add_port(number)
 
 
 class Testbed(Cluster):
@@ -122,7 +116,7 @@ class Testbed(Cluster):
         flags += [f"--data-dir={self.directory}/master-{number}", *self.master_flags]
         flags += [f"--dns-listen={HOSTS[number - 1]}:{DNS_PORT}"]
         # Real masters do not compete with their clients for CPUs.
-        machine = ["nice", "-n", "-10", "nsenter", f"--net=/run/netns/m{number}"]
+        machine = ["nice", "-n", "-10", "nsenter", f"--net={network.namespace(number)}"]
         self.spawn(f"master-{number}", [*machine, self.installation, "master", *flags])
 
     def leader(self) -> str:
@@ -142,7 +136,7 @@ class Testbed(Cluster):
 
     def inject(self, fault: str) -> None:
         if fault == "unplugged":
-            ip("link set cable1 nomaster")
+            SWITCH.unplug(1)
         elif fault == "killed":
             self.victim.kill()
         else:
@@ -152,7 +146,7 @@ class Testbed(Cluster):
 
     def repair(self, fault: str) -> None:
         if fault == "unplugged":
-            ip("link set cable1 master switch")
+            SWITCH.plug(1)
         elif fault == "killed":
             self.victim.wait()
             self.start_master(1)
