@@ -40,10 +40,36 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 pub(crate) type SharedLines = Arc<Mutex<Vec<String>>>;
 
 /// Appends each command as a line; the outcome is the number of lines. `poison` cannot be applied.
+/// A command from [`retry_of`] appends its line only if an earlier attempt has not done so.
 #[derive(Default)]
 pub(crate) struct Lines {
     lines: Vec<String>,
     pub(crate) seen: SharedLines,
+}
+
+/// Returns the command that repeats a proposal whose outcome is unknown. The state had `before`
+/// lines before the first attempt.
+pub(crate) fn retry_of(line: &str, before: usize) -> Bytes {
+    format!("retry {before} {line}").into()
+}
+
+impl Lines {
+    /// Returns the number of the command's line, counted from 1.
+    fn append(&mut self, command: &str) -> usize {
+        let retry = command
+            .strip_prefix("retry ")
+            .and_then(|it| it.split_once(' '));
+        let (before, line) = match retry {
+            Some((before, line)) => (before.parse().unwrap(), line),
+            None => (self.lines.len(), command),
+        };
+        let earlier = (before..self.lines.len()).find(|index| self.lines[*index] == line);
+        if let Some(index) = earlier {
+            return index + 1;
+        }
+        self.lines.push(line.to_owned());
+        self.lines.len()
+    }
 }
 
 impl StateMachine for Lines {
@@ -55,9 +81,7 @@ impl StateMachine for Lines {
             if committed.command.as_ref() == b"poison" {
                 return Err(ApplyError("this version does not know 'poison'".to_owned()));
             }
-            self.lines
-                .push(String::from_utf8_lossy(&committed.command).into_owned());
-            outcomes.push(self.lines.len());
+            outcomes.push(self.append(&String::from_utf8_lossy(&committed.command)));
         }
         self.seen.lock().unwrap().clone_from(&self.lines);
         Ok(outcomes)
@@ -283,13 +307,19 @@ impl Cluster {
         select_all(waits).await.0
     }
 
-    /// Proposes to the current leader until the proposal is accepted.
+    /// Proposes to the current leader until the proposal is accepted. A failed attempt may have
+    /// been committed, but the line is appended only once.
     pub(crate) async fn propose(&self, line: &str) -> usize {
         let deadline = tokio::time::Instant::now() + DEADLINE;
+        let mut lines_before = None;
         loop {
-            let leader = self.leader().await;
-            let command = Bytes::from(line.to_owned());
-            match self.members[&leader].store.propose(command).await {
+            let leader = &self.members[&self.leader().await];
+            let command = match lines_before {
+                Some(before) => retry_of(line, before),
+                None => Bytes::from(line.to_owned()),
+            };
+            lines_before.get_or_insert_with(|| leader.lines.lock().unwrap().len());
+            match leader.store.propose(command).await {
                 Ok(proposed) => return proposed.outcome,
                 Err(error) if tokio::time::Instant::now() > deadline => panic!("{line}: {error}"),
                 Err(_) => tokio::task::yield_now().await,

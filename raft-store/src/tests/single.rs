@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::FutureExt;
 
-use crate::testing::{DEADLINE, Lines, free_address, has_stopped, options, single};
+use crate::testing::{DEADLINE, Lines, free_address, has_stopped, options, retry_of, single};
 use crate::{OpenError, Options, ProposeError, Role, Store};
 
 async fn setup() -> (tempfile::TempDir, Options) {
@@ -20,6 +20,25 @@ async fn panic_of_a_background_task_stops_the_member() {
     let failure = tokio::time::timeout(DEADLINE, member.store.failed()).await;
     assert!(failure.unwrap().contains("panicked"));
     assert!(!member.store.has_quorum_lease());
+}
+
+/// The tests of clusters rely on this, because a busy machine may cause an election at any time.
+#[tokio::test(flavor = "multi_thread")]
+async fn retry_of_the_test_harness_appends_its_line_once() {
+    let (_dir, options) = setup().await;
+    let member = single(options).await;
+    // The first attempt at "a" was committed. Those at "b" and at the second "a" were lost.
+    for (command, outcome) in [
+        (Bytes::from("a"), 1),
+        (retry_of("a", 0), 1),
+        (retry_of("b", 1), 2),
+        (retry_of("b", 1), 2),
+        (retry_of("a", 2), 3),
+    ] {
+        let proposed = member.store.propose(command).await.unwrap();
+        assert_eq!(proposed.outcome, outcome);
+    }
+    assert_eq!(member.lines(), ["a", "b", "a"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
