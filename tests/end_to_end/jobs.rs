@@ -35,6 +35,18 @@ pub fn try_job(cluster: &Cluster, arguments: &[&str]) -> Output {
     caprock(&all)
 }
 
+/// Waits until the first task of a job is reported as running.
+///
+/// A test must call this before it stops a task and expects a signal or a grace period. The task's
+/// output proves nothing, because a command can run before its agent has noticed that.
+pub async fn wait_until_running(cluster: &Cluster, name: &str) {
+    eventually(&format!("a running task of {name}"), async || {
+        let state = job(cluster, &["status", name])["runs"][0]["state"].clone();
+        (state == "running").then_some(()).ok_or(state)
+    })
+    .await;
+}
+
 /// Writes a file of jobs, each of which appends a line to its own file when it starts.
 fn write_jobs(dir: &Path, count: usize, seconds: f64) -> Result<String> {
     let marks = dir.join("marks");

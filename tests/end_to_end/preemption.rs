@@ -4,7 +4,7 @@ use anyhow::Result;
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::json;
 
-use crate::jobs::job;
+use crate::jobs::{job, wait_until_running};
 
 /// Starts three masters, and an agent with room for one task of one CPU.
 async fn small_cluster() -> Result<Cluster> {
@@ -27,15 +27,6 @@ async fn wait_for_lines(cluster: &Cluster, lines: &str) {
     eventually(lines, async || {
         let text = std::fs::read_to_string(cluster.dir.path().join("starts")).unwrap_or_default();
         text.starts_with(lines).then_some(()).ok_or(text)
-    })
-    .await;
-}
-
-/// A command can run before its agent has noticed that. Until then, a kill has no grace period.
-async fn wait_until_running(cluster: &Cluster, name: &str) {
-    eventually("a running task", async || {
-        let state = job(cluster, &["status", name])["runs"][0]["state"].clone();
-        (state == "running").then_some(()).ok_or(state)
     })
     .await;
 }
@@ -116,6 +107,7 @@ async fn owner_of_a_reservation_takes_it_back_after_a_failover() -> Result<()> {
         trap 'echo stopping >> starts; exit 1' TERM; echo ready >> starts; sleep 600 & wait";
     submit(&cluster, "spot", spot, &["--preemptible"]);
     wait_for_lines(&cluster, "spot\nready\n").await;
+    wait_until_running(&cluster, "spot").await;
     cluster.kill_leader().await;
     wait_for_borrowed(&cluster, 1.0).await;
     submit(&cluster, "owner", "true", &["--role=db"]);
