@@ -5,11 +5,13 @@
 //!
 //! Reading order: this file; `yaml` and `literals` (the syntax); `variables`, `values` and
 //! `filling` (variables); `doubts` (warnings); `foreign` (files of other systems); `schema`.
+//! [`sbatch`] reads the options in a Slurm script, which is the other way to define a job.
 
 mod doubts;
 mod filling;
 mod foreign;
 mod literals;
+pub mod sbatch;
 mod schema;
 mod values;
 mod variables;

@@ -1,26 +1,20 @@
 //! Turns a script into a job, as `sbatch` does. The job contains the text of the script, so later
 //! edits of the file do not change it.
 //!
-//! Only this file and `arguments` read the machine. The other modules are pure.
+//! `caprock_job_file::sbatch` parses its `#SBATCH` lines.
 
-mod allocation;
 pub mod arguments;
-mod directives;
-mod environment;
-mod options;
-mod values;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use caprock_job_file::sbatch::{Directives, Export, Overrides};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::{Contents, Span, shell_word};
 use caprock_process::source;
 
 use crate::cli::job::FieldFlags;
-use directives::Directives;
-use environment::Export;
 
 const DEFAULT_OUTPUT: &str = "caprock-%j.out";
 const DEFAULT_ARRAY_OUTPUT: &str = "caprock-%A_%a.out";
@@ -129,7 +123,13 @@ impl Script {
     ) -> anyhow::Result<(Spec, Vec<String>)> {
         let (file, mut spec) = (self.path.display().to_string(), Spec::new("", ""));
         let text = (file.as_str(), self.text.as_str());
-        let mut found = Directives::apply(text, &submitter.variables, (&mut spec, flags));
+        let overrides = Overrides {
+            cpus: flags.cpus,
+            mem: flags.mem,
+            gpus: flags.gpus,
+            time_limit: flags.time_limit,
+        };
+        let mut found = Directives::apply(text, &submitter.variables, (&mut spec, &overrides));
         match self.interpreter() {
             Ok(interpreter) => self.set_command(&mut spec, interpreter),
             Err(error) => found.refusals.insert(0, format!("{file}:1: {error}")),

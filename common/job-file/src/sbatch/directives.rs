@@ -10,8 +10,7 @@ use caprock_jobs::spec::slurm::{PARTITION_VARIABLE, Slurm, Warning};
 
 use super::allocation::Allocation;
 use super::environment::Export;
-use super::{options, values};
-use crate::cli::job::FieldFlags;
+use super::{Overrides, options, values};
 
 /// What the directives of a script ask for. A later option replaces an earlier one.
 #[derive(Debug, Default)]
@@ -35,7 +34,7 @@ impl Directives {
     pub fn apply(
         (file, text): (&str, &str),
         variables: &BTreeMap<String, String>,
-        (spec, flags): (&mut Spec, &FieldFlags),
+        (spec, flags): (&mut Spec, &Overrides),
     ) -> Self {
         let mut this = Self {
             file: file.to_owned(),

@@ -4,8 +4,8 @@ use anyhow::{bail, ensure};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::Megabytes;
 
+use super::Overrides;
 use super::values::{self, Gpus, megabytes, positive};
-use crate::cli::job::FieldFlags;
 
 /// The memory of a script that asks for none.
 const MEGABYTES_PER_CPU: f64 = 1024.0;
@@ -112,7 +112,7 @@ impl Allocation {
 
     /// Sets the size of a job, and the variables that repeat the options. Amounts for each CPU or
     /// GPU follow the flags that will override those.
-    pub fn apply(&self, spec: &mut Spec, flags: &FieldFlags) -> anyhow::Result<()> {
+    pub fn apply(&self, spec: &mut Spec, flags: &Overrides) -> anyhow::Result<()> {
         let tasks = self.tasks();
         let by_task = self.gpus_per_task.count.saturating_mul(tasks.unwrap_or(1));
         let gpus = by_task.max(self.gpus_on_node()).max(self.gpus.count);
@@ -153,7 +153,7 @@ impl Allocation {
         Ok(())
     }
 
-    fn set_variables(&self, spec: &mut Spec, flags: &FieldFlags) {
+    fn set_variables(&self, spec: &mut Spec, flags: &Overrides) {
         let count = |gpus: &Gpus| Some(gpus.count).filter(|it| *it > 0 && flags.gpus.is_none());
         let cpus_per_task = self.cpus_per_task.filter(|_| flags.cpus.is_none());
         let counts = [
