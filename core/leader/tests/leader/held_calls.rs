@@ -413,6 +413,25 @@ fn shrunk_offer_is_rescinded_soon() {
 }
 
 #[test]
+fn queued_call_rescinds_the_offer_of_another_framework() {
+    let mut failover = Failover::offered();
+    failover.harness.elect();
+    let other = failover.harness.subscribe(framework_info(&[]));
+    failover.attach();
+    failover.harness.pass(2);
+    let fresh = failover.harness.offers(other.session).remove(0);
+    failover.subscribe_again();
+    let operation = failover.launch(&[("t1", SMALL)]);
+    assert_eq!(failover.accept("k", true, vec![operation]), Reply::Accepted);
+    assert_eq!(failover.tasks(), ["t1"]);
+    assert_eq!(failover.harness.kinds(other.session), [Type::Rescind]);
+    // A call that crosses the RESCIND still gets what is free.
+    let crossing = launch(vec![task("t2", &fresh, "cpus:3;mem:64")]);
+    failover.harness.accept(&other, &[&fresh], vec![crossing]);
+    assert_eq!(failover.harness.statuses(other.session), []);
+}
+
+#[test]
 fn queued_call_cannot_use_resources_that_were_taken_meanwhile() {
     let mut failover = Failover::offered();
     let old = failover.offer.clone();

@@ -9,7 +9,9 @@
 //! ```
 //!
 //! They take precedence over offers that this leader has made since. A conflicting new offer
-//! shrinks, and is rescinded shortly afterwards unless it is used.
+//! to another framework is rescinded. One to the same framework shrinks, and is rescinded shortly
+//! afterwards unless it is used. Usually the gateway has [delayed](caprock_model::offer_delay) that
+//! offer, and declines it.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +81,8 @@ impl OfferHandler<'_> {
     }
 
     /// Shrinks the agent's offers that contain resources that have just been used or are no longer
-    /// lent, starting with the framework's own offers.
+    /// lent, starting with the offers of the framework that has used them. Offers to other
+    /// frameworks are rescinded instead, because their schedulers cannot know what is left.
     pub(crate) fn make_room(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -104,12 +107,15 @@ impl OfferHandler<'_> {
                 continue;
             };
             let (role, offered) = (offer.role.clone(), offer.resources.unallocated());
+            let is_foreign = framework.is_some_and(|user| *user != offer.framework);
             let missing = &offered - &left;
             let rest = &offered - &missing;
-            left = left.left_by(&rest);
-            if rest.is_empty() {
+            if rest.is_empty() || (is_foreign && !missing.is_empty()) {
                 self.rescind_with_grace(cx, &id);
-            } else if !missing.is_empty() {
+                continue;
+            }
+            left = left.left_by(&rest);
+            if !missing.is_empty() {
                 self.offers.shrink(&id, rest.allocated_to(role.as_str()));
                 let at = cx.now + SHRUNK_OFFER_LIFE;
                 cx.wake(at, TimerKey::OfferExpiry(id.to_string()));
