@@ -19,6 +19,8 @@
 //! [`framework`], [`capabilities`]; [`attribute`] and [`constraints`]; [`inventory`], which master
 //! and agent use to compare state; and finally [`validate`]. [`template`] is the syntax of the
 //! templates in job files, and [`job_task`] is how the facts about a job's task are encoded.
+//! [`scheduler_view`] and [`offer_delay`] are the exception to the rule above: they are the pure
+//! state of a process that holds a scheduler's stream across failovers.
 
 pub mod account;
 pub mod attribute;
@@ -37,6 +39,7 @@ pub mod job_task;
 pub mod lending;
 pub mod log_line;
 pub mod marks;
+pub mod offer_delay;
 pub mod operation;
 pub mod outage;
 pub mod owner;

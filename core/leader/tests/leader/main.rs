@@ -22,6 +22,7 @@ mod in_sync;
 mod job_volumes;
 mod keys;
 mod lives;
+mod offer_delay;
 mod operations;
 mod orphans;
 mod quota;
