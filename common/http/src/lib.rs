@@ -9,15 +9,16 @@
 //! ```
 //!
 //! Reading order: [`server`] with [`limits`], [`tally`] and [`cors`]; [`path`], [`query`],
-//! [`accept`], [`body`], [`call`], [`reply`], [`problem`]; [`stream`]; [`outbox`] with [`backlog`]
-//! and [`account`] (clients that do not read). [`prometheus`] and [`logging_level`] implement
-//! endpoints that masters and agents share.
+//! [`accept`], [`body`], [`call`], [`reply`], [`problem`]; [`stream`] with [`completion`];
+//! [`outbox`] with [`backlog`] and [`account`] (clients that do not read). [`prometheus`] and
+//! [`logging_level`] implement endpoints that masters and agents share.
 
 pub mod accept;
 pub mod account;
 pub mod backlog;
 pub mod body;
 pub mod call;
+pub mod completion;
 pub mod cors;
 pub mod cutoff;
 mod faults;

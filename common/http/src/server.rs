@@ -39,7 +39,7 @@ use crate::account::Account;
 use crate::cors::Cors;
 use crate::limits::Limits;
 use crate::tally::{Place, Tally};
-use crate::{accept, problem};
+use crate::{accept, completion, problem};
 use header_guard::{HeaderGuard, Requests};
 pub use metered::Uncharged;
 use metered::{MayStall, Metered};
@@ -434,7 +434,7 @@ impl<S: Service> Port for Connections<S> {
         // an agent is indefinitely.
         Box::pin(async move {
             let answer = self.answer(request, &probation).await;
-            let answer = meter(answer, is_grpc, account, &may_stall);
+            let answer = meter(completion::enforce(answer), is_grpc, account, &may_stall);
             if let Some((requests, pipeline)) = requests {
                 pipeline.answer();
                 requests.answer();
