@@ -167,7 +167,8 @@ impl Gateway {
         self.is_stopping.store(true, Ordering::Release);
     }
 
-    pub(crate) fn is_stopping(&self) -> bool {
+    /// Returns whether this process is about to stop.
+    pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Acquire)
     }
 
@@ -227,7 +228,7 @@ impl DirectCall {
                 self.session.subscription().note_call(change);
             }
         } else if self.session.is_direct() {
-            self.begun.undo(&self.session);
+            self.begun.undo();
         } else {
             // A later leadership of this master does not know the stream.
             return Box::pin(self.forward(parts, body, false)).await;
@@ -247,7 +248,7 @@ impl DirectCall {
             Ok(call) => call,
             // The call has been decoded before, so the memory limit is the cause.
             Err(refused) => {
-                self.begun.undo(session);
+                self.begun.undo();
                 return hold::mask_uncertain_rejection(*refused, maybe_applied);
             }
         };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_http::completion::Completion;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_http::{Reply, backlog};
 use caprock_master_api::headers::{
@@ -26,7 +27,6 @@ use http::request::Parts;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::Gateway;
 use super::direct::{Direct, DirectStream};
 use super::forward::{Attempt, RETRY, Responded};
 use super::outage::Silence;
@@ -34,6 +34,7 @@ use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::session_table::{SharedSession, Upstream};
 use super::subscription::{EventKind, Subscription};
 use super::tracked::{self, Opened, Subscribe};
+use super::{Gateway, delayed_offers};
 use crate::faults::{self, Fault};
 
 /// The interval of the gateway's own heartbeats while there is no leader, which is the same as in
@@ -58,6 +59,7 @@ struct Session {
     /// When the scheduler was sent the last HEARTBEAT.
     heartbeat_at: Instant,
     silence: Silence,
+    completion: Completion,
 }
 
 /// How the connection to one leader ended.
@@ -69,6 +71,8 @@ enum End {
     Lost,
     /// The scheduler's stream has ended.
     Finished,
+    /// This process stops or has found no leader, so the scheduler must subscribe again.
+    Abandoned,
 }
 
 /// Starts a session with the leader's response to SUBSCRIBE. A response that is not an event stream
@@ -147,6 +151,7 @@ impl Session {
         if let Ok(value) = HeaderValue::from_str(&stream_id) {
             reply.headers_mut().insert(STREAM_ID, value);
         }
+        let completion = tracked::completion_of(&parts, &mut reply);
         let session = Self {
             gateway: gateway.clone(),
             parts,
@@ -156,6 +161,7 @@ impl Session {
             shared,
             heartbeat_at: Instant::now(),
             silence: Silence::new(clock::now()),
+            completion,
         };
         (session, reply)
     }
@@ -203,7 +209,11 @@ impl Session {
     async fn resume_after(mut self, mut end: End) {
         loop {
             let torn_down = end == End::Closed && self.shared.is_tearing_down();
-            if end == End::Finished || torn_down || faults::is(Fault::StreamsEndWithLeaders) {
+            if end == End::Finished || torn_down {
+                self.completion.confirm();
+                break;
+            }
+            if end == End::Abandoned || faults::is(Fault::StreamsEndWithLeaders) {
                 break;
             }
             self.shared.mark_resubscribing();
@@ -213,10 +223,10 @@ impl Session {
             if !self.rescind_offers().await {
                 break;
             }
-            let Some(next) = self.resubscribe().await else {
-                break;
+            end = match self.resubscribe().await {
+                Ok(next) => self.follow(next, Some(end)).await,
+                Err(last) => last,
             };
-            end = self.follow(next, Some(end)).await;
         }
         self.shared.end();
         self.gateway.sessions.remove(&self.stream_id);
@@ -249,6 +259,14 @@ impl Session {
             let frame = tokio::select! {
                 () = self.shared.scheduler_left() => return End::Finished,
                 () = self.gateway.leader.other_than(&answer.leader) => return End::Lost,
+                due = self.shared.due_offers() => {
+                    let (gateway, parts) = (&self.gateway, &self.parts);
+                    let sent = delayed_offers::release(gateway, &self.shared, parts, due);
+                    if !self.is_delivered(sent) {
+                        return End::Finished;
+                    }
+                    continue;
+                }
                 frame = body.frame() => frame,
             };
             match frame {
@@ -269,10 +287,14 @@ impl Session {
                 if let Some(end) = self.wait_for_scheduler(leader_lost).await {
                     return end;
                 }
+                let admitted = delayed_offers::admit(&self.shared, self.event_media, record);
+                let Some((kind, record)) = admitted else {
+                    continue;
+                };
                 let continues = if first {
-                    self.forward_first_event(&record, &resumed, code.as_deref())
+                    self.forward_first_event(kind, &record, &resumed, code.as_deref())
                 } else {
-                    self.forward_event(self.note(&record), &record)
+                    self.forward_event(kind, &record)
                 };
                 if !continues {
                     return End::Finished;
@@ -305,9 +327,12 @@ impl Session {
                     return End::Finished;
                 }
             }
-            match self.shared.is_direct() || self.gateway.is_stopping() {
-                true => End::Finished,
-                false => End::Lost,
+            if self.gateway.is_stopping() {
+                End::Abandoned
+            } else if self.shared.is_direct() {
+                End::Finished
+            } else {
+                End::Lost
             }
         };
         tokio::select! {
@@ -348,11 +373,11 @@ impl Session {
     /// Handles the first event of a resumed subscription.
     fn forward_first_event(
         &mut self,
+        kind: EventKind,
         record: &Bytes,
         resumed: &Option<End>,
         code: Option<&str>,
     ) -> bool {
-        let kind = self.note(record);
         let is_removed = match code {
             Some(code) => code == FRAMEWORK_REMOVED,
             // Older leaders report the removal only in the event.
@@ -377,14 +402,6 @@ impl Session {
         }
     }
 
-    fn note(&self, record: &Bytes) -> EventKind {
-        match caprock_proto::decode::<Event>(self.event_media, record.clone()) {
-            Ok(event) => self.shared.subscription().note_event(Arc::new(event)),
-            // This may be an event of a newer version, which the scheduler may understand.
-            Err(_) => EventKind::Ordinary,
-        }
-    }
-
     fn send(&self, record: &[u8]) -> bool {
         self.is_delivered(self.shared.send(record))
     }
@@ -400,8 +417,8 @@ impl Session {
         sent.is_ok()
     }
 
-    /// Subscribes at the current leader. Returns `None` on a timeout, or if the scheduler left.
-    async fn resubscribe(&mut self) -> Option<Opened> {
+    /// Subscribes at the current leader. Otherwise it returns how the scheduler's stream ends.
+    async fn resubscribe(&mut self) -> Result<Opened, End> {
         let call = self.shared.subscription().resubscribe();
         let settings = &self.gateway.settings;
         let direct = self.shared.direct.as_ref();
@@ -424,29 +441,29 @@ impl Session {
             let answered = loop {
                 tokio::select! {
                     answered = &mut attempt => break answered,
-                    () = self.shared.scheduler_left() => return None,
+                    () = self.shared.scheduler_left() => return Err(End::Finished),
                     _ = heartbeat.tick(), if is_subscribed => {
                         let event = Event {
                             r#type: Some(event::Type::Heartbeat as i32),
                             ..Event::default()
                         };
                         if !self.is_delivered(self.shared.send_event(&event)) {
-                            return None;
+                            return Err(End::Finished);
                         }
                     }
                 }
             };
             drop(attempt);
             match answered {
-                Ok(answered) => return Some(answered),
-                Err(Refused::Final) => return None,
+                Ok(answered) => return Ok(answered),
+                Err(Refused::Final) => return Err(End::Finished),
                 Err(Refused::Summary) => subscribe.view = Some(self.view(usize::MAX)),
                 Err(Refused::TryAgain) if waited.elapsed() < limit => {
                     mark.changed_or(Duration::from_millis(50)).await;
                 }
                 Err(Refused::TryAgain) => {
                     tracing::warn!(stream = %self.stream_id, "timed out waiting for a leader");
-                    return None;
+                    return Err(End::Abandoned);
                 }
             }
         }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_http::{Reply, reply};
-use caprock_master_api::headers::{STREAM_ID, TERM, VOUCHED_ACCEPT};
+use caprock_http::{Reply, accept, reply};
+use caprock_master_api::headers::{IDEMPOTENCY_KEY, STREAM_ID, TERM, VOUCHED_ACCEPT};
 use caprock_model::scheduler_view;
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::gateway::{SchedulerView, VouchedAccept};
@@ -27,7 +27,7 @@ use super::forward::{Attempt, ForwardError, LeaderResponse, RETRY};
 use super::in_flight::Ticket;
 use super::response::pass_on;
 use super::session_table::{NoUpstream, SharedSession, Upstream};
-use super::subscription::Claim;
+use super::subscription::{Claim, Subscription};
 use super::{Gateway, ensure_key, unavailable};
 
 /// How long a busy leader may take to close a stream that it no longer knows.
@@ -44,6 +44,7 @@ enum Next {
 /// What a session has recorded for a call that is not answered yet.
 #[derive(Debug)]
 pub struct Begun {
+    session: Arc<SharedSession>,
     claim: Claim,
     /// The tasks and operations that the call creates.
     pub launches: SchedulerView,
@@ -51,27 +52,42 @@ pub struct Begun {
 
 impl Begun {
     /// Records a call before its first attempt.
-    pub fn new(session: &SharedSession, call: &Call) -> Self {
+    pub fn new(session: &Arc<SharedSession>, call: &Call) -> Self {
         let kind = call.r#type();
         if kind == call::Type::Teardown {
             session.tear_down();
         }
         if !matches!(kind, call::Type::Accept | call::Type::Decline) {
             return Self {
+                session: Arc::clone(session),
                 claim: Claim::default(),
                 launches: SchedulerView::default(),
             };
         }
-        let claim = session.subscription().claim(call, Instant::now());
+        let claim = session.update_offers(|it| it.claim(call, Instant::now()));
         let launches = scheduler_view::launches(call, claim.agent());
         session.subscription().view.begin(&launches);
-        Self { claim, launches }
+        Self {
+            session: Arc::clone(session),
+            claim,
+            launches,
+        }
     }
 
     /// Records that the scheduler receives an error for the call.
-    pub fn undo(self, session: &SharedSession) {
-        session.subscription().view.withdraw(&self.launches);
-        session.release_claim(self.claim);
+    pub fn undo(mut self) {
+        self.session.subscription().view.withdraw(&self.launches);
+        self.session.release_claim(std::mem::take(&mut self.claim));
+    }
+}
+
+/// New offers may wait for this call, and a call also ends when its client disconnects.
+impl Drop for Begun {
+    fn drop(&mut self) {
+        if self.claim.agent().is_some() {
+            let finish = |it: &mut Subscription| it.finish_claim(&self.claim, Instant::now());
+            self.session.update_offers(finish);
+        }
     }
 }
 
@@ -102,6 +118,21 @@ pub async fn deliver(
     prepare(gateway, session, parts, body, call, begun)
         .run()
         .await
+}
+
+/// Delivers a call that the gateway makes for a scheduler, with the credentials of its SUBSCRIBE.
+pub async fn deliver_own(
+    gateway: &Gateway,
+    session: &Arc<SharedSession>,
+    mut subscribe: Parts,
+    call: &Call,
+) -> StatusCode {
+    subscribe.headers.remove(IDEMPOTENCY_KEY);
+    let media = HeaderValue::from_static(accept::PROTOBUF);
+    subscribe.headers.insert(CONTENT_TYPE, media);
+    let body = call.to_protobuf().into();
+    let answer = deliver(gateway, session, subscribe, body, call).await;
+    answer.status()
 }
 
 /// Prepares the delivery of a call that the session has recorded.
@@ -286,13 +317,13 @@ impl Held<'_> {
         if response.status().is_success() {
             self.session.subscription().note_call(self.call);
         } else {
-            self.begun.undo(self.session);
+            self.begun.undo();
         }
         mask_uncertain_rejection(pass_on(response), self.maybe_applied)
     }
 
     fn give_up(self) -> Reply {
-        self.begun.undo(self.session);
+        self.begun.undo();
         unavailable(&ForwardError::NoLeader)
     }
 

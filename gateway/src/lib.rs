@@ -9,14 +9,15 @@
 //! ```
 //!
 //! Reading order: `leader`, `forward`, `batch`, `response`, `event_stream`, `session_table`,
-//! `subscription`, `hold`, [`tracked`], `in_flight`; then `standalone` and `access` for the
-//! process. [`direct`] keeps the streams that a master opens while it leads, [`libmesos`] serves
-//! schedulers that use the older protocol, [`relay`] streams requests for agents, and [`zookeeper`]
-//! supports discovery through `zk://`.
+//! `subscription`, `hold`, `delayed_offers`, [`tracked`], `in_flight`; then `standalone` and
+//! `access` for the process. [`direct`] keeps the streams that a master opens while it leads,
+//! [`libmesos`] serves schedulers that use the older protocol, [`relay`] streams requests for
+//! agents, and [`zookeeper`] supports discovery through `zk://`.
 
 mod access;
 mod batch;
 mod blocking;
+mod delayed_offers;
 pub mod direct;
 mod event_stream;
 mod faults;
@@ -227,7 +228,7 @@ impl Gateway {
 
     /// Opens a session. The key determines the ID of a new framework, so the call can be retried.
     async fn subscribe(&self, mut parts: Parts, subscribe: Subscribe) -> Reply {
-        subscribe.set_key(&mut parts.headers);
+        subscribe.set_key(&mut parts);
         let deadline = Instant::now() + self.settings.hold;
         let mut request = parts.clone();
         if let Some(delayed) = Delayed::now() {

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use caprock_http::outbox::{Outbox, Undelivered};
+use caprock_model::offer_delay::Due;
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::Event;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use super::direct::Direct;
@@ -47,6 +48,8 @@ pub enum NoUpstream {
 pub struct SharedSession {
     subscription: Mutex<Subscription>,
     state: watch::Sender<State>,
+    /// Wakes the stream when a call may have ended the delay of offers.
+    offers_changed: Notify,
     to_scheduler: Outbox,
     media: MediaType,
     /// Whether a TEARDOWN was sent, so that the end of the stream is expected.
@@ -69,6 +72,7 @@ impl SharedSession {
         let shared = Self {
             subscription: Mutex::new(subscription),
             state: watch::Sender::new(State::Resubscribing),
+            offers_changed: Notify::new(),
             to_scheduler,
             media,
             tearing_down: AtomicBool::new(false),
@@ -85,6 +89,31 @@ impl SharedSession {
         self.subscription
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the subscription in a way that may end the delay of offers.
+    pub fn update_offers<T>(&self, update: impl FnOnce(&mut Subscription) -> T) -> T {
+        let mut subscription = self.subscription();
+        let result = update(&mut subscription);
+        if subscription.may_have_due_offers() {
+            self.offers_changed.notify_one();
+        }
+        result
+    }
+
+    /// Waits for offers whose delay has ended. No offer is lost if the wait is cancelled.
+    pub async fn due_offers(&self) -> Due {
+        loop {
+            let (due, deadline) = self.subscription().take_due_offers(Instant::now());
+            if !due.is_empty() {
+                return due;
+            }
+            let changed = self.offers_changed.notified();
+            match deadline {
+                Some(deadline) => drop(tokio::time::timeout_at(deadline, changed).await),
+                None => changed.await,
+            }
+        }
     }
 
     /// Returns the leader that has the stream. While the session is resubscribing, it waits until
@@ -179,7 +208,7 @@ impl SharedSession {
     /// Puts the offers of a call that was not carried out back into the subscription. Offers from a
     /// lost leader are rescinded, because the next leader does not know them.
     pub fn release_claim(&self, claim: Claim) {
-        let rescinds = self.subscription().release_claim(claim, Instant::now());
+        let rescinds = self.update_offers(|it| it.release_claim(claim, Instant::now()));
         for event in rescinds {
             // If the buffer is full, the stream is closed when the leader's next event arrives.
             if self.send_event(&event).is_err() {

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_model::roles_of;
+use caprock_model::offer_delay::{Due, OfferDelay};
 use caprock_model::scheduler_view::{TrackedView, is_baseline};
+use caprock_model::{Millis, roles_of};
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
 use caprock_proto::mesos::v1::{AgentId, FrameworkId, Offer, OfferId};
 use tokio::time::Instant;
@@ -68,6 +69,18 @@ pub struct Subscription {
     swept_at: Option<Instant>,
     /// The IDs of the inverse offers that the scheduler has not answered.
     inverse_offers: BTreeSet<String>,
+    delay: OfferDelay,
+    /// The start of the clock that `delay` uses.
+    created_at: Instant,
+}
+
+/// How much of an event the scheduler receives immediately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Admitted {
+    All,
+    /// Some of its offers were removed.
+    Part,
+    Nothing,
 }
 
 /// The effect of an event on its stream.
@@ -100,6 +113,8 @@ impl Subscription {
             rescinded: BTreeMap::new(),
             swept_at: None,
             inverse_offers: BTreeSet::new(),
+            delay: OfferDelay::default(),
+            created_at: Instant::now(),
         }
     }
 
@@ -123,6 +138,51 @@ impl Subscription {
     pub fn reconciliation(&self) -> Vec<Call> {
         self.view
             .reconciliation(self.subscribe.framework_id.as_ref())
+    }
+
+    fn millis(&self, at: Instant) -> Millis {
+        let age = at.duration_since(self.created_at).as_millis();
+        Millis(age.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// Removes the offers that must be delayed from an event of the leader.
+    pub fn admit(&mut self, event: &mut Event, now: Instant) -> Admitted {
+        if let Some(rescind) = &event.rescind
+            && !self.delay.admit_rescind(&rescind.offer_id)
+        {
+            return Admitted::Nothing;
+        }
+        let Some(event::Offers { offers }) = &mut event.offers else {
+            return Admitted::All;
+        };
+        let now = self.millis(now);
+        let count = offers.len();
+        *offers = std::mem::take(offers)
+            .into_iter()
+            .filter_map(|offer| self.delay.admit(offer, now))
+            .collect();
+        match offers.len() {
+            left if left == count => Admitted::All,
+            0 => Admitted::Nothing,
+            _ => Admitted::Part,
+        }
+    }
+
+    /// Returns whether a call may have ended the delay of offers.
+    pub fn may_have_due_offers(&self) -> bool {
+        self.delay.has_changes()
+    }
+
+    /// Removes the offers whose delay has ended, and returns when the next delay expires.
+    pub fn take_due_offers(&mut self, now: Instant) -> (Due, Option<Instant>) {
+        let due = self.delay.take_due(self.millis(now));
+        let instant = |at: Millis| self.created_at + Duration::from_millis(at.0.unsigned_abs());
+        (due, self.delay.next_deadline().map(instant))
+    }
+
+    /// Takes back delayed offers that the gateway could not decline.
+    pub fn note_failed_decline(&mut self, offers: Vec<Offer>) {
+        self.delay.note_failed_decline(offers);
     }
 
     /// Records an event that is sent to the scheduler. Its offers are kept without a copy.
@@ -246,14 +306,39 @@ impl Subscription {
                 may_cross(&since).then_some(known)
             })
         };
-        Claim {
-            offers: ids.iter().filter_map(&mut take).collect(),
+        let offers: Vec<HeldOffer> = ids.iter().filter_map(&mut take).collect();
+        let accept = call.accept.as_ref();
+        let is_used = accept.is_some_and(|accept| !accept.operations.is_empty());
+        for known in &offers {
+            if is_used {
+                self.delay.begin_accept(&known.offer);
+            } else {
+                self.delay.note_decline(&known.offer);
+            }
         }
+        Claim { offers }
+    }
+
+    /// Records that the call that claimed these offers is no longer in flight.
+    pub fn finish_claim(&mut self, claim: &Claim, now: Instant) {
+        let now = self.millis(now);
+        for known in &claim.offers {
+            self.delay.finish_accept(&known.offer, now);
+        }
+    }
+
+    /// Keeps the offer of a lost leader for a call that crosses its RESCIND.
+    fn keep_rescinded(&mut self, known: HeldOffer, now: Instant) {
+        let until = self.millis(now + CROSSING);
+        self.delay.expect_answer(&known.offer, until);
+        let id = known.offer.id.value.clone();
+        self.rescinded.insert(id, (known, now));
     }
 
     /// Takes back the offers of a call that was not carried out. Returns a RESCIND for each offer
     /// whose leader is lost.
     pub fn release_claim(&mut self, claim: Claim, now: Instant) -> Vec<Event> {
+        self.finish_claim(&claim, now);
         let mut void = Vec::new();
         for known in claim.offers {
             let id = known.offer.id.value.clone();
@@ -261,7 +346,7 @@ impl Subscription {
                 self.offers.insert(id, known);
             } else {
                 void.push(rescind(&id));
-                self.rescinded.insert(id, (known, now));
+                self.keep_rescinded(known, now);
             }
         }
         void
@@ -318,8 +403,10 @@ impl Subscription {
         let rescinds = offers.keys().map(|id| rescind(id));
         let rescinds = rescinds.chain(inverse_offers.into_iter().map(rescind_inverse));
         let rescinds = rescinds.collect();
-        let rescinded = offers.into_iter().map(|(id, known)| (id, (known, now)));
-        self.rescinded.extend(rescinded);
+        self.delay.lose_leader(self.millis(now));
+        for known in offers.into_values() {
+            self.keep_rescinded(known, now);
+        }
         rescinds
     }
 }

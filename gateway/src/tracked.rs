@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use caprock_http::completion::Completion;
 use caprock_http::limits::Limits;
 use caprock_http::{Reply, accept, reply};
 use caprock_master_api::headers::{self, IDEMPOTENCY_KEY, RESUMES};
@@ -12,7 +13,7 @@ use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::{MediaType, Protobuf};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode};
 use tokio::time::Instant;
 
 use super::forward::{self, ForwardError, Responded, RetryPolicy};
@@ -38,7 +39,11 @@ impl Subscribe {
     /// Client libraries use one key for all their subscriptions, so a resumed stream could evict a
     /// newer one with the same key. The client's key is kept only where it is needed: to repeat
     /// the first subscription, and for a client that resumes streams itself.
-    pub fn set_key(&self, headers: &mut HeaderMap) {
+    pub fn set_key(&self, parts: &mut Parts) {
+        let headers = &mut parts.headers;
+        if !headers.contains_key(IDEMPOTENCY_KEY) {
+            parts.extensions.insert(SentNoKey);
+        }
         let subscribe = self.call.subscribe.as_ref();
         let id = subscribe.and_then(|it| it.framework_info.id.as_ref());
         let needs_own_key = self.view.is_some() || id.is_none_or(|id| id.value.is_empty());
@@ -56,6 +61,25 @@ impl Subscribe {
             .as_ref()
             .is_some_and(|view| view.running.is_some())
     }
+}
+
+/// Marks a SUBSCRIBE whose idempotency key was added by this process.
+#[derive(Debug, Clone, Copy)]
+struct SentNoKey;
+
+/// Returns the completion of the stream that answers this SUBSCRIBE.
+///
+/// A Mesos master exits when it stops leading, so its streams break off, and mesos-rxjava
+/// resubscribes only then. Released Rust clients and gateways expect a final chunk in every case.
+/// They are recognized by their idempotency key.
+pub fn completion_of(request: &Parts, stream: &mut Reply) -> Completion {
+    let completion = Completion::default();
+    if !request.headers.contains_key(IDEMPOTENCY_KEY)
+        || request.extensions.get::<SentNoKey>().is_some()
+    {
+        completion.require_for(stream);
+    }
+    completion
 }
 
 /// Decodes a request body.
@@ -128,17 +152,12 @@ pub async fn open(
 }
 
 /// Reconciles on behalf of a scheduler whose view the leader did not receive.
-pub fn reconcile(gateway: &Gateway, session: &Arc<SharedSession>, mut parts: Parts) {
+pub fn reconcile(gateway: &Gateway, session: &Arc<SharedSession>, parts: Parts) {
     let calls = session.subscription().reconciliation();
     let (gateway, session) = (gateway.clone(), Arc::clone(session));
-    parts.headers.remove(IDEMPOTENCY_KEY);
-    let media = HeaderValue::from_static(accept::PROTOBUF);
-    parts.headers.insert(CONTENT_TYPE, media);
     tokio::spawn(async move {
         for call in calls {
-            let body = call.to_protobuf().into();
-            let answer = hold::deliver(&gateway, &session, parts.clone(), body, &call).await;
-            let status = answer.status();
+            let status = hold::deliver_own(&gateway, &session, parts.clone(), &call).await;
             if !status.is_success() {
                 return tracing::warn!(%status, "failed to reconcile a resumed stream");
             }

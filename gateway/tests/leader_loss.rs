@@ -11,6 +11,7 @@ use caprock_raft_store::{Leader, Leadership};
 use caprock_tls::{Mode, Role, Tls};
 use http::Request;
 use http_body_util::BodyExt;
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -54,6 +55,23 @@ fn gateway_to(address: String) -> (Gateway, watch::Sender<Leadership>) {
     (gateway, leads)
 }
 
+/// Answers the next request with these records, and returns its open connection and its text.
+async fn answer(listener: &TcpListener, number: usize, records: &[String]) -> (TcpStream, String) {
+    let (mut client, _) = listener.accept().await.unwrap();
+    let request = read_request(&mut client).await;
+    let chunks = records.iter().map(|record| {
+        let framed = format!("{}\n{record}", record.len());
+        format!("{:x}\r\n{framed}\r\n", framed.len())
+    });
+    let chunks = chunks.collect::<Vec<_>>().concat();
+    let answer = format!(
+        "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nMesos-Stream-Id: s{number}\
+         \r\nTransfer-Encoding: chunked\r\n\r\n{chunks}"
+    );
+    client.write_all(answer.as_bytes()).await.unwrap();
+    (client, request)
+}
+
 /// Runs a fake leader that reports each request and closes each connection after sending the next
 /// list of records.
 async fn leader(streams: Vec<Vec<String>>, asked: mpsc::UnboundedSender<String>) -> String {
@@ -61,18 +79,8 @@ async fn leader(streams: Vec<Vec<String>>, asked: mpsc::UnboundedSender<String>)
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
         for (number, records) in streams.iter().enumerate() {
-            let (mut client, _) = listener.accept().await.unwrap();
-            asked.send(read_request(&mut client).await).unwrap();
-            let chunks = records.iter().map(|record| {
-                let framed = format!("{}\n{record}", record.len());
-                format!("{:x}\r\n{framed}\r\n", framed.len())
-            });
-            let chunks = chunks.collect::<Vec<_>>().concat();
-            let answer = format!(
-                "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nMesos-Stream-Id: s{number}\
-                 \r\nTransfer-Encoding: chunked\r\n\r\n{chunks}"
-            );
-            client.write_all(answer.as_bytes()).await.unwrap();
+            let (_client, request) = answer(&listener, number, records).await;
+            asked.send(request).unwrap();
         }
     });
     address
@@ -141,6 +149,39 @@ async fn scheduler_with_more_offers_than_its_queue_holds_keeps_its_stream() {
         rescinds += usize::from(String::from_utf8_lossy(&event).contains("RESCIND"));
     }
     assert_eq!(rescinds, OFFERS);
+}
+
+fn offers(offers: &[(&str, &str)]) -> String {
+    let offer = |(id, agent): &(&str, &str)| {
+        json!({
+            "id": {"value": id},
+            "framework_id": {"value": "f"},
+            "agent_id": {"value": agent},
+            "hostname": "h",
+        })
+    };
+    let offers: Vec<_> = offers.iter().map(offer).collect();
+    json!({"type": "OFFERS", "offers": {"offers": offers}}).to_string()
+}
+
+#[tokio::test]
+async fn only_the_agent_of_an_unanswered_offer_is_offered_late() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (gateway, _leads) = gateway_to(listener.local_addr().unwrap().to_string());
+    tokio::spawn(async move {
+        let first = [SUBSCRIBED.to_owned(), offers(&[("old", "a")])];
+        drop(answer(&listener, 0, &first).await);
+        let new = offers(&[("delayed", "a"), ("prompt", "b")]);
+        let _open = answer(&listener, 1, &[SUBSCRIBED.to_owned(), new]).await;
+        std::future::pending::<()>().await;
+    });
+    let mut reply = subscribe(&gateway).await;
+    for expected in ["SUBSCRIBED", "old", "RESCIND", "prompt", "delayed"] {
+        let event = next_event(&mut reply).await;
+        let event = String::from_utf8_lossy(&event);
+        assert!(event.contains(expected), "{expected}: {event}");
+        assert_eq!(event.contains("delayed"), expected == "delayed", "{event}");
+    }
 }
 
 #[tokio::test]

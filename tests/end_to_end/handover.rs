@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use caprock_client::Scheduler;
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event};
-use caprock_proto::mesos::v1::{FrameworkInfo, Offer, TaskState};
+use caprock_proto::mesos::v1::{FrameworkInfo, Offer, TaskState, value};
 use caprock_tests::cluster::LASTING_LEADER;
-use caprock_tests::framework::{command_task, info};
+use caprock_tests::framework::{command_task, info, scalar};
 use caprock_tests::scheduler::{accept, launch, subscribe_once};
 use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::wire::{self, WireScheduler};
 use caprock_tests::{Cluster, Steady, eventually};
 use serde_json::json;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use crate::pipelining::statuses;
@@ -76,6 +77,56 @@ async fn wait_for_end(scheduler: &mut WireScheduler) -> Result<()> {
         Ok(())
     };
     timeout(WAIT_TIMEOUT, read).await?
+}
+
+/// Waits until a stream breaks off without its final chunk.
+async fn wait_for_break(scheduler: &mut WireScheduler) -> Result<()> {
+    let Err(error) = wait_for_end(scheduler).await else {
+        bail!("the stream looks complete");
+    };
+    ensure!(!error.is::<Elapsed>(), "the stream stays open");
+    Ok(())
+}
+
+/// Launches a task with this many CPUs.
+async fn launch_on(scheduler: &WireScheduler, offer: &Offer, id: &str, cpus: f64) -> Result<()> {
+    let mut task = command_task(id, "sleep 1000", offer);
+    task.resources[0].scalar = Some(value::Scalar { value: cpus });
+    let call = accept(offer, vec![launch(vec![task])]);
+    let answer = scheduler.call(call).await?;
+    ensure!(answer.status == 202, "{}", answer.text());
+    Ok(())
+}
+
+/// The ACCEPT waits for the next leader, which offers the same resources at the same time.
+#[tokio::test]
+async fn scheduler_that_is_one_offer_behind_can_fill_its_next_offer() -> Result<()> {
+    let flags = [&LASTING_LEADER[..], &["--hold=60secs"]].concat();
+    for media in [MediaType::Json, MediaType::Protobuf] {
+        let cluster = Cluster::start_with(3, 1, &flags).await?;
+        let info = impatient(media.as_str());
+        let (home, mut scheduler) = subscribe_at_leader(&cluster, media, info).await?;
+        let (old, _) = next_offers(&mut scheduler).await?;
+        let ((), launched) = tokio::join!(lead(&cluster, (home + 1) % 3), async {
+            scheduler.event(event::Type::Rescind, |_| {}).await?;
+            launch_on(&scheduler, &old[0], "first", 1.0).await
+        });
+        launched?;
+        let event = scheduler.event(event::Type::Offers, |_| {}).await?;
+        let new = &event.offers.context("no offers")?.offers[0];
+        let cpus = scalar(&new.resources, "cpus");
+        assert!(cpus < scalar(&old[0].resources, "cpus"), "{new:?}");
+        launch_on(&scheduler, new, "second", cpus).await?;
+        let status = loop {
+            let event = scheduler.event(event::Type::Update, |_| {}).await?;
+            let status = event.update.context("no update")?.status;
+            if status.task_id.value == "second" {
+                break status;
+            }
+        };
+        assert!(status.uuid.is_some(), "rejected by the leader: {status:?}");
+    }
+    Ok(())
 }
 
 #[tokio::test]
@@ -218,7 +269,42 @@ async fn stream_ends_with_the_leadership_in_redirect_mode() -> Result<()> {
     let cluster = Cluster::start_with(3, 0, &flags).await?;
     let (home, mut scheduler) = subscribe_at_leader(&cluster, MediaType::Json, info("m")).await?;
     lead(&cluster, (home + 1) % 3).await;
+    wait_for_break(&mut scheduler).await?;
+    let (_, mut scheduler) = subscribe_at_leader(&cluster, MediaType::Json, info("t")).await?;
+    scheduler.call(of_type(call::Type::Teardown)).await?;
     wait_for_end(&mut scheduler).await
+}
+
+#[tokio::test]
+async fn stream_breaks_off_when_its_process_stops() -> Result<()> {
+    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+    let mut gateway = cluster.start_gateway(&[]).await?;
+    let address = gateway.address();
+    let mut scheduler = WireScheduler::subscribe(&address, MediaType::Json, info("g")).await?;
+    assert!(gateway.stop().await.success());
+    wait_for_break(&mut scheduler).await?;
+    for place in [cluster.follower().await, cluster.leader().await] {
+        let address = cluster.masters[place].address();
+        let mut scheduler = WireScheduler::subscribe(&address, MediaType::Json, info("m")).await?;
+        assert!(cluster.masters[place].stop().await.success());
+        wait_for_break(&mut scheduler).await?;
+        cluster.masters[place].start_again()?;
+        cluster.wait_until_caught_up(place).await;
+    }
+    Ok(())
+}
+
+/// Released Rust clients send a key, and report a stream that breaks off as an error.
+#[tokio::test]
+async fn stream_with_an_idempotency_key_is_completed_when_its_leader_stops() -> Result<()> {
+    for mode in ["--follower-mode=gateway", "--follower-mode=redirect"] {
+        let mut cluster = Cluster::start_with(1, 0, &[mode]).await?;
+        let mut scheduler = Scheduler::new(cluster.target(), info("keyed"));
+        let mut events = subscribe_once(&mut scheduler).await?;
+        assert!(cluster.masters[0].stop().await.success());
+        while timeout(WAIT_TIMEOUT, events.next()).await??.is_some() {}
+    }
+    Ok(())
 }
 
 /// A stream that was resumed and then broken would leave the framework only a few seconds.
@@ -274,7 +360,7 @@ async fn isolated_leader_releases_a_scheduler_in_time_to_resubscribe_elsewhere()
     }
     // A framework with a long failover timeout would be kept for a minute.
     let limit = std::time::Duration::from_secs(30);
-    timeout(limit, wait_for_end(&mut scheduler)).await?
+    timeout(limit, wait_for_break(&mut scheduler)).await?
 }
 
 #[tokio::test]

@@ -313,7 +313,7 @@ async fn subscribe(
     });
     let kept = kept.filter(|kept| !kept.is_summarized());
     if let Some(kept) = &kept {
-        kept.set_key(&mut parts.headers);
+        kept.set_key(&mut parts);
         let key = headers::text(&parts.headers, &headers::IDEMPOTENCY_KEY);
         caller.idempotency_key = key.map(str::to_owned);
         // The leader answers a view with the baseline that the session needs.
@@ -409,7 +409,7 @@ fn streaming(
             let stream = stream::direct(config, events, media, term);
             api.gateway.keep_open(parts, kept, stream)
         }
-        None => stream::open(config, &parts, events, media),
+        None => stream::open(config, &api.gateway, &parts, events, media),
     };
     let headers = reply.headers_mut();
     headers.insert(STREAM_ID, stream_id);

@@ -1,11 +1,13 @@
 //! A scheduler's event stream. Events are converted to its media type as the scheduler reads.
 
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use caprock_gateway::direct::DirectStream;
+use caprock_gateway::{Gateway, tracked};
 use caprock_http::Reply;
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_master_access::revocation::Tenure;
@@ -87,19 +89,26 @@ pub(super) fn direct(
 /// Returns the response whose body carries these events, and ends with the leadership.
 pub(super) fn open(
     config: &MasterConfig,
+    gateway: &Gateway,
     parts: &Parts,
     events: Counted,
     media: MediaType,
 ) -> Reply {
     let account = config.limits.account_of(&parts.extensions);
     let limit = config.scheduler_event_buffer;
-    let (outbox, reply) = Outbox::open(account, media.as_str(), limit);
+    let (outbox, mut reply) = Outbox::open(account, media.as_str(), limit);
+    let completion = tracked::completion_of(parts, &mut reply);
+    let is_deposed = Arc::clone(&events.stream.is_deposed);
+    let gateway = gateway.clone();
     tokio::spawn(async move {
         tokio::select! {
             biased;
             () = outbox.closed() => {}
             // The outbox never reaches its limit, so a gateway may wait for its own scheduler.
             () = pass_on(events, media, &outbox, limit / 2) => {}
+        }
+        if !is_deposed.load(Ordering::Acquire) && !gateway.is_stopping() {
+            completion.confirm();
         }
     });
     reply
