@@ -221,8 +221,10 @@ impl Framework {
             event::Type::Rescind => {
                 let id = event.rescind.map(|rescind| rescind.offer_id);
                 let is_it = |offer: &Offer| Some(&offer.id) == id.as_ref();
-                if let Some(place) = self.offers.iter().position(is_it) {
-                    self.offers.swap_remove_front(place);
+                let place = self.offers.iter().position(is_it);
+                // After a failover, the gateway delays the agent's next offer until this answer.
+                if let Some(offer) = place.and_then(|it| self.offers.swap_remove_front(it)) {
+                    self.caller.decline(vec![offer.id], Duration::ZERO);
                 }
             }
             event::Type::Update => {
