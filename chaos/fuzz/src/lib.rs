@@ -1,5 +1,5 @@
-//! Fuzz targets for every network-facing decoder and for the state machines behind them. Each
-//! target takes arbitrary bytes and panics if one of its guarantees is violated.
+//! Fuzz targets for every network-facing decoder, for the state machines behind them, and for job
+//! files. Each target takes arbitrary bytes and panics if one of its guarantees is violated.
 //!
 //! ```text
 //!   fuzz/ (cargo-fuzz, coverage-guided) ──┐
@@ -10,19 +10,21 @@
 //!
 //! Reading order: [`TARGETS`], then one file per target: [`recordio`], [`calls`], [`texts`],
 //! [`entries`], [`snapshots`], [`leader`], [`agent`], [`zookeeper`], [`libprocess`],
-//! [`mesos_agent`], [`mesos_master`]; [`pieces`] cuts one input into several, and [`examples`] has
-//! parts for seeds.
+//! [`mesos_agent`], [`mesos_master`], [`job_files`], [`sbatch`]; [`pieces`] cuts one input into
+//! several, and [`examples`] has parts for seeds.
 
 pub mod agent;
 pub mod calls;
 pub mod entries;
 pub mod examples;
+pub mod job_files;
 pub mod leader;
 pub mod libprocess;
 pub mod mesos_agent;
 pub mod mesos_master;
 pub mod pieces;
 pub mod recordio;
+pub mod sbatch;
 pub mod snapshots;
 pub mod texts;
 pub mod zookeeper;
@@ -39,7 +41,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 12] = [
+pub const TARGETS: [Target; 14] = [
     Target {
         name: "recordio",
         run: recordio::run,
@@ -99,5 +101,15 @@ pub const TARGETS: [Target; 12] = [
         name: "mesos_master",
         run: mesos_master::run,
         seeds: mesos_master::seeds,
+    },
+    Target {
+        name: "job_files",
+        run: job_files::run,
+        seeds: job_files::seeds,
+    },
+    Target {
+        name: "sbatch",
+        run: sbatch::run,
+        seeds: sbatch::seeds,
     },
 ];

@@ -144,5 +144,7 @@ hammered!(
     zookeeper,
     libprocess,
     mesos_agent,
-    mesos_master
+    mesos_master,
+    job_files,
+    sbatch
 );
