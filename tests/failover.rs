@@ -3,8 +3,8 @@
 //! They are not part of `end_to_end`, so that `script/test --quick` need not compile all of that.
 
 use anyhow::Result;
+use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use caprock_proto::mesos::v1::{Filters, TaskState};
 use caprock_tests::{Cluster, Framework, eventually, wire};
 use rustix::process::Signal;
 
@@ -27,20 +27,6 @@ async fn tasks_survive_and_new_ones_start_after_the_leader_is_killed() -> Result
             "{}",
             status.message()
         );
-        // A launch on an offer of the old leader makes the new one rescind its own offer a second
-        // later. The framework reads no events during the restart, so it must not keep that offer.
-        let decline = call::Decline {
-            offer_ids: framework.offers.drain(..).map(|it| it.id).collect(),
-            filters: Some(Filters {
-                refuse_seconds: Some(0.0),
-            }),
-        };
-        let decline = Call {
-            r#type: Some(call::Type::Decline as i32),
-            decline: Some(decline),
-            ..Call::default()
-        };
-        framework.call(&decline).await?;
         cluster.masters[killed].start_again()?;
         cluster.assert_members_agree().await;
     }

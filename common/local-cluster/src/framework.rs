@@ -1,17 +1,19 @@
 //! The scheduler of the end-to-end tests, and of the benchmarks with real agents.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use caprock_client::{ClientError, EventStream, Masters, Scheduler};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::scheduler::{Call, Event, event};
+use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
-    CommandInfo, FrameworkId, FrameworkInfo, Offer, Resource, TaskInfo, TaskState, TaskStatus,
-    value,
+    CommandInfo, FrameworkId, FrameworkInfo, Offer, OfferId, Resource, TaskInfo, TaskState,
+    TaskStatus, value,
 };
 
 use crate::scheduler::{
@@ -23,17 +25,39 @@ use crate::wait::WAIT_TIMEOUT;
 pub const CPUS: f64 = 0.1;
 /// The memory of a [`command_task`], in MB.
 pub const MEM: f64 = 32.0;
+/// How long the stream must be silent before a framework assumes that it has read all events.
+const SILENCE: Duration = Duration::from_millis(10);
 
 /// How a framework treats failures and acknowledgements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// It resubscribes after a failover, as a real framework does.
+    /// It resubscribes after a failover, and launches a task again if its offer was rescinded, as a
+    /// real framework does.
     Resilient,
     /// It fails if its stream breaks or an acknowledgement is rejected.
     Strict,
     /// It resubscribes despite any error, acknowledges in the background and keeps no statuses, so
     /// that it does not limit a measurement.
     Measuring,
+}
+
+/// A task that the framework has launched, and whose first status it has not received yet.
+#[derive(Debug)]
+struct Launch {
+    task: TaskInfo,
+    offer: Offer,
+    is_rescinded: bool,
+}
+
+impl Launch {
+    /// Returns whether the task can be launched unchanged on another offer.
+    fn fits(&self, offer: &Offer) -> bool {
+        let has = |name| scalar(&offer.resources, name) >= scalar(&self.task.resources, name);
+        offer.agent_id == self.offer.agent_id
+            && offer.allocation_info == self.offer.allocation_info
+            && has("cpus")
+            && has("mem")
+    }
 }
 
 /// A scheduler whose events the caller consumes one at a time. It acknowledges every update.
@@ -43,12 +67,17 @@ pub struct Framework {
     mode: Mode,
     failures: Arc<AtomicUsize>,
     stream: Option<EventStream<Event>>,
+    /// What was read from the stream ahead of the caller. [`Framework::next`] returns it first.
+    unread: VecDeque<Result<Option<Event>, ClientError>>,
     /// Offers that have been neither used nor rescinded.
     pub offers: Vec<Offer>,
     /// All statuses of each task, in order.
     pub statuses: BTreeMap<String, Vec<TaskStatus>>,
     /// Tasks that were launched a second time because the response to the first call was lost.
     sent_again: BTreeSet<String>,
+    launches: BTreeMap<String, Launch>,
+    /// Launches that were dropped because their offer was rescinded, and that await another one.
+    dropped: Vec<Launch>,
 }
 
 impl Framework {
@@ -74,9 +103,12 @@ impl Framework {
             mode,
             failures: Arc::default(),
             stream: None,
+            unread: VecDeque::new(),
             offers: Vec::new(),
             statuses: BTreeMap::new(),
             sent_again: BTreeSet::new(),
+            launches: BTreeMap::new(),
+            dropped: Vec::new(),
         };
         framework.connect().await?;
         Ok(framework)
@@ -108,6 +140,7 @@ impl Framework {
             Mode::Resilient => subscribe(scheduler).await?,
             Mode::Measuring => subscribe_despite(scheduler, |_| true).await?,
         });
+        self.unread.clear();
         self.offers.clear();
         Ok(())
     }
@@ -125,10 +158,16 @@ impl Framework {
                 self.connect().await?;
                 continue;
             };
-            let next = tokio::time::timeout_at(deadline, stream.next()).await;
-            match next.context("no event in time")? {
+            let next = match self.unread.pop_front() {
+                Some(next) => next,
+                None => tokio::time::timeout_at(deadline, stream.next())
+                    .await
+                    .context("no event in time")?,
+            };
+            match next {
                 Ok(Some(event)) => {
                     self.take(&event).await?;
+                    self.launch_dropped().await?;
                     return Ok(event);
                 }
                 Ok(None) | Err(ClientError::Broken { .. }) if self.mode != Mode::Strict => {
@@ -148,8 +187,10 @@ impl Framework {
                     .extend(event.offers.clone().unwrap_or_default().offers);
             }
             event::Type::Rescind => {
-                let id = event.rescind.as_ref().map(|r| &r.offer_id);
-                self.offers.retain(|o| Some(&o.id) != id);
+                self.offers.retain(|offer| !rescinds(event, &offer.id));
+                for launch in self.launches.values_mut() {
+                    launch.is_rescinded |= rescinds(event, &launch.offer.id);
+                }
             }
             event::Type::Update => {
                 let update = event.update.as_ref().context("UPDATE without update")?;
@@ -173,6 +214,14 @@ impl Framework {
             result => result.context("ACKNOWLEDGE")?,
         }
         let id = status.task_id.value.clone();
+        // Any other rejected offer is a result, which the test must see.
+        if let Some(launch) = self.launches.remove(&id)
+            && launch.is_rescinded
+            && status.reason() == Reason::InvalidOffers
+        {
+            self.dropped.push(launch);
+            return Ok(());
+        }
         let is_there = status.message().starts_with("Task has duplicate ID");
         if !(is_there && self.sent_again.contains(&id)) {
             self.statuses.entry(id).or_default().push(status);
@@ -191,12 +240,30 @@ impl Framework {
             let has = |o: &Offer, name, amount| scalar(&o.resources, name) >= amount;
             let fits = |o: &Offer| has(o, "cpus", cpus) && has(o, "mem", mem);
             if let Some(place) = self.offers.iter().position(fits) {
-                return Ok(self.offers.remove(place));
+                let offer = self.offers.remove(place);
+                if self.has_unread_rescind(&offer.id).await {
+                    continue;
+                }
+                return Ok(offer);
             }
             tokio::time::timeout_at(deadline, self.next())
                 .await
                 .context("no offer in time")??;
         }
+    }
+
+    /// Returns whether an offer was rescinded while the caller read no events. The caller still
+    /// receives every event, and no update is acknowledged early.
+    async fn has_unread_rescind(&mut self, offer: &OfferId) -> bool {
+        while self.mode == Mode::Resilient
+            && let Some(stream) = &mut self.stream
+            && matches!(self.unread.back(), None | Some(Ok(Some(_))))
+            && let Ok(next) = tokio::time::timeout(SILENCE, stream.next()).await
+        {
+            self.unread.push_back(next);
+        }
+        let mut events = self.unread.iter().flatten().flatten();
+        events.any(|event| rescinds(event, offer))
     }
 
     /// Waits until the outstanding offers total at least this many CPUs, and returns the total.
@@ -231,17 +298,50 @@ impl Framework {
         loop {
             let offer = self.offer_with(CPUS, MEM).await?;
             let task = make(&offer);
-            match self.accept(&offer, vec![task.clone()]).await {
-                Ok(()) => return Ok(task),
-                Err(e) if is_lost(&e) => {
-                    // The task may be in the log anyway, in which case the second launch is
-                    // rejected.
-                    self.sent_again.insert(task.task_id.value);
-                    self.stream = None;
-                }
-                Err(e) => return Err(e.into()),
+            if self.try_launch(offer, &task).await? {
+                return Ok(task);
             }
         }
+    }
+
+    /// Launches a task once. Returns false if the leader was lost.
+    async fn try_launch(&mut self, offer: Offer, task: &TaskInfo) -> Result<bool> {
+        let id = task.task_id.value.clone();
+        match self.accept(&offer, vec![task.clone()]).await {
+            Ok(()) if self.mode == Mode::Resilient => {
+                let launch = Launch {
+                    task: task.clone(),
+                    offer,
+                    is_rescinded: false,
+                };
+                self.launches.insert(id, launch);
+                Ok(true)
+            }
+            Ok(()) => Ok(true),
+            Err(e) if is_lost(&e) => {
+                // The task may be in the log anyway, in which case the second launch is rejected.
+                self.sent_again.insert(id);
+                self.stream = None;
+                Ok(false)
+            }
+            Err(e) => Err(e.into()),
+        }
+    }
+
+    /// Launches each dropped task again, if an offer can replace its rescinded one.
+    async fn launch_dropped(&mut self) -> Result<()> {
+        for launch in std::mem::take(&mut self.dropped) {
+            let place = self.offers.iter().position(|offer| launch.fits(offer));
+            let offer = place.map(|place| self.offers.remove(place));
+            let is_launched = match offer {
+                Some(offer) => self.try_launch(offer, &launch.task).await?,
+                None => false,
+            };
+            if !is_launched {
+                self.dropped.push(launch);
+            }
+        }
+        Ok(())
     }
 
     /// Sends an idempotent call, and repeats it to the next leader if the current one is lost.
@@ -338,6 +438,13 @@ impl Framework {
         states.dedup();
         states
     }
+}
+
+fn rescinds(event: &Event, offer: &OfferId) -> bool {
+    event
+        .rescind
+        .as_ref()
+        .is_some_and(|it| it.offer_id == *offer)
 }
 
 /// Returns whether the leader that served the stream is gone.
