@@ -7,7 +7,9 @@ use std::sync::Arc;
 use caprock_model::log_line::LogLine;
 use caprock_model::{FrameworkId, Millis};
 use caprock_proto::caprock::registry::SubscribeAttempt;
+use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::Event;
+use caprock_registry::Framework;
 use rpds::RedBlackTreeMapSync;
 
 use crate::context::StepContext;
@@ -82,6 +84,8 @@ pub(crate) struct Sessions {
     connected: RedBlackTreeMapSync<FrameworkId, ()>,
     /// The frameworks whose streams opened or closed since the last allocation run.
     touched: BTreeSet<FrameworkId>,
+    /// The info of each connected framework that was last sent to its agents.
+    announced: BTreeMap<FrameworkId, FrameworkInfo>,
 }
 
 impl Sessions {
@@ -99,6 +103,20 @@ impl Sessions {
 
     pub fn is_connected(&self, framework: &FrameworkId) -> bool {
         self.current.contains_key(framework)
+    }
+
+    /// Records that a framework's agents have been sent its current info.
+    pub fn note_announced(&mut self, framework: &Framework) {
+        if self.is_connected(&framework.id) {
+            let info = FrameworkInfo::clone(&framework.info);
+            self.announced.insert(framework.id.clone(), info);
+        }
+    }
+
+    /// Returns whether a framework's agents have been sent its current info.
+    pub fn is_announced(&self, framework: &Framework) -> bool {
+        let info: &FrameworkInfo = &framework.info;
+        self.announced.get(&framework.id) == Some(info)
     }
 
     /// Records that the end of a gateway's stream will be the scheduler's own doing.
@@ -153,6 +171,7 @@ impl Sessions {
         let current = current.filter(|current| current.id == session);
         let session = current.expect("only the current stream of a framework is indexed");
         self.connected.remove_mut(&framework);
+        self.announced.remove(&framework);
         self.touched.insert(framework.clone());
         Some((framework, session))
     }

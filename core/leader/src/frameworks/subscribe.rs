@@ -421,6 +421,7 @@ impl LeaderState {
 
     /// Sends the framework's new info to its agents, which then resend their pending updates.
     pub(crate) fn send_framework_info(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
+        self.sessions.note_announced(framework);
         let attached = self.agents.attached_at();
         // After an election, few agents are attached, however many tasks the framework has.
         let agents: BTreeSet<&AgentId> = if attached.size() < framework.tasks.size() {

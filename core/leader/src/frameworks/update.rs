@@ -78,7 +78,11 @@ impl LeaderState {
                 };
                 let known = Arc::clone(known);
                 self.offer_handler().rescind_lost_roles(cx, &known);
-                self.send_framework_info(cx, &known);
+                // Agents resend their pending updates when they receive the info, and Marathon
+                // makes this call with the same info whenever it needs offers.
+                if !self.sessions.is_announced(&known) {
+                    self.send_framework_info(cx, &known);
+                }
                 self.allocation.request_allocation(cx);
             }
             Verdict::Rejected(rejection) => {
