@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use caprock_model::{AgentId, FrameworkId, TaskId};
 
-use crate::Registry;
+use crate::{Registry, Set, Task};
 
 /// The minimum number of changes that are kept per kind.
 const KEPT: usize = 8_192;
@@ -38,6 +38,8 @@ pub(crate) struct Journal {
     tasks: Pages<(FrameworkId, TaskId)>,
     job_records: Pages<Arc<str>>,
     rules: u64,
+    /// The tasks that have reported TASK_KILLING since their latest kill request.
+    answered_kills: Set<(FrameworkId, TaskId)>,
     /// Identifies the journal across clones. A restored registry gets a new origin, and its
     /// sequence numbers restart.
     origin: Arc<()>,
@@ -51,6 +53,7 @@ impl Journal {
             tasks: Pages::new(),
             job_records: Pages::new(),
             rules: 1,
+            answered_kills: Set::new_sync(),
             origin: Arc::default(),
         }
     }
@@ -67,6 +70,16 @@ impl Journal {
         self.tasks.push(&(framework.clone(), task.clone()));
     }
 
+    pub fn note_answered_kill(&mut self, framework: &FrameworkId, task: &TaskId) {
+        let key = (framework.clone(), task.clone());
+        self.answered_kills.insert_mut(key);
+    }
+
+    pub fn forget_answered_kill(&mut self, framework: &FrameworkId, task: &TaskId) {
+        let key = (framework.clone(), task.clone());
+        self.answered_kills.remove_mut(&key);
+    }
+
     pub fn note_job_record(&mut self, key: &Arc<str>) {
         self.job_records.push(key);
     }
@@ -77,6 +90,14 @@ impl Journal {
 }
 
 impl Registry {
+    /// Returns whether a task has reported TASK_KILLING since its latest kill request. Its state
+    /// alone does not tell, because a scheduler may kill it again. Snapshots lack the order of the
+    /// two, so a kill that was loaded from one counts as unanswered.
+    pub fn is_kill_answered(&self, task: &Task) -> bool {
+        let key = (task.framework_id.clone(), task.id.clone());
+        self.journal.answered_kills.contains(&key)
+    }
+
     /// Returns the current end of the journal.
     pub fn journal_mark(&self) -> JournalMark {
         JournalMark {

@@ -79,6 +79,11 @@ fn record_update(
             .insert_mut(before.id.clone(), Arc::new(after));
     }
     registry.journal.note_task(&framework_id, &before.id);
+    if before.kill.is_some() && latest_state == TaskState::TaskKilling {
+        registry
+            .journal
+            .note_answered_kill(&framework_id, &before.id);
+    }
     if frees {
         registry.release(&before.agent_id, &framework_id, &before.resources);
     }
@@ -121,6 +126,9 @@ pub(super) fn request_kill(
     )?;
     if !task.has_ended() {
         let task_id = task.id.clone();
+        registry
+            .journal
+            .forget_answered_kill(&framework_id, &task_id);
         edit(registry, &framework_id, &task_id, |task| {
             // A later request can only hurry a task that is already being killed.
             let requested_by = match task.kill.take() {
