@@ -15,7 +15,7 @@ use crate::event;
 use crate::frameworks::grace::failover_timeout;
 use crate::metrics;
 use crate::state::LeaderState;
-use crate::tasks::status::MasterStatus;
+use crate::tasks::status::status_of;
 
 /// The maximum number of tasks listed in one log message.
 const NAMED: usize = 5;
@@ -70,19 +70,11 @@ impl LeaderState {
             if is_terminal(task.latest_state) {
                 continue;
             }
-            let status = MasterStatus {
-                task: &task.id,
-                agent: Some(agent),
-                executor: Some(&task.executor_id),
-                state: task.latest_state,
-                reason: Reason::AgentReregistered,
-                message: "The agent runs this task, which the master did not know".to_owned(),
-            };
-            self.sessions.send(
-                cx,
-                &task.framework_id,
-                event::update(status.at(cx.timestamp())),
-            );
+            let reason = Reason::AgentReregistered;
+            let message = "The agent runs this task, which the master did not know";
+            let status = status_of(task, task.latest_state, reason, message, cx.timestamp());
+            self.sessions
+                .send(cx, &task.framework_id, event::update(status));
         }
     }
 

@@ -26,7 +26,7 @@ use crate::operations::status::{apply_pending_operations, compare_resources};
 use crate::orders::{self, tasks::TaskOrders};
 use crate::state::LeaderState;
 use crate::tasks::executors::UNKNOWN_STATUS;
-use crate::tasks::status::MasterStatus;
+use crate::tasks::status::status_of;
 use crate::tasks::stop_delay;
 
 /// The age limit for resending a launch.
@@ -194,19 +194,10 @@ impl LeaderState {
 
     /// Notifies a framework that a task has returned with its unreachable agent.
     pub(crate) fn report_return(&mut self, cx: &mut StepContext<'_>, task: &Task) {
-        let status = MasterStatus {
-            task: &task.id,
-            agent: Some(&task.agent_id),
-            executor: Some(&task.executor_id),
-            state: task.latest_state,
-            reason: Reason::AgentReregistered,
-            message: RETURNED.to_owned(),
-        };
-        self.sessions.send(
-            cx,
-            &task.framework_id,
-            event::update(status.at(cx.timestamp())),
-        );
+        let reason = Reason::AgentReregistered;
+        let status = status_of(task, task.latest_state, reason, RETURNED, cx.timestamp());
+        self.sessions
+            .send(cx, &task.framework_id, event::update(status));
     }
 
     /// Tells the agent about frameworks that were updated or removed while it was disconnected.
@@ -257,7 +248,8 @@ impl LeaderState {
                 continue;
             };
             if !not_there.contains(&(framework_id, task_id)) {
-                if task.kill.is_some() && !is_terminal(task.latest_state) {
+                // Some executors take a second KILL as the order to stop without a clean shutdown.
+                if task.kill.is_some() && !task.has_ended() && !cx.registry.is_kill_answered(task) {
                     stop_delay::order_kill(cx, &self.agents, task);
                 }
             } else if awaits_launch(task, limit) {

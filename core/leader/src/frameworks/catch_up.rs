@@ -27,7 +27,7 @@ use crate::input::SessionId;
 use crate::offers::accept::launch::Launching;
 use crate::state::LeaderState;
 use crate::tasks::executors::{Exits, UNKNOWN_STATUS};
-use crate::tasks::status::MasterStatus;
+use crate::tasks::status::{MasterStatus, status_of};
 
 /// The tasks and executors that a scheduler's view contains but the registry does not. After a
 /// restore from a snapshot they may still be running, so they are reported only once their agent
@@ -265,15 +265,8 @@ impl<'a> Comparison<'a> {
     }
 
     fn report(&mut self, task: &Task, state: TaskState, reason: Reason, message: &str) {
-        let status = MasterStatus {
-            task: &task.id,
-            agent: Some(&task.agent_id),
-            executor: Some(&task.executor_id),
-            state,
-            reason,
-            message: message.to_owned(),
-        };
-        self.events.push(event::update(status.at(self.now)));
+        let status = status_of(task, state, reason, message, self.now);
+        self.events.push(event::update(status));
     }
 
     /// Sends FAILURE for the agents that are unreachable, or were removed since the last baseline.

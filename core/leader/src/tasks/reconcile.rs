@@ -16,7 +16,7 @@ use crate::context::StepContext;
 use crate::event;
 use crate::faults::{self, Fault};
 use crate::tasks::TaskHandler;
-use crate::tasks::status::MasterStatus;
+use crate::tasks::status::{MasterStatus, status_of};
 
 impl TaskHandler<'_> {
     pub(crate) fn reconcile(
@@ -115,30 +115,13 @@ impl TaskHandler<'_> {
 
 /// Returns the latest status that the scheduler has been sent.
 fn latest_status(cx: &StepContext<'_>, task: &Task) -> TaskStatus {
-    let status = MasterStatus {
-        task: &task.id,
-        agent: Some(&task.agent_id),
-        executor: Some(&task.executor_id),
-        state: if task.statuses.is_empty() {
-            match faults::is(Fault::LieInReconciliation) {
-                true => TaskState::TaskLost,
-                false => task.latest_state,
-            }
-        } else {
-            task.state
-        },
-        reason: Reason::Reconciliation,
-        message: "Reconciliation: Latest task state".to_owned(),
-    }
-    .at(cx.timestamp());
-    let Some(last) = task.statuses.last() else {
-        return status;
+    let state = if !task.statuses.is_empty() {
+        task.state
+    } else if faults::is(Fault::LieInReconciliation) {
+        TaskState::TaskLost
+    } else {
+        task.latest_state
     };
-    let last = last.whole();
-    TaskStatus {
-        healthy: last.healthy,
-        check_status: last.check_status,
-        container_status: last.container_status,
-        ..status
-    }
+    let message = "Reconciliation: Latest task state";
+    status_of(task, state, Reason::Reconciliation, message, cx.timestamp())
 }

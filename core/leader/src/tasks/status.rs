@@ -3,6 +3,7 @@
 use caprock_model::{AgentId, ExecutorId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
+use caprock_registry::Task;
 
 /// The variable fields of a status that the master generates.
 pub(crate) struct MasterStatus<'a> {
@@ -13,6 +14,38 @@ pub(crate) struct MasterStatus<'a> {
     pub state: TaskState,
     pub reason: Reason,
     pub message: String,
+}
+
+/// Returns the master's status for a known task. Schedulers replace their stored status with it, so
+/// it repeats the health, the check and the addresses that the agent has reported.
+pub(crate) fn status_of(
+    task: &Task,
+    state: TaskState,
+    reason: Reason,
+    message: &str,
+    now: Millis,
+) -> TaskStatus {
+    let status = MasterStatus {
+        task: &task.id,
+        agent: Some(&task.agent_id),
+        executor: Some(&task.executor_id),
+        state,
+        reason,
+        message: message.to_owned(),
+    }
+    .at(now);
+    // The last status of a task that has returned may be the one that marked it unreachable.
+    let in_state = task.statuses.iter().find(|it| it.state == state as i32);
+    let Some(reported) = in_state.or(task.statuses.last()) else {
+        return status;
+    };
+    let reported = reported.whole();
+    TaskStatus {
+        healthy: reported.healthy,
+        check_status: reported.check_status,
+        container_status: reported.container_status,
+        ..status
+    }
 }
 
 impl MasterStatus<'_> {

@@ -9,7 +9,9 @@ use caprock_proto::caprock::session::{
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event::Type};
 use caprock_proto::mesos::v1::task_status::Reason;
-use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
+use caprock_proto::mesos::v1::{
+    CheckStatusInfo, ContainerStatus, FrameworkInfo, NetworkInfo, TaskState, TaskStatus,
+};
 
 use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
@@ -205,12 +207,124 @@ fn a_silent_agent_is_unreachable_and_returns_with_its_tasks() {
     assert!(status.unreachable_time.is_some());
 
     harness.take();
-    let attach = report(&harness, &scheduler, TaskState::TaskRunning);
+    let mut attach = report(&harness, &scheduler, TaskState::TaskRunning);
+    let reported = TaskStatus {
+        task_id: "t".into(),
+        state: TaskState::TaskRunning as i32,
+        healthy: Some(true),
+        check_status: Some(CheckStatusInfo::default()),
+        container_status: Some(ContainerStatus {
+            network_infos: vec![NetworkInfo::default()],
+            ..ContainerStatus::default()
+        }),
+        ..TaskStatus::default()
+    };
+    attach.tasks[0].latest_status = Some(reported.clone());
+    attach.tasks[0].sent_status = Some(reported.clone());
     harness.connect(attach);
     let status = &harness.statuses(scheduler.session)[0];
     assert_eq!(status.state(), TaskState::TaskRunning);
     assert_eq!(status.reason(), Reason::AgentReregistered);
     assert!(status.uuid.is_none());
+    assert_eq!(status.healthy, reported.healthy);
+    assert_eq!(status.check_status, reported.check_status);
+    assert_eq!(status.container_status, reported.container_status);
+}
+
+fn checkpointing() -> FrameworkInfo {
+    FrameworkInfo {
+        checkpoint: Some(true),
+        ..framework_info(&[])
+    }
+}
+
+/// Kills `t`, and returns the number of KILL orders that the agent receives for it.
+fn kill(harness: &mut Harness, scheduler: &Scheduler, agent: AgentSessionId) -> usize {
+    let call = Call {
+        kill: Some(call::Kill {
+            task_id: "t".into(),
+            ..call::Kill::default()
+        }),
+        ..Call::default()
+    };
+    harness.take();
+    let reply = harness.call(scheduler, call::Type::Kill, call);
+    assert_eq!(reply, Reply::Accepted);
+    kills(harness, agent)
+}
+
+fn kills(harness: &Harness, agent: AgentSessionId) -> usize {
+    let orders = harness.orders(agent).into_iter();
+    orders.filter(|it| matches!(it, Order::Kill(_))).count()
+}
+
+#[test]
+fn new_leader_repeats_a_kill_only_until_the_executor_has_answered() {
+    let (mut harness, agent, scheduler) = running(checkpointing());
+    assert_eq!(kill(&mut harness, &scheduler, agent), 1);
+    harness.elect();
+    let agent = harness.connect(report(&harness, &scheduler, TaskState::TaskRunning));
+    assert_eq!(kills(&harness, agent), 1);
+
+    let killing = TaskState::TaskKilling;
+    harness.update(agent, (&scheduler.id, "t"), killing, "uuid-of-16-byte2");
+    harness.pass(10);
+    harness.elect();
+    let agent = harness.connect(report(&harness, &scheduler, killing));
+    assert_eq!(kills(&harness, agent), 0);
+    let scheduler = harness.resubscribe(&scheduler, checkpointing());
+    assert_eq!(kill(&mut harness, &scheduler, agent), 1);
+}
+
+#[test]
+fn kill_of_a_task_that_is_already_being_killed_waits_for_its_agent() {
+    for (was_killed, fails_over) in [(false, false), (false, true), (true, false), (true, true)] {
+        let (mut harness, agent, scheduler) = running(checkpointing());
+        if was_killed {
+            kill(&mut harness, &scheduler, agent);
+        }
+        let killing = TaskState::TaskKilling;
+        harness.update(agent, (&scheduler.id, "t"), killing, "uuid-of-16-byte2");
+        harness.pass(10);
+        harness.step(Input::AgentDisconnected(agent));
+        assert_eq!(kill(&mut harness, &scheduler, agent), 0);
+        if fails_over {
+            harness.elect();
+        }
+        let agent = harness.connect(report(&harness, &scheduler, killing));
+        assert_eq!(kills(&harness, agent), 1, "{was_killed}, {fails_over}");
+    }
+}
+
+/// An agent that receives the info resends its pending updates.
+#[test]
+fn agents_receive_the_info_of_a_framework_only_if_it_has_changed() {
+    let (mut harness, agent, scheduler) = running(checkpointing());
+    for (name, suppressed, orders) in [
+        ("test", vec!["*".to_owned()], 0),
+        ("test", Vec::new(), 0),
+        ("renamed", Vec::new(), 1),
+        ("renamed", vec!["*".to_owned()], 0),
+        ("test", Vec::new(), 1),
+    ] {
+        let update = call::UpdateFramework {
+            framework_info: FrameworkInfo {
+                id: Some(scheduler.id.as_str().into()),
+                name: name.to_owned(),
+                ..checkpointing()
+            },
+            suppressed_roles: suppressed,
+            offer_constraints: None,
+        };
+        let call = Call {
+            update_framework: Some(update),
+            ..Call::default()
+        };
+        harness.take();
+        let reply = harness.call(&scheduler, call::Type::UpdateFramework, call);
+        assert_eq!(reply, Reply::Ok);
+        assert_eq!(harness.orders(agent).len(), orders, "{name}");
+    }
 }
 
 #[test]
