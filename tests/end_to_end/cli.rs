@@ -1,5 +1,7 @@
 //! Tests the command line as people and scripts use it.
 
+mod teardown;
+
 use std::io::Write;
 use std::net::TcpListener;
 use std::process::{Command, Output, Stdio};

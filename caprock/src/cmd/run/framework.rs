@@ -26,6 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of seconds after which the framework is removed if this command is killed.
 const FAILOVER_TIMEOUT_SECONDS: f64 = 60.0;
+/// Mesos defines this text of an ERROR event, and gives it no code.
+const REMOVED: &str = "Framework has been removed";
 
 /// The overall result of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,11 +155,33 @@ impl Framework {
         }
     }
 
+    /// Retries across a failover, until the user's timeout.
     async fn tear_down(&mut self) -> Result<(), ClientError> {
-        if self.stream.is_none() {
-            self.stream = Some(self.scheduler.subscribe().await?);
+        // Whatever the error is, a new subscription shows whether the call has taken effect.
+        if self.stream.is_some() && self.scheduler.teardown().await.is_ok() {
+            return Ok(());
         }
-        self.scheduler.teardown().await
+        let started = std::time::Instant::now();
+        loop {
+            let Err(error) = self.subscribe_and_tear_down().await else {
+                return Ok(());
+            };
+            let is_temporary = error.is_retryable() || error.is_stream_lost();
+            let is_late = started.elapsed() > self.flags.target.timeout;
+            if !is_temporary || error.access_problem().is_some() || is_late {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn subscribe_and_tear_down(&mut self) -> Result<(), ClientError> {
+        let stream = self.stream.insert(self.scheduler.subscribe().await?);
+        match stream.next().await?.and_then(|first| first.error) {
+            Some(error) if error.message == REMOVED => Ok(()),
+            Some(error) => Err(self.refusal(error)),
+            None => self.scheduler.teardown().await,
+        }
     }
 
     fn all_ended(&self) -> bool {
@@ -220,12 +244,16 @@ impl Framework {
             // A new leader does not report unknown tasks until all agents have reregistered, so ask
             // again.
             event::Type::Heartbeat => self.reconcile(|state| state.is_none()).await,
-            event::Type::Error => Err(ClientError::Status {
-                address: self.flags.target.masters.first().to_owned(),
-                status: 400,
-                text: event.error.map(|e| e.message).unwrap_or_default(),
-            }),
+            event::Type::Error => Err(self.refusal(event.error.unwrap_or_default())),
             _ => Ok(()),
+        }
+    }
+
+    fn refusal(&self, error: event::Error) -> ClientError {
+        ClientError::Status {
+            address: self.flags.target.masters.first().to_owned(),
+            status: 400,
+            text: error.message,
         }
     }
 
