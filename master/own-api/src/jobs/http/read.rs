@@ -80,6 +80,19 @@ impl Request {
         }
     }
 
+    /// The runner keeps the address that an agent had at the launch, which may have changed since.
+    fn update_addresses(&self, detail: &mut Detail) {
+        let registry = self.master.published.registry();
+        for run in &mut detail.runs {
+            let replaced = run.replaces.as_mut().and_then(|it| it.agent.as_mut());
+            for agent in run.agent.iter_mut().chain(replaced) {
+                if let Some(known) = registry.agent(&AgentId::from(agent.id.as_str())) {
+                    agent.address = known.address.to_string();
+                }
+            }
+        }
+    }
+
     pub async fn show(
         self,
         Path(JobName { job }): Path<JobName>,
@@ -98,6 +111,7 @@ impl Request {
         let (mut detail, with_outlook) = read.map_err(|it| rejected(&it))?;
         limits::annotate(&self.master, &mut detail);
         self.add_hostnames(&mut detail);
+        self.update_addresses(&mut detail);
         let tagged_part = with_outlook.map(|summary| {
             let without = Json::of(&detail);
             detail.summary = summary;
