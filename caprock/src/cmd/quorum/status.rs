@@ -20,6 +20,8 @@ use crate::output::{self, Format, Row};
 /// The role of a member that still claims to lead although another member is in a newer term.
 const DEPOSED: &str = "deposed";
 const LEADER: &str = "leader";
+/// How the table shows a leader that has lost its majority. In JSON, its role remains `leader`.
+const ISOLATED: &str = "isolated";
 /// The role shown for an address at which another master than the expected one answers.
 const MISMATCH: &str = "mismatch";
 /// How long to wait for an elected leader to serve.
@@ -34,6 +36,8 @@ struct MemberRow {
     access_problem: Option<AccessProblem>,
     member_id: Option<u64>,
     role: String,
+    /// It was elected, but a majority has not acknowledged it recently.
+    isolated: bool,
     epoch: Option<u64>,
     term: Option<u64>,
     leader_id: Option<u64>,
@@ -42,7 +46,7 @@ struct MemberRow {
     voter: Option<bool>,
     /// Whether a change that promotes or demotes it is in progress.
     vote_changes: bool,
-    /// How many entries it is behind the leader.
+    /// How many entries it is behind the leader, if the leader knows.
     lag_entries: Option<u64>,
     /// How long ago it answered the leader.
     last_contact_ms: Option<u64>,
@@ -97,13 +101,18 @@ impl Row for MemberRow {
 
     fn cells(&self) -> Vec<String> {
         let shown = |n: &Option<u64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
+        let (role, leader_id) = if self.isolated && self.role == LEADER {
+            (ISOLATED, None)
+        } else {
+            (self.role.as_str(), self.leader_id)
+        };
         vec![
             shown(&self.member_id),
             self.address.clone(),
-            self.role.clone(),
+            role.to_owned(),
             shown(&self.epoch),
             shown(&self.term),
-            shown(&self.leader_id),
+            shown(&leader_id),
             shown(&self.applied_index),
             shown(&self.lag_entries),
             self.last_contact_ms.map_or_else(|| "-".to_owned(), since),
@@ -321,7 +330,9 @@ fn add_members(rows: &mut [MemberRow], members: &[Member]) {
         }
         row.missing_key = Some(member.missing_key.clone()).filter(|it| !it.is_empty());
         if !row.serving {
-            row.lag_entries = member.lag_entries;
+            // A new leader counts the whole log as missing until it has reached the member.
+            let is_known = member.matched_index != Some(0) || row.applied_index == Some(0);
+            row.lag_entries = member.lag_entries.filter(|_| is_known);
             row.last_contact_ms = member.last_contact_ms;
             row.replication = member.replication.clone().map(ReplicationRow::from);
         }
@@ -337,6 +348,7 @@ fn row(address: String, answer: Result<QuorumStatusResponse, ClientError>) -> Me
                 .map_or(address, |m| m.address.clone()),
             member_id: status.member.as_ref().map(|m| m.member_id),
             role: role_name(status.role()).to_owned(),
+            isolated: status.role() == MemberRole::Leader && !status.has_quorum_lease,
             epoch: Some(status.epoch),
             term: Some(status.term),
             leader_id: status.leader.as_ref().map(|m| m.member_id),
@@ -415,6 +427,7 @@ mod tests {
             role: MemberRole::Leader.into(),
             term,
             serving,
+            has_quorum_lease: serving,
             ..QuorumStatusResponse::default()
         }
     }
@@ -493,6 +506,25 @@ mod tests {
         let roles: Vec<_> = rows.iter().map(|row| (&*row.role, row.serving)).collect();
         assert_eq!(roles, [(DEPOSED, false), (LEADER, false)]);
         assert!(without_leader(&rows).starts_with("member 2 was elected, but"));
+    }
+
+    #[test]
+    fn lag_is_unknown_until_the_leader_has_reached_a_member_that_has_data() {
+        let unreached = [Member {
+            member_id: 3,
+            matched_index: Some(0),
+            lag_entries: Some(900),
+            ..Member::default()
+        }];
+        for (applied_index, lag) in [(None, None), (Some(899), None), (Some(0), Some(900))] {
+            let mut rows = [MemberRow {
+                member_id: Some(3),
+                applied_index,
+                ..MemberRow::default()
+            }];
+            add_members(&mut rows, &unreached);
+            assert_eq!(rows[0].lag_entries, lag);
+        }
     }
 
     #[test]
