@@ -1,10 +1,11 @@
 //! The `caprock gateway` process. It is not a member: it runs beside a scheduler, learns the leader
 //! from all masters, and forwards every request.
 
-use std::collections::BTreeMap;
+mod masters;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -21,25 +22,18 @@ use caprock_process::invalid_setting::InvalidSetting;
 use caprock_process::open_files::{self, Rank};
 use caprock_process::own_address::Own;
 use caprock_process::supervise;
-use caprock_proto::caprock::admin::admin_client::AdminClient;
-use caprock_proto::caprock::admin::{LeaderChange, WatchLeaderRequest};
-use caprock_raft_store::{Leader, Leadership};
-use caprock_tls::{Connector, Role};
+use caprock_tls::Role;
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use tokio::sync::watch;
-use tonic::transport;
 
 use super::libmesos::{self, Drivers};
 use super::zookeeper::ZooKeeperFlags;
 use super::{Gateway, GatewaySettings, LeaderAddress};
 use crate::{access, relay};
+use masters::MembersFile;
 
-/// The delay before reconnecting to a master.
-const RETRY: Duration = Duration::from_millis(200);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// How long open requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_millis(500);
 
@@ -47,7 +41,7 @@ const DRAIN: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
     pub listen: SocketAddr,
-    /// The `host:port` of every master.
+    /// The `host:port` of the masters to start with. They name the other members.
     pub masters: Vec<String>,
     /// How long a request waits for a leader before it fails with 503.
     pub hold_ms: u64,
@@ -63,7 +57,7 @@ pub struct GatewayConfig {
     /// The address that libmesos drivers connect to, if it differs from `listen`.
     pub advertise: Option<String>,
     pub zookeeper: ZooKeeperFlags,
-    /// The directory for the certificate and the records of drivers.
+    /// The directory for the certificate, the list of members and the records of drivers.
     pub data_dir: PathBuf,
 }
 
@@ -176,18 +170,25 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
         limits: config.limits.clone(),
     };
     let tls = config.tls.start()?;
-    if let Some(keeper) = Keeper::start(certificate_request(&config)?, tls.clone()).await? {
+    // Gateways without certificates may share a directory, as they do by default.
+    let own_path = |name: &str| {
+        config
+            .data_dir
+            .join(format!("{name}-{}", config.listen.port()))
+    };
+    let file = MembersFile::new(own_path("members"), &config.masters);
+    let members = file.load();
+    let known = MasterList::new([&config.masters[..], &members.addresses].concat());
+    let request = certificate_request(&config, known.clone())?;
+    if let Some(keeper) = Keeper::start(request, tls.clone()).await? {
         tokio::spawn(supervise::essential("certificate", keeper.run()));
     }
     let link = tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
-    let (link, masters) = link.with_addresses(&config.masters);
-    let leadership = follow(&masters, &link);
+    let (link, given) = link.with_addresses(&config.masters);
+    let leadership = masters::follow(given, members, file, known, link.clone());
     let relay = relay::Relay::new(link.clone());
     let gateway = Gateway::new(settings, LeaderAddress::new(leadership.clone()), link);
-    // Gateways without certificates may share a directory, as they do by default.
-    let directory = config
-        .data_dir
-        .join(format!("drivers-{}", config.listen.port()));
+    let directory = own_path("drivers");
     let advertised = advertised(&config, listener.local_addr()?).await;
     let (drivers, _sessions) = Drivers::start(gateway.clone(), directory, advertised)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
@@ -220,7 +221,7 @@ async fn advertised(config: &GatewayConfig, bound: SocketAddr) -> Option<SocketA
 }
 
 /// Returns the settings with which the gateway obtains its certificate.
-fn certificate_request(config: &GatewayConfig) -> anyhow::Result<Start> {
+fn certificate_request(config: &GatewayConfig, masters: MasterList) -> anyhow::Result<Start> {
     Ok(Start {
         directory: directory_in(&config.data_dir),
         token: config.join.token()?,
@@ -229,131 +230,7 @@ fn certificate_request(config: &GatewayConfig) -> anyhow::Result<Start> {
             id: None,
             names: names_of(&config.listen.to_string(), None),
         },
-        masters: MasterList::new(config.masters.clone()),
+        masters,
         is_certified: config.tls.tls_cert.is_some(),
     })
-}
-
-/// The leader as reported by each master.
-struct Claims {
-    by_master: Mutex<BTreeMap<String, LeaderChange>>,
-    leadership: watch::Sender<Leadership>,
-}
-
-fn follow(masters: &[String], connector: &Connector) -> watch::Receiver<Leadership> {
-    let (leadership, receiver) = watch::channel(Leadership::default());
-    let claims = Arc::new(Claims {
-        by_master: Mutex::default(),
-        leadership,
-    });
-    for master in masters {
-        let watch = watch_master(master.clone(), connector.clone(), Arc::clone(&claims));
-        tokio::spawn(supervise::essential("leader watch", watch));
-    }
-    receiver
-}
-
-async fn watch_master(master: String, connector: Connector, claims: Arc<Claims>) {
-    loop {
-        if let Err(error) = watch_once(&master, &connector, &claims).await {
-            tracing::debug!(%master, %error, "cannot watch the leader through this master");
-        }
-        claims.update(&master, None);
-        tokio::time::sleep(RETRY).await;
-    }
-}
-
-async fn watch_once(master: &str, connector: &Connector, claims: &Claims) -> anyhow::Result<()> {
-    let endpoint = transport::Endpoint::from_shared(format!("http://{master}"))?
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
-        .keep_alive_while_idle(true);
-    let mut client = AdminClient::new(connector.clone().channel(endpoint).await?);
-    let mut changes = client
-        .watch_leader(WatchLeaderRequest {})
-        .await?
-        .into_inner();
-    while let Some(change) = changes.message().await? {
-        claims.update(master, Some(change));
-    }
-    Ok(())
-}
-
-impl Claims {
-    fn update(&self, master: &str, claim: Option<LeaderChange>) {
-        let mut claims = self
-            .by_master
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        match claim {
-            Some(claim) => claims.insert(master.to_owned(), claim),
-            None => claims.remove(master),
-        };
-        let newest = newest(claims.values());
-        self.leadership.send_if_modified(|current| {
-            let modified = *current != newest;
-            *current = newest;
-            modified
-        });
-    }
-}
-
-/// Selects the leader of the newest epoch and term. On a tie, a serving leader's own report wins.
-fn newest<'a>(claims: impl Iterator<Item = &'a LeaderChange>) -> Leadership {
-    let known = claims.filter_map(|claim| Some((claim, claim.leader.as_ref()?)));
-    let newest = known.max_by_key(|(claim, _)| (claim.epoch, claim.term, claim.serving));
-    newest.map_or(Leadership::Unknown, |(_, leader)| {
-        Leadership::Following(Leader {
-            member_id: leader.member_id,
-            address: leader.address.clone(),
-        })
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use caprock_proto::caprock::admin::Member;
-
-    use super::*;
-
-    fn claim(term: u64, address: Option<&str>, serving: bool) -> LeaderChange {
-        let leader = address.map(|address| Member {
-            address: address.to_owned(),
-            ..Member::default()
-        });
-        LeaderChange {
-            term,
-            leader,
-            serving,
-            epoch: 1,
-        }
-    }
-
-    fn address<'a>(claims: impl Iterator<Item = &'a LeaderChange>) -> Option<String> {
-        newest(claims).leader().map(|leader| leader.address.clone())
-    }
-
-    #[test]
-    fn the_newest_term_wins() {
-        let old = claim(3, Some("a:1"), true);
-        let election = claim(4, None, false);
-        let new = claim(4, Some("b:2"), false);
-        assert_eq!(
-            address([&old, &election].into_iter()).as_deref(),
-            Some("a:1")
-        );
-        assert_eq!(
-            address([&old, &election, &new].into_iter()).as_deref(),
-            Some("b:2")
-        );
-        assert_eq!(address(std::iter::empty()), None);
-        let recovered = LeaderChange {
-            epoch: 2,
-            ..claim(1, Some("c:3"), true)
-        };
-        assert_eq!(
-            address([&recovered, &old, &new].into_iter()).as_deref(),
-            Some("c:3")
-        );
-    }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
 use caprock_proto::mesos::v1::TaskState;
-use caprock_tests::cluster::{LASTING_LEADER, free_ports};
+use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
 use caprock_tests::{Cluster, Framework, Process, Steady, eventually};
 
 use crate::command;
@@ -317,5 +317,81 @@ async fn agent_follows_membership_changes_across_restarts() -> Result<()> {
     let mut framework = Framework::subscribe(cluster.target(), "after").await?;
     framework.launch("u", "exit 0").await?;
     framework.wait_for("u", TaskState::TaskFinished).await?;
+    Ok(())
+}
+
+/// Waits until a change that is sent through the gateway is accepted.
+async fn writes_through(gateway: &Process) {
+    let weight = ["weight", "set", "web", "2", "--masters", &gateway.address()];
+    eventually("a write through the gateway", async || {
+        command::output(&weight).await
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn gateway_follows_new_members_even_after_a_restart() -> Result<()> {
+    let mut cluster = Cluster::start_with(1, 0, &LASTING_LEADER).await?;
+    let first = cluster.masters[0].address();
+    let mut gateway = cluster.start_gateway(&[]).await?;
+    writes_through(&gateway).await;
+    let known = format!("1={first}");
+    for (id, port) in (2..).zip(free_ports(2)?) {
+        let address = format!("127.0.0.1:{port}");
+        let started = start_member(&cluster, id, &address, &known, &LASTING_LEADER)?;
+        cluster.masters.push(started);
+        quorum(&first, &["add", &format!("{id}={address}")]).await?;
+    }
+    let newest = cluster.masters[2].address();
+    let dir = cluster.dir.path().join("gateway");
+    let file = dir.join(format!("members-{}", gateway.port));
+    eventually("the stored list of members", async || {
+        ensure!(std::fs::read_to_string(&file)?.contains(&newest));
+        Ok(())
+    })
+    .await;
+    cluster.masters[0].kill();
+    writes_through(&gateway).await;
+    gateway.kill();
+    gateway.start_again()?;
+    writes_through(&gateway).await;
+
+    // Another cluster takes over a learned address, and none of the first one's masters is left.
+    gateway.kill();
+    cluster.masters.iter_mut().for_each(Process::kill);
+    let port = cluster.masters[2].port;
+    let other = Cluster::start_masters(test_dir()?, &[port], &[])?;
+    other.leader().await;
+    gateway.set_flag("--log=debug");
+    gateway.start_again()?;
+    eventually("the refusal", async || {
+        ensure!(gateway.log().contains("it belongs to another cluster"));
+        Ok(())
+    })
+    .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn status_shows_neither_a_guessed_lag_nor_a_leader_without_a_majority() -> Result<()> {
+    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+    let all = cluster.addresses();
+    let dead = cluster.kill_leader().await;
+    let leader = cluster.leader().await;
+    let row = status_of(&all, dead as u64 + 1).await?;
+    ensure!(row["lag_entries"].is_null(), "{row}");
+
+    let follower = cluster.follower().await;
+    cluster.masters[follower].kill();
+    eventually("the table to show the loss", async || {
+        let table = command::run(&["quorum", "status", "--masters", &all]).await?;
+        let rows = table.stdout.lines().skip(1).take(3);
+        let roles: Vec<_> = rows.filter_map(|it| it.split_whitespace().nth(2)).collect();
+        ensure!(roles.get(leader) == Some(&"isolated"), "{}", table.stdout);
+        Ok(())
+    })
+    .await;
+    let row = status_of(&all, leader as u64 + 1).await?;
+    ensure!(row["role"] == "leader" && row["isolated"] == true, "{row}");
     Ok(())
 }

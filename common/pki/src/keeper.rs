@@ -56,7 +56,8 @@ impl MasterList {
         receiver
     }
 
-    fn add(&self, addresses: &[String]) {
+    /// Adds the current members.
+    pub fn add(&self, addresses: &[String]) {
         let mut known = self.lock();
         known.retain(|address| !addresses.contains(address));
         *known = [addresses, known.as_slice()].concat();
