@@ -6,6 +6,7 @@ mod careless;
 mod clock;
 mod disk;
 mod kill;
+mod machine;
 mod membership;
 mod network;
 mod outage;
@@ -79,6 +80,8 @@ pub enum Kind {
     Clock,
     /// A member is removed; one with a new id takes its place
     Membership,
+    /// A master, usually the leader, and an agent fall silent and die together, as on one machine
+    MachineLoss,
     /// kill -9 of an agent, started again
     KillAgent,
     /// A spare agent is marked gone while a gateway is paused and the leader is killed
@@ -120,6 +123,7 @@ impl Kind {
                 Group::Alone
             }
             Kind::ZoneLoss
+            | Kind::MachineLoss
             | Kind::LongPauseLeader
             | Kind::LongPauseFollower
             | Kind::LongIsolation => Group::Alone,
@@ -164,7 +168,11 @@ impl Kind {
                 Some("older releases do not survive it")
             }
             Kind::AgentGone if world.settings.netns => Some("not supported with --netns"),
-            Kind::OneWay | Kind::Bridge | Kind::SplitMinority | Kind::AgentGone
+            Kind::OneWay
+            | Kind::Bridge
+            | Kind::SplitMinority
+            | Kind::AgentGone
+            | Kind::MachineLoss
                 if world.settings.masters < 3 =>
             {
                 Some("needs three masters")
@@ -199,6 +207,7 @@ impl Kind {
             Kind::Clock => clock::jump(world, random, span).await,
             Kind::Membership => membership::replace(world, random).await,
             Kind::RotateCa => rotation::rotate(world).await,
+            Kind::MachineLoss => machine::lose(world, random, span).await,
             Kind::KillAgent => agent::kill(world, random, span).await,
             Kind::AgentGone => agent_gone::run(world, random).await,
             Kind::KillScheduler => scheduler::kill(world, random, span).await,

@@ -32,7 +32,7 @@ impl Style {
 }
 
 /// The (client, server) pairs whose links were changed.
-struct Cut<'a> {
+pub(super) struct Cut<'a> {
     world: &'a World,
     links: Vec<(String, String)>,
 }
@@ -43,6 +43,18 @@ impl<'a> Cut<'a> {
             world,
             links: Vec::new(),
         }
+    }
+
+    /// Drops all packets between these processes and the other masters, agents and gateways.
+    pub(super) fn around(world: &'a World, inside: &[String]) -> Self {
+        let mut cut = Cut::new(world);
+        let processes = wide_area::processes(world);
+        for outside in processes.iter().filter(|it| !inside.contains(it)) {
+            for name in inside {
+                cut.apart(name, outside, Style::Silent);
+            }
+        }
+        cut
     }
 
     fn change(&mut self, from: &str, to: &str, change: impl FnOnce(&mut Rules)) {
@@ -69,7 +81,7 @@ impl<'a> Cut<'a> {
         self.change(to, from, |rules| rules.back.held = true);
     }
 
-    fn heal(self) {
+    pub(super) fn heal(self) {
         for (from, to) in &self.links {
             self.world.net.change(from, to, Rules::heal);
         }
@@ -100,18 +112,12 @@ async fn hold(world: &World, kind: &str, detail: &str, cut: Cut<'_>, span: Durat
 pub async fn zone(world: &World, random: &mut StdRng, span: Duration) -> Result<()> {
     const KIND: &str = "zone-loss";
     let lost = wide_area::zone(&super::some_master(world, random));
-    let processes = wide_area::processes(world).into_iter();
-    let (inside, outside): (Vec<_>, Vec<_>) = processes.partition(|it| wide_area::zone(it) == lost);
+    let mut inside = wide_area::processes(world);
+    inside.retain(|it| wide_area::zone(it) == lost);
     let loses_power = random.random_bool(0.5);
     let cause = if loses_power { "power" } else { "network" };
     let fault = world.begin(KIND, &format!("{} lose the {cause}", inside.join(", ")));
-    let mut cut = Cut::new(world);
-    for (a, b) in inside
-        .iter()
-        .flat_map(|a| outside.iter().map(move |b| (a, b)))
-    {
-        cut.apart(a, b, Style::Silent);
-    }
+    let cut = Cut::around(world, &inside);
     let mut dead = masters(world);
     dead.retain(|name| loses_power && inside.contains(name));
     futures::future::join_all(dead.iter().map(|name| world.nodes.kill(name))).await;
