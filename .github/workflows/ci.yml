@@ -25,6 +25,14 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/setup
       - run: .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: failures
+          path: |
+            /tmp/caprock-site-*/*.log
+            /tmp/caprock-site-*/shared
+          if-no-files-found: ignore
 
   # This is what a newcomer runs, on an ordinary machine.
   quick:

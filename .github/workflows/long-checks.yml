@@ -38,6 +38,7 @@ jobs:
           - script/suites/power-failure
           - script/suites/spark
           - script/suites/matrix
+          - script/suites/site
           - script/suites/examples
           - script/suites/packages cargo
     steps:
@@ -53,6 +54,8 @@ jobs:
           name: failures-${{ strategy.job-index }}
           path: |
             soak-*
+            /tmp/caprock-site-*/*.log
+            /tmp/caprock-site-*/shared
             chaos/fuzz/fuzz/artifacts
           if-no-files-found: ignore
 

@@ -27,8 +27,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument(
         "--dir",
         type=Path,
-        default=os.environ.get("CAPROCK_SITE", "/var/tmp/caprock-site"),
-        help="directory of the site (default: $CAPROCK_SITE, or else /var/tmp/caprock-site)",
+        default=os.environ.get("CAPROCK_SITE", "/tmp/caprock-site"),
+        help="directory of the site (default: $CAPROCK_SITE, or else /tmp/caprock-site)",
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     up = commands.add_parser("up", help="start a site, and run it until this command is stopped")

@@ -1,0 +1,13 @@
+import os
+from pathlib import Path
+
+import pytest
+
+# Without this, a failed assertion outside the test modules would not show its values.
+pytest.register_assert_rewrite("workload")
+
+
+@pytest.fixture
+def package() -> Path:
+    """The package under test. The scripts in script/suites provide it."""
+    return Path(os.environ["CAPROCK_TEST_DEB"])
