@@ -177,6 +177,7 @@ impl Admin {
         };
         let answer = client.save_snapshot(request).await;
         let pieces = answer.map_err(|s| refused(&address, &s))?.into_inner();
+        let address = caprock_resolver::without_ip(&address).into_owned();
         Ok(SnapshotPieces { address, pieces })
     }
 
@@ -274,17 +275,15 @@ async fn connect(address: &str) -> Result<Client, ClientError> {
 async fn connect_within(address: &str, limit: Duration) -> Result<Client, ClientError> {
     let endpoint = Endpoint::from_shared(tls::url(address, ""))
         .map_err(|_| ClientError::BadAddress(address.to_owned()))?
-        .connect_timeout(CONNECT_TIMEOUT)
         .timeout(limit);
-    let channel =
-        tls::connector()
-            .channel(endpoint)
-            .await
-            .map_err(|e| ClientError::Unreachable {
-                tried: address.to_owned(),
-                last: std::error::Error::source(&e)
-                    .map_or_else(|| e.to_string(), ToString::to_string),
-            })?;
+    let channel = tls::connector()
+        .with_timeout(CONNECT_TIMEOUT)
+        .channel(endpoint)
+        .await
+        .map_err(|e| ClientError::Unreachable {
+            tried: address.to_owned(),
+            last: std::error::Error::source(&e).map_or_else(|| e.to_string(), ToString::to_string),
+        })?;
     let interceptor: Interceptor = |request| Ok(credentials::authenticated(request));
     let client = AdminClient::with_interceptor(channel, interceptor);
     Ok(client.max_decoding_message_size(PIECE_BYTES_MAX))

@@ -28,6 +28,7 @@ pub fn known() -> Known {
 
 /// Records that the master at this address was in this epoch, unless it has reported a newer one.
 pub fn remember(address: &str, cluster_id: &str, epoch: u64) {
+    let address = &*caprock_resolver::without_ip(address);
     let mut known = locked();
     let is_news = match known.get(address) {
         Some((id, newest)) => id != cluster_id || *newest < epoch,

@@ -106,8 +106,8 @@ impl Failover {
 
     /// Starts the next request at another master, for example after this one has ended a stream.
     pub fn avoid(&self, address: &str) {
-        if let Some(next) = self.masters.known().iter().find(|it| *it != address) {
-            self.masters.members().directory.prefer(next);
+        if let Some(next) = self.masters.servers().iter().find(|it| *it != address) {
+            self.masters.members().start_at(next);
         }
     }
 
@@ -163,6 +163,7 @@ impl Failover {
     }
 
     async fn run<T>(&self, retries: &Retries, attempt: Attempt<'_, T>) -> Result<T, Failures> {
+        self.masters.resolved().await;
         let mut progress = Progress::new(self, retries);
         let mut attempts = FuturesUnordered::new();
         // Closing a subscription before its successor is open would count as a departure.
@@ -241,7 +242,7 @@ impl<'a> Progress<'a> {
             retry_after,
         } = self.retries;
         loop {
-            let mut idle = self.failover.masters.known();
+            let mut idle = self.failover.masters.servers();
             let has_choice = idle.len() > 1;
             idle.retain(|it| !self.in_flight.contains(it));
             if let Some(latest) = &self.latest {

@@ -10,6 +10,7 @@ use crate::tls::HTTPS;
 
 /// A list of `host:port` or `https://host:port` addresses. Clients learn the other members of the
 /// cluster from them, and start with the master that responded last. Clones share what is learned.
+/// A name with several IP addresses counts as several masters.
 #[derive(Clone)]
 pub struct Masters {
     addresses: Vec<String>,
@@ -50,6 +51,17 @@ impl Masters {
     /// Returns the given and the learned addresses, starting with the one that answered last.
     pub fn known(&self) -> Vec<String> {
         self.members().directory.in_order()
+    }
+
+    /// Works like [`Self::known`], with an `IP@host:port` for each master behind a shared name.
+    pub(crate) fn servers(&self) -> Vec<String> {
+        self.members().servers()
+    }
+
+    /// Waits until some address is usable. A first lookup can take longer than any timeout that
+    /// suits a master.
+    pub(crate) async fn resolved(&self) {
+        caprock_resolver::wait_for_any(&self.known()).await;
     }
 
     /// Returns whether any of them has answered this client and identified itself as a master.

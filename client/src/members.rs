@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::OnceLock;
 
 use caprock_quorum::directory::{Announcement, Directory, Ends, MEMBERS_HEADER, Membership};
+use caprock_resolver::without_ip;
 use http::Response;
 use hyper_util::client::legacy::connect::HttpInfo;
 use serde::{Deserialize, Serialize};
@@ -45,7 +46,10 @@ pub fn key_of(given: &[String]) -> String {
 
 #[derive(Debug)]
 pub(crate) struct Members {
+    /// It holds names, whereas the other fields tell the servers behind one name apart.
     pub directory: Directory,
+    /// The server at which requests start, if the directory's first address has several.
+    preferred: Option<String>,
     /// When each address last sent any response.
     pub answered_at: BTreeMap<String, Instant>,
     /// When each address last reported that it is ready.
@@ -72,12 +76,31 @@ impl Members {
         directory.restore(learned, &saved.last);
         Self {
             directory,
+            preferred: None,
             answered_at: BTreeMap::new(),
             ready_at: BTreeMap::new(),
             has_reached_a_master: false,
             key,
             saved,
         }
+    }
+
+    /// Returns one address for each master, starting with the preferred one.
+    pub fn servers(&self) -> Vec<String> {
+        let mut servers = Vec::new();
+        for address in self.directory.in_order() {
+            // A learned address is that of one member, however many networks it is on.
+            if self.directory.is_given(&address) {
+                servers.extend(caprock_resolver::servers(&address));
+            } else {
+                caprock_resolver::prefetch(&address);
+                servers.push(address);
+            }
+        }
+        let is_preferred = |it: &String| Some(it) == self.preferred.as_ref();
+        let first = servers.iter().position(is_preferred);
+        servers.rotate_left(first.unwrap_or_default());
+        servers
     }
 
     /// Learns from a response.
@@ -96,12 +119,23 @@ impl Members {
             client: text(it.local_addr()),
             server: text(it.remote_addr()),
         });
-        self.directory.learn(address, announced, ends.as_ref());
+        let name = without_ip(address);
+        self.directory.learn(&name, announced, ends.as_ref());
+        // The name server may be gone by the time that the other members are needed.
+        for member in &self.directory.learned().addresses {
+            caprock_resolver::prefetch(member);
+        }
+    }
+
+    /// Starts later requests of this process at this address.
+    pub fn start_at(&mut self, address: &str) {
+        self.directory.prefer(&without_ip(address));
+        self.preferred = Some(address.to_owned());
     }
 
     /// Starts later requests at this address, also those of later processes.
     pub fn prefer(&mut self, address: &str) {
-        self.directory.prefer(address);
+        self.start_at(address);
         let (Some(store), Some(key)) = (STORE.get(), &self.key) else {
             return;
         };
@@ -109,7 +143,7 @@ impl Members {
         let current = Stored {
             cluster_id: learned.cluster_id,
             members: learned.addresses,
-            last: address.to_owned(),
+            last: without_ip(address).into_owned(),
         };
         if current != self.saved {
             store.save(key, &current);

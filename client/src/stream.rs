@@ -80,7 +80,7 @@ impl<E: Message + Default> EventStream<E> {
 
     /// Returns the address of the server.
     pub fn address(&self) -> &str {
-        &self.source.address
+        &self.source.name
     }
 
     /// Returns the next event, or `None` when the server has ended the stream.

@@ -1,7 +1,7 @@
 //! Resolves `--id 0` to the quorum member that runs on this machine, so that all masters can share
 //! one configuration.
 
-use std::net::{ToSocketAddrs, UdpSocket};
+use std::net::UdpSocket;
 
 use caprock_master::config::{MemberId, Quorum};
 use caprock_process::hostname;
@@ -17,6 +17,10 @@ fn find_on(machine: &str, quorum: &Quorum, port: u16) -> anyhow::Result<MemberId
         let (host, member_port) = address.rsplit_once(':')?;
         (member_port.parse() == Ok(port)).then_some((id, host))
     });
+    // The lookups run concurrently, because each may wait seconds for a name server.
+    for address in quorum.values() {
+        caprock_resolver::prefetch(address);
+    }
     let mut found: Vec<_> = hosts.clone().filter(|(_, host)| is_local(host)).collect();
     if found.is_empty() {
         // The DNS name of a pod that has just started is missing, or still has its old address.
@@ -38,9 +42,8 @@ fn find_on(machine: &str, quorum: &Quorum, port: u16) -> anyhow::Result<MemberId
 
 /// Returns whether `host` is this machine. Only local addresses can be bound.
 fn is_local(host: &str) -> bool {
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let addresses = (host, 0).to_socket_addrs().into_iter().flatten();
-    addresses.into_iter().any(|a| UdpSocket::bind(a).is_ok())
+    let addresses = caprock_resolver::resolve_blocking(&format!("{host}:0"));
+    addresses.is_ok_and(|found| found.iter().any(|it| UdpSocket::bind(it).is_ok()))
 }
 
 #[cfg(test)]

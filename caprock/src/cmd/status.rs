@@ -8,6 +8,7 @@ use std::time::Duration;
 use caprock_client::{ClientError, Operator};
 pub(super) use caprock_health::Status as Health;
 use caprock_health::{Check, Verdict};
+use caprock_resolver::Trouble;
 
 use super::lookup;
 use crate::cli::{QueryFlags, Target};
@@ -34,7 +35,20 @@ pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         Format::Json => output::print_one(&verdict),
         Format::Table => output::print(Format::Table, &verdict.checks, "checks"),
     }?;
+    warn_about_names(target);
     Ok(ExitCode::from(verdict.status as u8))
+}
+
+/// Reports the lookups of this machine, which are no part of the cluster's health.
+fn warn_about_names(target: &Target) {
+    for address in target.masters.addresses() {
+        let problem = match caprock_resolver::trouble(address) {
+            Some(Trouble::Failed) => "cannot resolve",
+            Some(Trouble::Slow) => "takes seconds to resolve",
+            None => continue,
+        };
+        eprintln!("warning: this machine {problem} {address}; check its name servers");
+    }
 }
 
 /// Waits for the leader's verdict, so that an election is no failure. Then asks any master.

@@ -1,5 +1,7 @@
 //! Turns the errors of all masters into the one that a user should see.
 
+use caprock_resolver::without_ip;
+
 use crate::ClientError;
 
 /// Why no master has answered a request.
@@ -15,12 +17,16 @@ impl Failures {
         self.errors.iter().any(|(_, error)| is_response(error))
     }
 
+    fn is_given(&self, address: &str) -> bool {
+        self.given.iter().any(|it| without_ip(address) == *it)
+    }
+
     /// Returns whether every given master rejects the certificate, or is not trusted. Waiting does
     /// not help then.
     pub(super) fn is_denial(&self) -> bool {
         self.given.iter().all(|address| {
             let mut errors = self.errors.iter();
-            errors.any(|(of, error)| of == address && error.access_problem().is_some())
+            errors.any(|(of, error)| without_ip(of) == *address && error.access_problem().is_some())
         })
     }
 
@@ -30,16 +36,17 @@ impl Failures {
         let leaderless = self.errors.iter().filter(|(_, it)| it.is_leaderless());
         let all: Vec<&str> = leaderless.map(|(of, _)| of.as_str()).collect();
         let given = self.given.iter().map(String::as_str);
-        let given: Vec<&str> = given.filter(|it| all.contains(it)).collect();
+        let has_responded = |name: &&str| all.iter().any(|it| without_ip(it) == **name);
+        let given: Vec<&str> = given.filter(has_responded).collect();
         if given.is_empty() { all } else { given }
     }
 
     /// Returns the error that explains most. A response says more than a failed connection, and
     /// users know the addresses that they have given.
-    pub fn most_specific(self) -> ClientError {
-        let errors = self.errors.into_iter();
+    pub fn most_specific(mut self) -> ClientError {
+        let errors = std::mem::take(&mut self.errors).into_iter();
         let best = errors.max_by_key(|(of, error)| {
-            let is_given = self.given.contains(of);
+            let is_given = self.is_given(of);
             let is_denied = is_given && error.access_problem().is_some();
             let is_leaderless = error.is_leaderless();
             (is_leaderless, is_response(error), is_denied, is_given)
@@ -64,7 +71,7 @@ impl From<Failures> for ClientError {
         }
         let mut tried = failures.given.clone();
         let learned = failures.errors.iter().map(|(of, _)| of.clone());
-        tried.extend(learned.filter(|it| !failures.given.contains(it)));
+        tried.extend(learned.filter(|it| !failures.is_given(it)));
         Self::Unreachable {
             tried: tried.join(", "),
             last: failures.most_specific().to_string(),

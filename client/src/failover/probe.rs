@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use caprock_resolver::without_ip;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use http::StatusCode;
@@ -45,7 +46,8 @@ struct Rule {
 
 impl Failover {
     pub(super) fn is_confirmed(&self, address: &str) -> bool {
-        self.masters.members().directory.is_confirmed(address)
+        let name = without_ip(address);
+        self.masters.members().directory.is_confirmed(&name)
     }
 
     pub(super) fn has_just_answered(&self, address: &str) -> bool {
@@ -66,7 +68,7 @@ impl Failover {
         {
             let mut members = self.masters.members();
             let cluster_id = epochs::cluster_id(response.headers());
-            members.directory.identify(address, cluster_id);
+            members.directory.identify(&without_ip(address), cluster_id);
             if health == Health::Ready {
                 members.ready_at.insert(address.to_owned(), Instant::now());
             }
@@ -81,7 +83,9 @@ impl Failover {
     /// # Errors
     /// Fails if none does.
     pub async fn find(&self) -> Result<String, ClientError> {
-        let found = self.first_alive(&self.masters.known(), false).boxed().await;
+        self.masters.resolved().boxed().await;
+        let servers = self.masters.servers();
+        let found = self.first_alive(&servers, false).boxed().await;
         let given = self.masters.addresses().to_vec();
         let address = found.map_err(|errors| super::Failures { given, errors })?;
         self.masters.members().prefer(&address);
@@ -91,10 +95,11 @@ impl Failover {
     /// Returns the given addresses and the confirmed members, starting with one that responds. This
     /// is for a protocol that tries them itself, and reports their errors.
     pub async fn responding_first(&self) -> Vec<String> {
-        if self.masters.known().len() > 1 && self.find().await.is_err() {
+        self.masters.resolved().boxed().await;
+        if self.masters.servers().len() > 1 && self.find().await.is_err() {
             return self.masters.addresses().to_vec();
         }
-        let known = self.masters.known().into_iter();
+        let known = self.masters.servers().into_iter();
         known.filter(|it| self.is_confirmed(it)).collect()
     }
 
@@ -152,6 +157,8 @@ impl Failover {
 
     /// Waits until a master has been silent for this long, and another one is ready.
     pub(crate) async fn silent_for(&self, address: &str, limit: Duration) -> ClientError {
+        // A master is not silent while its name is looked up. A request reports a failed lookup.
+        let _failed = caprock_resolver::resolve(address).boxed().await;
         self.watch(address, Health::Alive, limit).await
     }
 
@@ -185,7 +192,7 @@ impl Failover {
                 continue;
             }
             wait = INTERVAL;
-            let mut others = self.masters.known();
+            let mut others = self.masters.servers();
             others.retain(|it| it != address);
             if let Some(better) = self.compare(address, &others, rule).boxed().await {
                 self.masters.members().prefer(&better);

@@ -22,6 +22,8 @@ type Piece = Result<Option<Bytes>, ClientError>;
 #[derive(Debug, Clone)]
 pub(crate) struct Source {
     pub address: String,
+    /// The address as applications know it, without a choice among the servers behind a name.
+    pub name: String,
     /// The body, and the pieces that were read ahead.
     shared: Arc<Mutex<(Incoming, VecDeque<Piece>)>>,
 }
@@ -29,7 +31,12 @@ pub(crate) struct Source {
 impl Source {
     pub fn new(address: String, body: Incoming) -> Self {
         let shared = Arc::new(Mutex::new((body, VecDeque::new())));
-        Self { address, shared }
+        let name = caprock_resolver::without_ip(&address).into_owned();
+        Self {
+            address,
+            name,
+            shared,
+        }
     }
 
     /// Returns the next bytes, or `None` at the end.

@@ -286,3 +286,24 @@ async fn closed_stream_ends_instead_of_moving_even_if_it_is_not_being_read() {
     assert_eq!(soon(stream.next()).await.unwrap(), None);
     assert!(!b.has_request().await);
 }
+
+#[tokio::test]
+async fn each_address_of_a_name_counts_as_a_master() {
+    let healthy = Master::start(Some(200)).await;
+    let second: std::net::SocketAddr = healthy.address.parse().unwrap();
+    // The kernel accepts connections for a process that is frozen.
+    let frozen = std::net::TcpListener::bind(("127.0.0.74", second.port())).unwrap();
+    // A name with an empty label is rejected without a DNS query, so it keeps these addresses.
+    let addresses = vec![frozen.local_addr().unwrap(), second];
+    caprock_resolver::restore([("all..invalid".to_owned(), addresses)].into());
+    let name = format!("all..invalid:{}", second.port());
+    for request in [read, change] {
+        let masters: Masters = name.parse().unwrap();
+        let response = request(&masters);
+        let received = healthy.next().await;
+        assert_eq!(received.headers["host"], name.as_str());
+        drop(received.answer(200));
+        soon(response).await.unwrap();
+        assert_eq!(masters.known(), [name.as_str()]);
+    }
+}

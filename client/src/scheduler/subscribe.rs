@@ -42,7 +42,7 @@ impl Subscriber {
     /// Subscribes at the first master that accepts. A request that `moves` a stream never takes the
     /// framework over from another scheduler.
     pub async fn open(&self, body: Bytes, moves: bool) -> Result<Opened, ClientError> {
-        retry_after::wait(self.retry_after.earliest(&self.failover.masters.known())).await;
+        retry_after::wait(self.retry_after.earliest(&self.failover.masters.servers())).await;
         let retries = Retries {
             kind: Kind::Subscription,
             retry_after: self.retry_after.clone(),
