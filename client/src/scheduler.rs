@@ -124,6 +124,20 @@ impl Scheduler {
         }
     }
 
+    /// Like [`Self::set_masters`], for the result of a new lookup of the same cluster. The members
+    /// that were learned stay known, because the lookup may name only a master that has just
+    /// failed. Returns the list that is now in use.
+    pub fn refresh_masters(&mut self, masters: Masters) -> &Masters {
+        let current = &mut self.failover.masters;
+        if *current != masters {
+            let learned = current.members().directory.learned().clone();
+            let first = masters.first();
+            masters.members().directory.restore(learned, first);
+            *current = masters;
+        }
+        current
+    }
+
     /// Sets the ID that the master assigned, to resubscribe as the same framework.
     pub fn set_framework_id(&mut self, id: FrameworkId) {
         if let Some(stream) = &self.stream {
@@ -375,5 +389,27 @@ impl Scheduler {
             ..Default::default()
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_quorum::directory::Membership;
+
+    use super::*;
+
+    #[test]
+    fn refreshed_masters_keep_the_learned_members() {
+        let masters: Masters = "a:1".parse().unwrap();
+        let learned = Membership {
+            cluster_id: "cluster".to_owned(),
+            addresses: ["a:1", "b:1", "c:1"].map(str::to_owned).to_vec(),
+        };
+        masters.members().directory.restore(learned, "a:1");
+        let mut scheduler = Scheduler::new(masters, FrameworkInfo::default());
+        let mut refresh = |list: &str| scheduler.refresh_masters(list.parse().unwrap()).known();
+        assert_eq!(refresh("b:1"), ["b:1", "a:1", "c:1"]);
+        assert_eq!(refresh("d:1"), ["d:1", "a:1", "b:1", "c:1"]);
+        assert_eq!(refresh("c:1"), ["c:1", "a:1", "b:1"]);
     }
 }

@@ -1,5 +1,7 @@
 //! Tests Java frameworks that use `libcaprock_mesos.so` instead of libmesos.
 
+mod executors;
+
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -100,6 +102,46 @@ async fn driver_catches_up_after_a_reconnect_and_never_evicts_its_successor() ->
         Ok(())
     })
     .await;
+    Ok(())
+}
+
+/// Waits until a driver has its stream at a master other than `left`, and returns that master.
+async fn subscribed_at(program: &Program, cluster: &Cluster, left: Option<usize>) -> usize {
+    eventually("a subscription at another master", async || {
+        let output = program.output();
+        let mut lines = output.lines().filter(|line| line.contains(" subscribed "));
+        let last = lines.next_back().unwrap_or_default();
+        let mut masters = cluster.masters.iter();
+        let place = masters.position(|it| last.ends_with(&it.address()));
+        place.filter(|it| Some(*it) != left).ok_or(output.clone())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn driver_fails_over_to_learned_masters_with_and_without_zookeeper() -> Result<()> {
+    let Some(jar) = given("CAPROCK_TEST_MESOS_JAR") else {
+        return Ok(());
+    };
+    let (dir, port) = (test_dir()?, free_ports(1)?[0]);
+    let path = compile(&jar, dir.path(), &["Interrupted"])?;
+    let server = zookeeper(dir.path(), port)?;
+    let url = format!("zk://127.0.0.1:{port}/mesos");
+    let mut cluster = Cluster::start_with(3, 0, &[&format!("--zk-announce={url}")]).await?;
+    let mut command = Command::new("java");
+    command.args(["-cp", &path, "Interrupted", &url]);
+    let program = start(&mut command, dir.path().join("java.log"))?;
+    let first = subscribed_at(&program, &cluster, None).await;
+
+    cluster.masters[first].kill();
+    let second = subscribed_at(&program, &cluster, Some(first)).await;
+    cluster.masters[first].start_again()?;
+    cluster.wait_until_caught_up(first).await;
+
+    drop(server);
+    cluster.pause(second);
+    subscribed_at(&program, &cluster, Some(second)).await;
+    cluster.resume(second);
     Ok(())
 }
 

@@ -10,14 +10,18 @@ use caprock_zookeeper::ZkUrl;
 pub enum Address {
     Masters(Masters),
     /// The masters are registered in ZooKeeper, and may change between lookups.
-    ZooKeeper(ZkUrl, Masters),
+    ZooKeeper {
+        url: ZkUrl,
+        /// The result of the last lookup. Until the first, ZooKeeper's servers are a placeholder.
+        masters: Masters,
+        is_found: bool,
+    },
 }
 
 impl Address {
-    /// Returns the masters for a new client. For ZooKeeper these are its own servers, which are
-    /// placeholders until the first lookup.
-    pub fn first_masters(&self) -> Masters {
-        let (Self::Masters(masters) | Self::ZooKeeper(_, masters)) = self;
+    /// Returns the masters for a client. All clients share the members that they learn.
+    pub fn masters(&self) -> Masters {
+        let (Self::Masters(masters) | Self::ZooKeeper { masters, .. }) = self;
         masters.clone()
     }
 }
@@ -45,8 +49,11 @@ fn named(text: &str) -> Result<Address> {
     let text = text.strip_prefix("mesos://").unwrap_or(text);
     if text.starts_with("zk://") {
         let url: ZkUrl = text.parse()?;
-        let servers = to_masters(&url.servers)?;
-        return Ok(Address::ZooKeeper(url, servers));
+        return Ok(Address::ZooKeeper {
+            masters: to_masters(&url.servers)?,
+            url,
+            is_found: false,
+        });
     }
     // libmesos prints addresses as master@10.0.0.1:5050.
     let hosts: Vec<&str> = text
@@ -83,7 +90,10 @@ mod tests {
                 .contains("No such file")
         );
         for text in ["zk://a:2181,b:2181/mesos", "mesos://zk://a/mesos"] {
-            assert!(matches!(parse(text), Ok(Address::ZooKeeper(..))), "{text}");
+            assert!(
+                matches!(parse(text), Ok(Address::ZooKeeper { .. })),
+                "{text}"
+            );
         }
     }
 

@@ -16,6 +16,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::callback::Callback;
 use crate::life::{Life, Listener, Status};
 use crate::subscription::Subscription;
+use crate::threads::catch_panic;
 use crate::{address, calls, subscription};
 
 /// The framework's settings for its driver.
@@ -121,7 +122,12 @@ impl Driver {
         let failed = |error| anyhow::anyhow!("cannot start a thread: {error}");
         thread::Builder::new()
             .name("caprock-calls".to_owned())
-            .spawn(move || call_framework(&shared, &callbacks, &framework, acknowledges))
+            .spawn(move || {
+                let tell_all = || call_framework(&shared, &callbacks, &framework, acknowledges);
+                if let Err(error) = catch_panic(tell_all) {
+                    report_error(&shared, &framework, error.to_string());
+                }
+            })
             .map_err(failed)?;
         let address = address::parse(&self.config.master)?;
         let subscription = Subscription::new(&self.config, address, &self.shared);
@@ -346,11 +352,8 @@ fn call_framework(
         if !is_running() {
             return;
         }
-        if matches!(callback, Callback::Error(_)) {
-            shared.abort();
-            // The driver is already aborted, so a failure here has no further effect.
-            drop(framework.tell(callback));
-            return;
+        if let Callback::Error(message) = callback {
+            return report_error(shared, framework, message);
         }
         let update = match &callback {
             Callback::StatusUpdate(status) if acknowledges => Some(status.clone()),
@@ -365,5 +368,51 @@ fn call_framework(
         if let Some(status) = update.filter(|_| is_running()) {
             shared.acknowledge(&status);
         }
+    }
+}
+
+/// Aborts the driver, and delivers its final callback.
+fn report_error(shared: &Shared, framework: &impl Listener<Callback>, message: String) {
+    shared.abort();
+    // The driver is already aborted, so a failure here has no further effect.
+    drop(framework.tell(Callback::Error(message)));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::life::Failed;
+
+    /// Passes errors on, and panics in any other callback.
+    struct Panicking(mpsc::Sender<String>);
+
+    impl Listener<Callback> for Panicking {
+        fn tell(&self, callback: Callback) -> Result<(), Failed> {
+            let Callback::Error(message) = callback else {
+                panic!("cannot convert the callback");
+            };
+            self.0.send(message).map_err(|_| Failed)
+        }
+    }
+
+    #[test]
+    fn panic_aborts_the_driver_and_reaches_the_framework() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let driver = Driver::new(Config {
+            framework: FrameworkInfo::default(),
+            suppressed_roles: Vec::new(),
+            master: silent.local_addr().unwrap().to_string(),
+            implicit_acknowledgements: true,
+            credential: None,
+        });
+        let (sender, errors) = mpsc::channel();
+        assert_eq!(driver.start(Panicking(sender)), Status::Running);
+        driver.shared.life.tell(Callback::Disconnected);
+        let error = errors.recv_timeout(Duration::from_secs(60)).unwrap();
+        assert!(error.contains("cannot convert the callback"), "{error}");
+        assert_eq!(driver.join(), Status::Aborted);
     }
 }

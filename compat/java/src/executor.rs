@@ -5,18 +5,18 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use caprock_client::{EventStream, Executor};
+use caprock_client::{ClientError, EventStream, Executor};
 use caprock_proto::mesos::v1::executor::{Event, call, event};
 use caprock_proto::mesos::v1::{AgentInfo, TaskId, TaskInfo, TaskStatus};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use crate::life::{End, Life, Listener, Status};
+use crate::shutdown::Limits;
+use crate::threads::{catch_panic, run_event_loop};
 
 /// The delay between attempts to reach the agent.
 const PAUSE: Duration = Duration::from_millis(500);
-/// The default time to wait for the agent to return.
-const RECOVERY: Duration = Duration::from_secs(15 * 60);
 
 /// The callbacks to an executor, named as in Mesos' `Executor` interface.
 #[derive(Debug, Clone, PartialEq)]
@@ -72,7 +72,7 @@ impl ExecutorDriver {
         {
             tracing::error!(%error, "cannot start the executor driver");
             self.life.end();
-            self.life.tell(Callback::Error(error.to_string()));
+            self.life.tell(Callback::Error(format!("{error:#}")));
         }
         self.life.status()
     }
@@ -87,13 +87,20 @@ impl ExecutorDriver {
         let life = Arc::clone(&self.life);
         thread::Builder::new()
             .name("caprock-calls".to_owned())
-            .spawn(move || call_executor(&life, &callbacks, &executor))
+            .spawn(move || {
+                if let Err(error) = catch_panic(|| call_executor(&life, &callbacks, &executor)) {
+                    life.abort();
+                    // The driver is already aborted, so a failure here has no further effect.
+                    drop(executor.tell(Callback::Error(error.to_string())));
+                }
+            })
             .map_err(failed)?;
         let agent = Executor::from_environment().map_err(|(name, error)| {
             anyhow::anyhow!("{name}: {error}; executors are started by an agent")
         })?;
         let session = Session {
             agent,
+            limits: Limits::from_environment()?,
             life: Arc::clone(&self.life),
             tasks: BTreeMap::new(),
             updates: Vec::new(),
@@ -168,6 +175,7 @@ fn call_executor(
 /// The connection, and the data that the agent has not acknowledged.
 struct Session {
     agent: Executor,
+    limits: Limits,
     life: Arc<Life<Callback>>,
     tasks: BTreeMap<String, TaskInfo>,
     updates: Vec<call::Update>,
@@ -179,51 +187,51 @@ impl Session {
     fn run(mut self, mut requests: UnboundedReceiver<Request>) {
         let life = Arc::clone(&self.life);
         let _end = End(&life);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        match runtime {
-            Ok(runtime) => runtime.block_on(self.follow(&mut requests)),
-            Err(error) => {
-                let message = format!("cannot start the event loop: {error}");
-                life.tell(Callback::Error(message));
-            }
+        if let Err(error) = run_event_loop(self.follow(&mut requests)) {
+            life.tell(Callback::Error(format!("{error:#}")));
         }
     }
 
     async fn follow(&mut self, requests: &mut UnboundedReceiver<Request>) {
         let mut is_first = true;
-        loop {
-            let Some(stream) = self.connect(is_first).await else {
-                return self.life.tell(Callback::Shutdown);
-            };
-            if self
-                .converse(stream, requests, &mut is_first)
-                .await
-                .is_some()
-            {
+        while let Ok(Some(stream)) = timeout(self.limits.recovery_timeout, self.connect()).await {
+            let ended = self.converse(stream, requests, &mut is_first).await;
+            if ended.is_some() {
                 return;
+            }
+            if !self.limits.checkpoint {
+                break;
             }
             self.life.tell(Callback::Disconnected);
         }
+        tracing::error!("the agent is gone; shutting down");
+        self.shut_down();
     }
 
-    /// Connects to the agent, or returns `None` if it does not come back. Without checkpointing, a
-    /// restarted agent has forgotten its executors.
-    async fn connect(&self, is_first: bool) -> Option<EventStream<Event>> {
-        let waits = is_first || std::env::var("MESOS_CHECKPOINT").is_ok_and(|flag| flag == "1");
-        let deadline = Instant::now() + RECOVERY;
+    /// Connects to the agent. Returns `None` if it is gone and the framework does not checkpoint,
+    /// because a restarted agent would have forgotten this executor.
+    async fn connect(&self) -> Option<EventStream<Event>> {
         loop {
             let tasks = self.tasks.values().cloned().collect();
-            match self.agent.subscribe(tasks, self.updates.clone()).await {
+            let error = match self.agent.subscribe(tasks, self.updates.clone()).await {
                 Ok(stream) => return Some(stream),
-                Err(error) if !waits || Instant::now() > deadline => {
-                    tracing::error!(%error, "the agent did not return");
-                    return None;
-                }
-                Err(error) => tracing::warn!(%error, "cannot reach the agent; retrying"),
+                Err(error) => error,
+            };
+            tracing::warn!(%error, "cannot subscribe at the agent");
+            let has_answered = matches!(error, ClientError::Status { .. });
+            if !has_answered && !self.limits.checkpoint {
+                return None;
             }
             sleep(PAUSE).await;
+        }
+    }
+
+    /// Asks the executor to exit, and kills it if it does not. As in libmesos, a process that has
+    /// stopped or aborted its driver before is left alone.
+    fn shut_down(&self) {
+        if self.life.status() == Status::Running {
+            self.life.tell(Callback::Shutdown);
+            self.limits.kill_after_grace_period();
         }
     }
 
@@ -305,7 +313,7 @@ impl Session {
         } else if let Some(error) = event.error {
             self.life.tell(Callback::Error(error.message));
         } else if is_shutdown {
-            self.life.tell(Callback::Shutdown);
+            self.shut_down();
         }
         Some(())
     }

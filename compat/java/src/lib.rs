@@ -10,18 +10,21 @@
 //!   jvm/callbacks.rs ◄── thread "callbacks" ◄── driver.rs ◄── subscription.rs ──► masters
 //! ```
 //!
-//! Reading order: [`address`], [`life`], [`driver`], [`callback`], [`subscription`], [`calls`];
-//! [`executor`] (the executor driver), [`v1`] (`V1Mesos`), [`state`] (`ZooKeeperState`);
-//! and at the border to Java [`jvm`], the only place in
+//! Reading order: [`address`], [`life`], [`threads`], [`driver`], [`callback`], [`subscription`],
+//! [`connect`], [`calls`]; [`executor`] (the executor driver) with [`shutdown`], [`v1`]
+//! (`V1Mesos`), [`state`] (`ZooKeeperState`); and at the border to Java [`jvm`], the only place in
 //! the project with `unsafe` code.
 
 mod address;
 mod callback;
 mod calls;
+mod connect;
 mod driver;
 mod executor;
 mod jvm;
 mod life;
+mod shutdown;
 mod state;
 mod subscription;
+mod threads;
 mod v1;

@@ -7,6 +7,8 @@ use std::time::Duration;
 use caprock_zookeeper::ZkUrl;
 use caprock_zookeeper::state::{State, StateError, Variable};
 
+use crate::threads::catch_panic;
+
 /// A method of Mesos' `State` interface.
 #[derive(Debug)]
 pub enum Operation {
@@ -22,7 +24,7 @@ pub enum Outcome {
     Variable(Option<Variable>),
     Expunged(bool),
     Names(Vec<String>),
-    Failed(StateError),
+    Failed(anyhow::Error),
 }
 
 /// The result of an operation that may still be running.
@@ -62,14 +64,15 @@ impl Worker {
         thread.spawn(move || {
             let mut state = State::new(url);
             for (operation, future) in operations {
-                let outcome = runtime.block_on(run(&mut state, operation));
+                let outcome = catch_panic(|| runtime.block_on(run(&mut state, operation)));
+                let outcome = outcome.and_then(|it| Ok(it?));
                 future.complete(outcome.unwrap_or_else(Outcome::Failed));
             }
         })?;
         Ok(Self(sender))
     }
 
-    /// Queues an operation. Returns `None` if the thread has panicked.
+    /// Queues an operation. Returns `None` if the thread has exited.
     pub fn submit(&self, operation: Operation) -> Option<Arc<Future>> {
         let future = Arc::new(Future::default());
         self.0.send((operation, Arc::clone(&future))).ok()?;

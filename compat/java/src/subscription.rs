@@ -13,21 +13,19 @@ use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-use crate::address::{Address, to_masters};
+use crate::address::Address;
 use crate::callback::Callback;
 use crate::calls::{self, Link};
+use crate::connect;
 use crate::driver::{Config, Request, Shared};
 use crate::life::{End, Status};
+use crate::threads::run_event_loop;
 
 /// How long a lost master is hidden from the framework. This equals libmesos' ZooKeeper session
 /// timeout.
 const UNNOTICED: Duration = Duration::from_secs(10);
-
-/// The delay between attempts to subscribe. Each attempt tries all masters.
-pub const PAUSE_MIN: Duration = Duration::from_millis(50);
-pub const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The state of a running driver's connection.
 #[derive(Debug)]
@@ -51,7 +49,7 @@ enum State {
 
 impl Subscription {
     pub fn new(config: &Config, address: Address, shared: &Arc<Shared>) -> Self {
-        let mut scheduler = Scheduler::new(address.first_masters(), config.framework.clone());
+        let mut scheduler = Scheduler::new(address.masters(), config.framework.clone());
         if let Some(credential) = &config.credential {
             scheduler.set_credential(credential);
         }
@@ -69,20 +67,15 @@ impl Subscription {
     pub fn run(mut self, requests: UnboundedReceiver<Request>) {
         let shared = Arc::clone(&self.shared);
         let _end = End(&shared.life);
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        match runtime {
-            Ok(runtime) => runtime.block_on(async {
-                let calls = calls::send_all(&shared, requests, self.link.subscribe());
-                tokio::select! {
-                    () = calls => {}
-                    () = self.follow() => {}
-                }
-            }),
-            Err(error) => self
-                .shared
-                .fail(format!("cannot start the event loop: {error}")),
+        let outcome = run_event_loop(async {
+            let calls = calls::send_all(&shared, requests, self.link.subscribe());
+            tokio::select! {
+                () = calls => {}
+                () = self.follow() => {}
+            }
+        });
+        if let Err(error) = outcome {
+            shared.fail(format!("{error:#}"));
         }
     }
 
@@ -139,7 +132,8 @@ impl Subscription {
         let mut state = self.state;
         let view = shared.view().as_proto().clone();
         let resumes = state != State::New;
-        let attempts = subscribe(&mut self.scheduler, &self.address, view, resumes);
+        let attempt = async |it: &mut Scheduler| subscribe_once(it, view.clone(), resumes).await;
+        let attempts = connect::subscribe(&mut self.scheduler, &mut self.address, attempt);
         tokio::pin!(attempts);
         let result = loop {
             tokio::select! {
@@ -276,31 +270,7 @@ impl Subscription {
     }
 }
 
-/// Retries until a master accepts the subscription. Also returns whether it received the view.
-///
-/// # Errors
-/// Fails on a permanent rejection.
-async fn subscribe(
-    scheduler: &mut Scheduler,
-    address: &Address,
-    view: SchedulerView,
-    resumes: bool,
-) -> Result<(EventStream<Event>, bool), ClientError> {
-    let mut pause = PAUSE_MIN;
-    loop {
-        let reason = match find(scheduler, address).await {
-            Ok(()) => match subscribe_once(scheduler, view.clone(), resumes).await {
-                Err(error) if !is_refusal(&error) => error.to_string(),
-                result => return result,
-            },
-            Err(error) => error.to_string(),
-        };
-        tracing::warn!(%reason, "cannot subscribe; retrying");
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
-    }
-}
-
+/// Opens a stream, and returns whether the master has received the view.
 async fn subscribe_once(
     scheduler: &mut Scheduler,
     view: SchedulerView,
@@ -312,25 +282,6 @@ async fn subscribe_once(
             status: 413 | 415, ..
         }) => Ok((scheduler.subscribe().await?, false)),
         result => Ok((result?, true)),
-    }
-}
-
-/// Looks up the current masters if the address is a ZooKeeper URL.
-pub async fn find(scheduler: &mut Scheduler, address: &Address) -> anyhow::Result<()> {
-    if let Address::ZooKeeper(url, _) = address {
-        scheduler.set_masters(to_masters(&caprock_zookeeper::masters(url).await?)?);
-    }
-    Ok(())
-}
-
-/// Returns whether another attempt to subscribe would fail in the same way.
-pub fn is_refusal(error: &ClientError) -> bool {
-    match error {
-        ClientError::Status { status, .. } => {
-            (400..500).contains(status) && !matches!(status, 408 | 429)
-        }
-        ClientError::BadAddress(_) => true,
-        _ => false,
     }
 }
 

@@ -1,19 +1,21 @@
 //! The connection behind `V1Mesos` and `V0Mesos`. These classes expose the calls and events of the
 //! v1 API, and the framework itself subscribes again after every `connected`.
 
+use std::fmt::Display;
 use std::io;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use caprock_client::{ClientError, EventStream, Scheduler};
+use caprock_client::{EventStream, Scheduler};
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
 use caprock_proto::mesos::v1::{Credential, FrameworkInfo};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::address::Address;
+use crate::connect;
 use crate::life::Listener;
-use crate::subscription::{PAUSE_MAX, PAUSE_MIN, find, is_refusal};
+use crate::threads::{catch_panic, run_event_loop};
 
 /// The delay before `connected`, so that a framework that is refused does not spin.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
@@ -71,14 +73,16 @@ impl Connection {
     /// Starts one thread for the masters and one for the callbacks. Both exit if a callback throws.
     pub fn start(mut self, listener: impl Listener<Callback>) -> io::Result<()> {
         let (sender, callbacks) = mpsc::channel();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
         let named = |name: &str| thread::Builder::new().name(name.to_owned());
-        named("caprock-calls")
-            .spawn(move || callbacks.into_iter().try_for_each(|it| listener.tell(it)))?;
+        named("caprock-calls").spawn(move || {
+            let tell_all = || callbacks.into_iter().try_for_each(|it| listener.tell(it));
+            if let Err(error) = catch_panic(tell_all) {
+                // This is the final callback, so a failure in it has no further effect.
+                drop(listener.tell(Callback::Received(Box::new(error_event(&error)))));
+            }
+        })?;
         named("caprock-driver").spawn(move || {
-            runtime.block_on(async {
+            let outcome = run_event_loop(async {
                 while sender.send(Callback::Connected).is_ok()
                     && self.serve(&sender).await == End::Disconnected
                     && sender.send(Callback::Disconnected).is_ok()
@@ -86,6 +90,9 @@ impl Connection {
                     tokio::time::sleep(RECONNECT_DELAY).await;
                 }
             });
+            if let Err(error) = outcome {
+                deliver(&sender, error_event(&error));
+            }
         })?;
         Ok(())
     }
@@ -104,8 +111,9 @@ impl Connection {
         };
         let mut scheduler = self.scheduler(subscribe);
         let mut tore_down = false;
+        let attempt = async |it: &mut Scheduler| it.subscribe().await;
         let opened = tokio::select! {
-            opened = open(&mut scheduler, &self.address) => opened,
+            opened = connect::subscribe(&mut scheduler, &mut self.address, attempt) => opened,
             end = send_all(&mut self.requests, None, &mut tore_down) => return end,
         };
         let mut stream = match opened {
@@ -139,30 +147,13 @@ impl Connection {
 
     fn scheduler(&self, subscribe: call::Subscribe) -> Scheduler {
         let info = self.framework.clone().unwrap_or(subscribe.framework_info);
-        let mut scheduler = Scheduler::new(self.address.first_masters(), info);
+        let mut scheduler = Scheduler::new(self.address.masters(), info);
         scheduler.set_suppressed_roles(subscribe.suppressed_roles);
         scheduler.set_offer_constraints(subscribe.offer_constraints);
         if let Some(credential) = &self.credential {
             scheduler.set_credential(credential);
         }
         scheduler
-    }
-}
-
-/// Retries until a master accepts or refuses the subscription.
-async fn open(scheduler: &mut Scheduler, at: &Address) -> Result<EventStream<Event>, ClientError> {
-    let mut pause = PAUSE_MIN;
-    loop {
-        let error = match find(scheduler, at).await {
-            Ok(()) => match scheduler.subscribe().await {
-                Err(error) if !is_refusal(&error) => error.to_string(),
-                result => return result,
-            },
-            Err(error) => error.to_string(),
-        };
-        tracing::warn!(error, "cannot subscribe; retrying");
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 
@@ -221,8 +212,8 @@ fn drop_unsubscribed(call: &Call) {
     tracing::warn!(call, "dropping a call: the framework is not subscribed");
 }
 
-fn error_event(error: &ClientError) -> Event {
-    let message = error.to_string();
+fn error_event(error: &impl Display) -> Event {
+    let message = format!("{error:#}");
     Event {
         r#type: Some(event::Type::Error.into()),
         error: Some(event::Error { message }),
