@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::last_known::{impatient, prefer, with_age};
 use super::outage::is_outage;
 use crate::block_on;
-use crate::cli::{QueryFlags, ServiceCommand, ServiceFlags};
+use crate::cli::{QueryFlags, ServiceCommand, ServiceFlags, Target};
 use crate::output::{self, Format, Row};
 use crate::teams::{self, Selection};
 
@@ -87,15 +87,25 @@ fn service(name: &str, parameter: &str, query: &QueryFlags) -> anyhow::Result<Se
 /// Prefers a current master, then one that knows of no current one, and then any that responds.
 fn get<T: DeserializeOwned>(path: &str, query: &QueryFlags) -> anyhow::Result<T> {
     let target = &query.target;
-    let separator = if path.contains('?') { '&' } else { '?' };
-    let current_path = format!("{path}{separator}current");
     block_on(async {
-        let current = fetch(super::lookup::operator(target), &current_path);
+        let current = fetch_current(target, path);
         match prefer(current, fetch(impatient(target), path)).await {
             Err(error) if is_outage(&error) => fetch(impatient(target).last_known(), path).await,
             answer => answer,
         }
     })?
+}
+
+async fn fetch_current<T: DeserializeOwned>(target: &Target, path: &str) -> anyhow::Result<T> {
+    let separator = if path.contains('?') { '&' } else { '?' };
+    let current_path = format!("{path}{separator}current");
+    let answer = fetch(super::lookup::operator(target), &current_path).await;
+    let error = answer.as_ref().err().and_then(|it| it.downcast_ref());
+    // An older master rejects the parameter. Any other mistake in the request is reported again.
+    if matches!(error, Some(ClientError::Status { status: 400, .. })) {
+        return fetch(super::lookup::operator(target), path).await;
+    }
+    answer
 }
 
 async fn fetch<T: DeserializeOwned>(operator: Operator, path: &str) -> anyhow::Result<T> {
