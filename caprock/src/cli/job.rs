@@ -70,7 +70,7 @@ pub enum JobCommand {
         /// Job ID or name
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         job: String,
-        /// List all tasks of a large array; JSON always has all
+        /// List all tasks of a large array, even on a terminal
         #[arg(long)]
         all: bool,
         #[command(flatten)]

@@ -11,17 +11,22 @@ use crate::cli::caprock;
 use crate::jobs::{job, try_job};
 
 #[tokio::test]
-async fn only_the_table_of_a_large_array_is_shortened() -> Result<()> {
+async fn large_array_is_shortened_only_on_a_terminal() -> Result<()> {
     let cluster = Cluster::start(1, 0).await?;
     job(&cluster, &["submit", "--command=true", "--count=300"]);
     let masters = format!("--masters={}", cluster.addresses());
-    let table = |flags: &[&str]| {
-        let arguments = [&["job", "status", "1", masters.as_str()][..], flags].concat();
-        String::from_utf8(caprock(&arguments).stdout)
+    let on_terminal = |flags: &str| -> Result<String> {
+        let line = format!("{} job status 1 {masters} {flags}", binary().display());
+        let output = Command::new("script")
+            .args(["--quiet", "--return", "--command", &line, "/dev/null"])
+            .output()?;
+        Ok(String::from_utf8(output.stdout)?)
     };
-    let short = table(&[])?;
+    let short = on_terminal("")?;
     assert!(short.contains("50 of 300 tasks are shown"), "{short}");
-    assert!(table(&["--all"])?.lines().count() > 300);
+    assert!(on_terminal("--all")?.lines().count() > 300);
+    let piped = String::from_utf8(caprock(&["job", "status", "1", &masters]).stdout)?;
+    assert!(piped.lines().count() > 300, "{piped}");
     assert_eq!(job(&cluster, &["status", "1"])["runs"][299]["index"], 299);
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `caprock job status`: one job, and its tasks below it.
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use caprock_jobs::view::{Detail, JobKind, RunState, Summary, Task, VolumeSummary};
@@ -11,7 +12,7 @@ use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Fact, Format, Row, first_paragraph};
 
-/// The number of tasks of an array that the table has without `--all`.
+/// The number of tasks of an array that a terminal shows without `--all`.
 const ROWS_MAX: usize = 50;
 
 /// A task, and the host name of its agent.
@@ -106,9 +107,12 @@ impl Row for VolumeRow {
 
 pub fn run(job: &str, all: bool, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
-    let detail = match all || flags.output == Format::Json {
-        true => block_on(client.detail(job))??,
-        false => read(&block_on(client.excerpt(job, ROWS_MAX, None))??.0)?,
+    // A script such as `job status | grep -c failed` would not notice that rows are missing.
+    let is_for_a_person = flags.output == Format::Table && std::io::stdout().is_terminal();
+    let detail = if is_for_a_person && !all {
+        read(&block_on(client.excerpt(job, ROWS_MAX, None))??.0)?
+    } else {
+        block_on(client.detail(job))??
     };
     if flags.output == Format::Json {
         output::print_one(&detail)?;
