@@ -110,6 +110,7 @@ pub fn warnings(spec: &Spec) -> Vec<Problem> {
         effects::warnings(spec),
         deadlines::warnings(spec),
         placeholders::warnings(spec),
+        fetch::warnings(spec),
         step,
     ]
     .concat()
