@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use procfs::net::RouteEntry;
 use procfs::process::Process;
-use tokio::net::lookup_host;
 use tokio::task::JoinSet;
 
 /// The time for which the start of a process waits for the names of other machines.
@@ -123,8 +122,8 @@ pub async fn resolve_all(addresses: &[String]) -> Vec<Vec<SocketAddr>> {
 }
 
 async fn resolve(address: String) -> Vec<SocketAddr> {
-    let address = address.strip_prefix("https://").unwrap_or(&address);
-    lookup_host(address).await.into_iter().flatten().collect()
+    let found = caprock_resolver::resolve(&address).await;
+    found.unwrap_or_default()
 }
 
 /// Returns the address from which packets to the first routable target leave, unless that is

@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::forward::Forwarder;
-use super::hosts::Hosts;
+use super::hosts::{self, Hosts};
 use super::{Discovery, stale, udp};
 
 pub(super) const PACKET_BYTES_MAX: usize = u16::MAX as usize;
@@ -119,17 +119,16 @@ impl Responder {
         let attempt = || {
             let mut pending = Vec::new();
             let mut resolve = |name: &str| {
-                let addresses = self.hosts.get(name);
-                let known = addresses.borrow().clone();
-                pending.extend(known.is_none().then_some(addresses));
+                let known = self.hosts.get(name);
+                pending.extend(known.is_none().then(|| name.to_owned()));
                 known.unwrap_or_default()
             };
             let response = (self.server).answer(query, transport, cluster, &mut resolve, seed);
             (response, pending)
         };
-        let (mut response, mut pending) = attempt();
+        let (mut response, pending) = attempt();
         if !pending.is_empty() {
-            let lookups = join_all(pending.iter_mut().map(|lookup| lookup.changed()));
+            let lookups = join_all(pending.iter().map(|name| hosts::first_lookup(name)));
             if timeout(RESOLVE_TIMEOUT, lookups).await.is_err() {
                 tracing::debug!("answering a DNS query before all host names are resolved");
             }

@@ -1,63 +1,40 @@
-//! Caches the addresses of masters, agents and schedulers that are known only by host name.
+//! The addresses of masters, agents and schedulers that are known only by host name.
 
-use std::collections::HashMap;
-use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::net::{IpAddr, SocketAddr};
 
 use caprock_process::own_address::means_this_machine;
-use tokio::sync::watch;
-
-/// After this time a name is resolved again in the background.
-const FRESH: Duration = Duration::from_secs(10);
-/// A name that was not asked for during this time is forgotten.
-const KEPT: Duration = Duration::from_secs(600);
-
-/// The addresses of a name; none until its first lookup has finished.
-pub type Addresses = watch::Receiver<Option<Vec<IpAddr>>>;
+use caprock_resolver::Trouble;
 
 #[derive(Debug)]
 pub struct Hosts {
-    /// The time of the last lookup of each name, and its result.
-    names: Mutex<HashMap<String, (Instant, Addresses)>>,
     /// The IP address that this master publishes.
     own: IpAddr,
 }
 
 impl Hosts {
     pub fn new(own: IpAddr) -> Self {
-        Self {
-            names: Mutex::default(),
-            own,
-        }
+        Self { own }
     }
 
-    /// Returns the cached addresses of a name, and starts a lookup if they are stale.
-    pub fn get(&self, name: &str) -> Addresses {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        let previous = match names.get(name) {
-            Some((at, addresses)) if at.elapsed() < FRESH => return addresses.clone(),
-            Some((_, addresses)) => addresses.borrow().clone(),
-            None => {
-                names.retain(|_, (at, _)| at.elapsed() < KEPT);
-                None
-            }
-        };
-        let (sender, addresses) = watch::channel(previous.clone());
-        names.insert(name.to_owned(), (Instant::now(), addresses.clone()));
-        let (name, own) = (name.to_owned(), self.own);
-        tokio::spawn(async move {
-            let found = match tokio::net::lookup_host((name.as_str(), 0)).await {
-                Ok(found) => for_others(&name, found.map(|address| address.ip()), own),
-                Err(error) => {
-                    tracing::warn!(name, %error, "cannot resolve a host name for a DNS answer");
-                    previous.unwrap_or_default()
-                }
-            };
-            sender.send_replace(Some(found));
-        });
-        addresses
+    /// Returns the last addresses of a name, or `None` until its first lookup has finished.
+    pub fn get(&self, name: &str) -> Option<Vec<IpAddr>> {
+        let address = with_port(name);
+        let found = caprock_resolver::prefetch(&address);
+        let is_known =
+            !found.is_empty() || caprock_resolver::trouble(&address) == Some(Trouble::Failed);
+        is_known.then(|| for_others(name, found.iter().map(SocketAddr::ip), self.own))
     }
+}
+
+/// Waits for the first lookup of a name.
+pub async fn first_lookup(name: &str) {
+    if let Err(error) = caprock_resolver::resolve(&with_port(name)).await {
+        tracing::warn!(name, %error, "cannot resolve a host name for a DNS answer");
+    }
+}
+
+fn with_port(name: &str) -> String {
+    format!("{name}:0")
 }
 
 /// Replaces the loopback addresses to which this machine resolves its own name. A master that

@@ -86,9 +86,8 @@ pub(crate) async fn member_hosts(store: &RegistryStore) -> BTreeSet<String> {
     let mut hosts = BTreeSet::new();
     for member in store.status().members {
         hosts.extend(normalized(host_of(&member.address)));
-        let resolved = tokio::net::lookup_host(&member.address).await;
-        let resolved = resolved.into_iter().flatten();
-        hosts.extend(resolved.map(|address| address.ip().to_canonical().to_string()));
+        let resolved = caprock_resolver::confirmed(&member.address).await;
+        hosts.extend(resolved.iter().map(|it| it.ip().to_canonical().to_string()));
     }
     hosts
 }
