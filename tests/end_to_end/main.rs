@@ -43,6 +43,7 @@ mod handover;
 mod health;
 mod hold;
 mod honest_clients;
+mod host_names;
 mod http;
 mod identities;
 mod input;
