@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.host import wait_until
 from harness.machine import Machine
 from harness.site import Site, full_name, site_with_cluster
 from workload import Workload
@@ -20,6 +21,8 @@ def fail_leader(site: Site, work: Workload, victim: Machine, fault: Action, repa
     fault(victim)
     work.wait_for_new_work(time.time(), survivors)
     work.check_addresses(survivors)
+    # A new process has to resolve the masters' names, perhaps without its first name server.
+    wait_until("`quorum status` to show a new leader", lambda: site.leader() in survivors)
     has_kept_running = victim.is_on()
     repair(victim)
     site.wait_until_whole()

@@ -115,13 +115,15 @@ class Site:
         wait_until("all masters", lambda: all(it["ready"] for it in self.masters().values()))
         wait_until("all agents", lambda: self.active_agents().keys() == SERVERS.keys())
 
+    def leader(self) -> Machine | None:
+        rows = self.masters().items()
+        return next((it for it, row in rows if row["role"] == "leader" and row["ready"]), None)
+
     def make_leader(self, machine: Machine) -> None:
         def leads() -> bool:
-            master = self.masters()[machine]
-            if master["role"] == "leader" and master["ready"]:
-                return True
-            self.laptop.run(f"caprock quorum transfer-leader --to {master['member_id']}")
-            return False
+            member = self.masters()[machine]["member_id"]
+            self.laptop.run(f"caprock quorum transfer-leader --to {member}")
+            return self.leader() is machine
 
         wait_until(f"{machine.name} to lead", leads)
 
