@@ -21,9 +21,9 @@ use crate::job::Job;
 pub(crate) const JOBS_MIN: usize = 1_000;
 const RUNS_MIN: usize = 20_000;
 const RUNS_PER_JOB: usize = 10;
-/// The records of finished jobs may take this fraction of the quota, because no user can delete
-/// them.
-const QUOTA_DIVISOR: usize = 8;
+/// Finished jobs may take only these fractions of the quota, because no user can delete them.
+const DETAILS_DIVISOR: usize = 16;
+const OUTCOMES_DIVISOR: usize = 12;
 
 /// Numbers of jobs, of runs and of bytes.
 type Size = [usize; 3];
@@ -42,14 +42,18 @@ pub(crate) struct Limits {
 
 impl Limits {
     /// Divides the budget between details and outcomes. Otherwise the outcomes of an old cluster
-    /// would fill it. They are as many as all owners together may queue jobs.
+    /// would fill it.
+    ///
+    /// The outcomes are twice as many as all owners together may queue jobs. A released version
+    /// has kept that many, in 5/64 of the quota, so an upgrade would delete jobs if either limit
+    /// were lower.
     fn parts(self) -> (Size, Size) {
         let jobs = self.queued_jobs.div_ceil(2).max(JOBS_MIN);
         let runs = jobs.saturating_mul(RUNS_PER_JOB).max(RUNS_MIN);
-        let bytes = self.quota / QUOTA_DIVISOR / 2;
+        let outcomes = jobs.saturating_mul(6);
         (
-            [jobs, runs, bytes],
-            [jobs.saturating_mul(3), usize::MAX, bytes],
+            [jobs, runs, self.quota / DETAILS_DIVISOR],
+            [outcomes, usize::MAX, self.quota / OUTCOMES_DIVISOR],
         )
     }
 }
@@ -164,4 +168,38 @@ fn keys_of(job: &Job) -> impl Iterator<Item = Key> {
     let runs = Index::first(job.runs.len()).map(move |index| Key::Run(id, index));
     let versions = job.history.keys().map(move |it| Key::Version(id, *it));
     runs.chain(versions).chain([Key::Job(id)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the most that 0.6.0 has kept once its results were 10 minutes old.
+    fn released_parts(queued_jobs: usize, quota: usize) -> (Size, Size) {
+        let newest = queued_jobs + queued_jobs.div_ceil(2);
+        let older = newest;
+        (
+            [1_000, 20_000, quota / 16],
+            [newest + older, newest + older, quota / 16 + quota / 64],
+        )
+    }
+
+    #[test]
+    fn full_history_of_an_earlier_release_fits() {
+        for queued_jobs in [1, 999, 2_000, 2_001, 10_000, 1_000_001] {
+            for quota in [1 << 20, 512 << 20] {
+                let limits = Limits {
+                    quota,
+                    queued_jobs,
+                    common_revision: None,
+                };
+                let (details, outcomes) = limits.parts();
+                let released = released_parts(queued_jobs, quota);
+                for (limit, kept) in [(details, released.0), (outcomes, released.1)] {
+                    let fits = limit.iter().zip(kept).all(|(limit, kept)| kept <= *limit);
+                    assert!(fits, "{limits:?}: {kept:?} exceeds {limit:?}");
+                }
+            }
+        }
+    }
 }

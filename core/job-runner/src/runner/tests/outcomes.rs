@@ -90,13 +90,14 @@ fn outcome_serves_status_dependencies_and_keys_after_a_failover() {
 fn outcomes_cover_the_queue_are_bounded_and_a_busy_owner_displaces_only_its_own_jobs() {
     let mut world = with_short_history(&[]);
     let rare = finish_jobs(&mut world, "rare", 200);
-    let sweeps = [0; 3].map(|_| finish_jobs(&mut world, "busy", QUEUE.jobs));
-    assert!(sweeps[2].iter().all(|id| world.jobs.state(*id).is_some()));
+    let sweeps = [0; 4].map(|_| finish_jobs(&mut world, "busy", QUEUE.jobs));
+    assert!(sweeps[3].iter().all(|id| world.jobs.state(*id).is_some()));
     assert!(rare.iter().all(|id| has_details(&world, *id)));
     assert_eq!(world.jobs.list(true).len(), JOBS_MIN);
-    assert_eq!(world.jobs.list(true)[200].id, sweeps[2][1_200]);
+    assert_eq!(world.jobs.list(true)[200].id, sweeps[3][1_200]);
     let stored = world.records.keys().filter(|key| key.starts_with("job/"));
-    assert_eq!([stored.count(), world.jobs.jobs.len()], [2 * QUEUE.jobs; 2]);
+    let kept = JOBS_MIN + 3 * QUEUE.jobs;
+    assert_eq!([stored.count(), world.jobs.jobs.len()], [kept; 2]);
 }
 
 #[test]
