@@ -125,11 +125,6 @@ impl Drop for Cluster {
         for agent in agents.filter(|process| process.name.starts_with('a')) {
             agent.shut_down_agent(AGENT_SHUTDOWN);
         }
-        if std::thread::panicking() {
-            for process in &self.running {
-                eprintln!("---- {} ----\n{}", process.name, process.log());
-            }
-        }
     }
 }
 

@@ -249,7 +249,7 @@ async fn the_leader_is_announced_in_a_real_zookeeper() -> Result<()> {
     let Some(libmesos) = libmesos() else {
         return Ok(());
     };
-    let (dir, port) = (tempfile::tempdir()?, free_ports(1)?[0]);
+    let (dir, port) = (caprock_tests::cluster::test_dir()?, free_ports(1)?[0]);
     let _zookeeper = zookeeper(dir.path(), port)?;
     let url = format!("zk://127.0.0.1:{port}/mesos");
     let announce = format!("--zk-announce={url}");

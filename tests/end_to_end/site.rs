@@ -233,9 +233,6 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         for (machine, process) in &mut self.running {
-            if std::thread::panicking() {
-                eprintln!("---- {machine} ----\n{}", process.log());
-            }
             if machine.starts_with('a') {
                 process.shut_down_agent(AGENT_SHUTDOWN);
             }

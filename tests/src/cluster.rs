@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::master::{Response, call};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+pub use crate::evidence::test_dir;
 use crate::process::{AGENT_SHUTDOWN, Process, launcher};
 use crate::wait::eventually;
 
@@ -34,16 +35,6 @@ pub const LASTING_LEADER_VARIABLES: [(&str, &str); 3] = [
 ];
 
 const RESOURCES: &str = "--resources=cpus:8;mem:8192;disk:8192;ports:[31000-32000]";
-
-/// Creates an empty directory for one cluster.
-pub fn test_dir() -> Result<TempDir> {
-    let keep = std::env::var_os("CAPROCK_TEST_KEEP").is_some();
-    let mut builder = tempfile::Builder::new();
-    Ok(builder
-        .prefix("caprock-test-")
-        .disable_cleanup(keep)
-        .tempdir()?)
-}
 
 /// A cluster that is stopped when the test ends.
 #[derive(Debug)]

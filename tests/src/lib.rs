@@ -9,10 +9,11 @@
 //!
 //! Reading order: [`process`], [`cluster`], [`scheduler`], [`framework`], [`operations`],
 //! [`steady`], [`wire`], [`misbehave`], [`slow_disk`], [`disk_image`], [`wait`]; [`fixtures`] is
-//! what older versions have stored.
+//! what older versions have stored. `evidence` keeps the logs and directories of a failed test.
 
 pub mod cluster;
 pub mod disk_image;
+mod evidence;
 pub mod fixtures;
 pub mod misbehave;
 pub mod operations;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use caprock_local_cluster::{Launcher, Spec};
 
+use crate::evidence;
 use crate::wait::eventually;
 
 pub use caprock_local_cluster::{Signal, signal_process};
@@ -42,6 +43,7 @@ pub fn binary() -> PathBuf {
 
 /// Returns the launcher of the binary under test, for a cluster in this directory.
 pub fn launcher(dir: &Path) -> Launcher {
+    evidence::print_logs();
     Launcher::new(binary(), dir)
         .variable("CAPROCK_LOG", "info")
         .variable("CAPROCK_HOLD", HOLD)
@@ -133,18 +135,5 @@ impl Deref for Process {
 impl DerefMut for Process {
     fn deref_mut(&mut self) -> &mut Self::Target {
         &mut self.process
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            let log = self.log();
-            let tail: Vec<&str> = log.lines().rev().take(40).collect();
-            eprintln!("---- last lines of {} ----", self.name);
-            for line in tail.iter().rev() {
-                eprintln!("{line}");
-            }
-        }
     }
 }

@@ -20,7 +20,7 @@ pub use certificates::Certificates;
 pub use launcher::{Launcher, quorum_flag};
 pub use net::{Line, Net, Rules};
 pub use ports::{free_addresses, free_ports, loopback};
-pub use process::{Process, Spec, signal_process};
+pub use process::{Process, Spec, print_logs_on_drop, signal_process};
 pub use rustix::process::Signal;
 pub use small_disk::SmallDisk;
 pub use status::{active_agents, serving_leader};

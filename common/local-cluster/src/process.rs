@@ -3,12 +3,24 @@
 use std::fs::OpenOptions;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 const EXIT_POLL: Duration = Duration::from_millis(5);
+const PRINTED_LINES: usize = 40;
+
+static PRINTS_LOGS: AtomicBool = AtomicBool::new(false);
+
+/// Makes every [`Process`] print the end of its log when it is dropped.
+///
+/// A destructor cannot tell whether its test is returning an error, so it prints in every case. The
+/// test runner shows the output only if the test has failed.
+pub fn print_logs_on_drop() {
+    PRINTS_LOGS.store(true, Ordering::Relaxed);
+}
 
 /// The memory and CPU usage of a process.
 #[derive(Debug, Clone, Copy)]
@@ -198,6 +210,15 @@ impl Drop for Process {
     fn drop(&mut self) {
         // Killing fails if the process has already exited.
         drop(self.kill());
+        if PRINTS_LOGS.load(Ordering::Relaxed) {
+            let log = self.log();
+            let lines: Vec<&str> = log.lines().collect();
+            let tail = lines[lines.len().saturating_sub(PRINTED_LINES)..].join("\n");
+            eprintln!(
+                "---- last lines of {} ----\n{tail}",
+                self.spec.log.display()
+            );
+        }
     }
 }
 
