@@ -99,9 +99,7 @@ async fn followers_see_every_event_once_across_a_failover_and_history_survives()
 
     assert!(find(&before, "framework", "disconnected").is_err());
 
-    for place in (0..3).filter(|place| *place != killed) {
-        cluster.masters[place].kill();
-    }
+    cluster.kill_masters((0..3).filter(|place| *place != killed));
     for master in &mut cluster.masters {
         master.start_again()?;
     }

@@ -48,9 +48,7 @@ async fn follower_shows_every_acknowledged_write_and_nothing_without_a_quorum() 
         Ok(())
     })
     .await;
-    for other in (0..3).filter(|other| *other != place) {
-        cluster.masters[other].kill();
-    }
+    cluster.kill_masters((0..3).filter(|other| *other != place));
     assert_eq!(wire::get(&follower, "/weights").await?.status, 503);
     Ok(())
 }

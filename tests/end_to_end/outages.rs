@@ -157,9 +157,7 @@ async fn logs_and_the_list_of_the_console_outlast_the_quorum() -> Result<()> {
     }
     let survivor = cluster.leader().await;
     let master = cluster.masters[survivor].address();
-    for other in (0..3).filter(|other| *other != survivor) {
-        cluster.masters[other].kill();
-    }
+    cluster.kill_masters((0..3).filter(|other| *other != survivor));
     for line in ["job logs web", "task logs web.1.0.1"] {
         let status = prints(&masters, line, &["early", "last known state"]).await;
         assert_eq!(status, Some(0));

@@ -47,9 +47,7 @@ async fn each_call_gets_its_own_response_and_none_succeeds_without_a_majority() 
     let revive = json!({"type": "REVIVE", "framework_id": {"value": id}});
     let answers = statuses(&address, &[stream, "wrong", stream].map(|it| (it, &revive))).await?;
     assert_eq!(answers, ["200", "202", "400", "202", "200"]);
-    for follower in [1, 2] {
-        cluster.masters[(leader + follower) % 3].kill();
-    }
+    cluster.kill_masters([(leader + 1) % 3, (leader + 2) % 3]);
     assert_eq!(
         statuses(&address, &[(stream, &revive)]).await?,
         ["200", "503", "200"]

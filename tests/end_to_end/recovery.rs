@@ -73,10 +73,7 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
     let recover = ["quorum", "recover", "--data-dir", &dir];
     let in_use = failure(&recover).await?;
     ensure!(in_use.contains("in use by another process"), "{in_use}");
-    // The survivor stops first, because it could be elected as soon as the leader has exited.
-    for place in [survivor].iter().chain(&lost) {
-        cluster.masters[*place].kill();
-    }
+    cluster.kill_masters(0..3);
 
     check_dry_run(&recover).await?;
     let done = output(&[&recover[..], &["--yes"]].concat()).await?;
@@ -153,9 +150,7 @@ async fn a_cluster_is_restored_from_a_snapshot() -> Result<()> {
     framework
         .wait_for("unknown", TaskState::TaskRunning)
         .await?;
-    for master in &mut cluster.masters {
-        master.kill();
-    }
+    cluster.kill_masters(0..cluster.masters.len());
     let dir = shown(&cluster.dir.path().join("restored"));
     let address = cluster.masters[0].address();
     let restore = [

@@ -18,9 +18,7 @@ async fn leader_with_a_lease_answers_no_read_without_a_quorum() -> Result<()> {
     let mut cluster = Cluster::start_with(3, 0, &flags).await?;
     let leader = cluster.leader().await;
     let address = cluster.masters[leader].address();
-    for follower in (0..3).filter(|place| *place != leader) {
-        cluster.masters[follower].kill();
-    }
+    cluster.kill_masters((0..3).filter(|place| *place != leader));
     let (weights, jobs) = tokio::join!(
         wire::get(&address, "/weights"),
         wire::get(&address, "/jobs")

@@ -11,9 +11,7 @@ async fn survives_the_death_of_all(masters: usize) -> Result<()> {
     framework.wait_for("t", TaskState::TaskRunning).await?;
     // This task is accepted just before the kill. The 202 response means that it is in the log.
     framework.launch("late", "sleep 1000").await?;
-    for master in &mut cluster.masters {
-        master.kill();
-    }
+    cluster.kill_masters(0..cluster.masters.len());
     framework.disconnect();
     for master in &mut cluster.masters {
         master.start_again()?;

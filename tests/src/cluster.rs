@@ -182,6 +182,20 @@ impl Cluster {
             .expect("a quorum has followers")
     }
 
+    /// Kills several masters as if at the same instant. If they were killed one by one, a later one
+    /// could be elected in between, so all are paused first.
+    pub fn kill_masters(&mut self, places: impl IntoIterator<Item = usize>) {
+        let places = Vec::from_iter(places);
+        for &place in &places {
+            if self.masters[place].pid().is_some() {
+                self.pause(place);
+            }
+        }
+        for place in places {
+            self.masters[place].kill();
+        }
+    }
+
     /// Sends SIGKILL to the leader, and returns its index.
     pub async fn kill_leader(&mut self) -> usize {
         self.kill_leader_but(None).await
