@@ -17,6 +17,8 @@ use tokio_util::task::AbortOnDropHandle;
 /// After this long without a leader, frameworks are directed elsewhere, because this process may be
 /// partitioned.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the list of the other masters is compared with the members and their IP addresses.
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Flags for master discovery through ZooKeeper.
 #[derive(Debug, Clone, Default, Args)]
@@ -35,9 +37,13 @@ pub struct ZooKeeperFlags {
     pub zk_announce: Option<ZkUrl>,
 }
 
-/// The part of a master that takes over from Mesos masters. A gateway has none.
+/// What a master contributes to its entries. A gateway has none of it.
 #[derive(Debug)]
 pub struct Member {
+    /// The master's own address in `members`.
+    pub address: String,
+    /// The `host:port` of every member.
+    pub members: watch::Receiver<Vec<String>>,
     /// While this is true, no agent or framework is directed to this master.
     pub awaits_import: watch::Receiver<bool>,
     /// Receives the Mesos masters that are registered at `--zk-announce`.
@@ -55,6 +61,11 @@ impl ZooKeeperFlags {
     ) -> anyhow::Result<AbortOnDropHandle<()>> {
         let (usable, announced) = (watch::Sender::new(false), watch::Sender::new(false));
         let is_member = member.is_some();
+        let others = match &member {
+            Some(member) if self.zk_listen.is_some() => other_masters(member, address),
+            // A gateway lists no masters, because its clients must stay with it.
+            _ => watch::channel(Vec::new()).1,
+        };
         let (mut awaits_import, mesos_masters) = match member {
             Some(member) => (member.awaits_import, member.mesos_masters),
             None => (watch::channel(false).1, watch::Sender::default()),
@@ -64,13 +75,7 @@ impl ZooKeeperFlags {
             let ip = ipv4(address.ip())
                 .or(ipv4(dialled))
                 .unwrap_or(Ipv4Addr::LOCALHOST);
-            Entry {
-                id: id.clone(),
-                ip,
-                port: address.port(),
-                hostname: ip.to_string(),
-                version: MESOS_VERSION.to_owned(),
-            }
+            entry_of(&id, ip, address.port())
         };
         if let Some(url) = &self.zk_announce {
             ensure!(
@@ -85,7 +90,7 @@ impl ZooKeeperFlags {
         if let Some(listen) = self.zk_listen {
             let listener = server::bind(listen)
                 .with_context(|| format!("cannot listen on {listen} (--zk-listen)"))?;
-            let serve = caprock_zookeeper::serve(listener, usable.subscribe(), entry);
+            let serve = caprock_zookeeper::serve(listener, usable.subscribe(), entry, others);
             tokio::spawn(supervise::essential("ZooKeeper server", serve));
         }
         let follow = supervise::essential("ZooKeeper leadership", async move {
@@ -109,6 +114,46 @@ impl ZooKeeperFlags {
         });
         Ok(AbortOnDropHandle::new(tokio::spawn(follow)))
     }
+}
+
+fn entry_of(id: &str, ip: Ipv4Addr, port: u16) -> Entry {
+    Entry {
+        id: id.to_owned(),
+        ip,
+        port,
+        hostname: ip.to_string(),
+        version: MESOS_VERSION.to_owned(),
+    }
+}
+
+/// Follows the members other than this one, until the receiver is dropped. A member is listed once
+/// its name has resolved, so that no client waits for a name server.
+fn other_masters(member: &Member, own: SocketAddr) -> watch::Receiver<Vec<Entry>> {
+    let (own_name, members) = (member.address.clone(), member.members.clone());
+    let list = move || -> Vec<Entry> {
+        let names = members.borrow().clone();
+        let entries = names
+            .iter()
+            .filter(|it| **it != own_name)
+            .filter_map(|name| {
+                // A name server may change the order in each answer.
+                let found = caprock_resolver::prefetch(name).into_iter().min()?;
+                let entry = entry_of(name, ipv4(found.ip())?, found.port());
+                (found != own).then_some(entry)
+            });
+        entries.collect()
+    };
+    let (sender, receiver) = watch::channel(list());
+    tokio::spawn(async move {
+        while !sender.is_closed() {
+            tokio::time::sleep(LIST_INTERVAL).await;
+            let entries = list();
+            if *sender.borrow() != entries {
+                sender.send_replace(entries);
+            }
+        }
+    });
+    receiver
 }
 
 /// Returns the IPv4 form of `ip`, because libmesos supports only IPv4.

@@ -162,7 +162,9 @@ async fn run_until_disk_full(
         advertised,
     )?;
     let mesos_agents = MesosAgents::start(Arc::clone(&master.mesos_host), advertised);
-    let (own, member) = (advertised.unwrap_or(own), Some(master.takeover.member()));
+    let members = master.store.member_addresses();
+    let member = Some(master.takeover.member(&master.member.address, members));
+    let own = advertised.unwrap_or(own);
     let announcement = (config.zookeeper).start(own, member, master.store.leadership())?;
     let mut chores = chores::start(&master);
     let driver = driver.spawn();

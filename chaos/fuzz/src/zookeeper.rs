@@ -12,8 +12,8 @@ pub fn run(input: &[u8]) {
         assert!(variable.value.len() < input.len());
     }
     let directory = Directory {
-        number: 7,
-        data: "{}".to_owned(),
+        change: 9,
+        entries: [7, 9].map(|number| (number, "{}".to_owned())).into(),
     };
     if let Ok(connect) = Connect::read(input) {
         check(&directory.connected(&connect, 1));

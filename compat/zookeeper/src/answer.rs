@@ -1,5 +1,7 @@
-//! Builds the response to each request. Every path is a directory with the single entry, so
+//! Builds the response to each request. Every path is a directory with the same entries, so
 //! frameworks can keep their configured path. Nothing can be written.
+
+use std::collections::BTreeMap;
 
 use crate::entry;
 use crate::request::{Connect, Operation, Request};
@@ -20,10 +22,11 @@ const READ: i32 = 1;
 /// The directory as a client sees it on one connection.
 #[derive(Debug, Clone)]
 pub struct Directory {
-    /// The entry's sequence number. It doubles as the last transaction ID, so a client coming from
-    /// another server sees a change.
-    pub number: u32,
-    pub data: String,
+    /// The last transaction ID. It differs between servers, so a client that comes from another one
+    /// sees a change.
+    pub change: u32,
+    /// The data of each entry, by its sequence number. Clients take the lowest for the leader.
+    pub entries: BTreeMap<u32, String>,
 }
 
 impl Directory {
@@ -52,7 +55,7 @@ impl Directory {
     /// Builds the responses to a request, in order.
     pub fn answer(&self, request: &Request) -> Vec<Vec<u8>> {
         let header = |error: i32| {
-            let last_change = i64::from(self.number);
+            let last_change = i64::from(self.change);
             Writer::default()
                 .int(request.number)
                 .long(last_change)
@@ -65,15 +68,17 @@ impl Directory {
                 None => header(NO_NODE),
             },
             Operation::GetData { path } => match self.find(path) {
-                Some(node) => self.stat(header(0).buffer(self.data_of(node)), node),
+                Some(node) => self.stat(header(0).buffer(node.data()), node),
                 None => header(NO_NODE),
             },
             Operation::GetChildren { path, with_stat } => match self.find(path) {
                 Some(node) => {
-                    let answer = match node {
-                        Node::Directory => header(0).int(1).buffer(self.name().as_bytes()),
-                        Node::Entry => header(0).int(0),
-                    };
+                    let names = self.children(node);
+                    let answer = names
+                        .iter()
+                        .fold(header(0).int(count(&names)), |answer, name| {
+                            answer.buffer(name.as_bytes())
+                        });
                     if *with_stat {
                         self.stat(answer, node)
                     } else {
@@ -100,7 +105,7 @@ impl Directory {
             },
             Operation::SetWatches { seen, directories } => {
                 let mut answers = vec![header(0).framed()];
-                if *seen != i64::from(self.number) {
+                if *seen != i64::from(self.change) {
                     answers.extend(directories.iter().map(|path| children_changed(path)));
                 }
                 return answers;
@@ -110,15 +115,19 @@ impl Directory {
         vec![answer.framed()]
     }
 
-    fn name(&self) -> String {
-        entry::name(self.number)
+    fn children(&self, node: Node<'_>) -> Vec<String> {
+        match node {
+            Node::Directory => self.entries.keys().copied().map(entry::name).collect(),
+            Node::Entry(_) => Vec::new(),
+        }
     }
 
     /// Resolves a path. Another server's entry does not exist here.
-    fn find(&self, path: &str) -> Option<Node> {
+    fn find(&self, path: &str) -> Option<Node<'_>> {
         let last = path.rsplit('/').next().unwrap_or_default();
-        if last == self.name() {
-            Some(Node::Entry)
+        let mut entries = self.entries.iter();
+        if let Some((_, data)) = entries.find(|(number, _)| last == entry::name(**number)) {
+            Some(Node::Entry(data))
         } else if last.starts_with(entry::LABEL) && last != entry::LABEL {
             None
         } else {
@@ -126,16 +135,8 @@ impl Directory {
         }
     }
 
-    fn data_of(&self, node: Node) -> &[u8] {
-        match node {
-            Node::Directory => &[],
-            Node::Entry => self.data.as_bytes(),
-        }
-    }
-
-    fn stat(&self, answer: Writer, node: Node) -> Writer {
-        let change = i64::from(self.number);
-        let length = self.data_of(node).len();
+    fn stat(&self, answer: Writer, node: Node<'_>) -> Writer {
+        let change = i64::from(self.change);
         answer
             // These are the transaction IDs and times of creation and modification.
             .long(change)
@@ -148,20 +149,33 @@ impl Directory {
             .int(0)
             // This is the ephemeral owner's session ID.
             .long(0)
-            .int(i32::try_from(length).expect("an entry is short"))
-            .int((node == Node::Directory).into())
+            .int(count(node.data()))
+            .int(count(&self.children(node)))
             .long(change)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Node {
+enum Node<'a> {
     Directory,
-    Entry,
+    Entry(&'a str),
+}
+
+impl<'a> Node<'a> {
+    fn data(self) -> &'a [u8] {
+        match self {
+            Node::Directory => &[],
+            Node::Entry(data) => data.as_bytes(),
+        }
+    }
+}
+
+fn count<T>(items: &[T]) -> i32 {
+    i32::try_from(items.len()).expect("the entries are few and short")
 }
 
 /// Builds the watch event saying that this directory's children changed.
-fn children_changed(path: &str) -> Vec<u8> {
+pub(crate) fn children_changed(path: &str) -> Vec<u8> {
     const OF_A_WATCH: i32 = -1;
     const CHILDREN_CHANGED: i32 = 4;
     const CONNECTED: i32 = 3;

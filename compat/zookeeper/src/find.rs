@@ -15,8 +15,8 @@ pub enum NoMaster {
     Failed(String, String),
 }
 
-/// Returns the `host:port` of each master, oldest first. Every server is queried, because a master
-/// that emulates ZooKeeper knows only itself.
+/// Returns the `host:port` of each master, oldest first. Every server is queried, because a
+/// gateway or an older master that emulates ZooKeeper lists only itself.
 ///
 /// # Errors
 /// Returns the last error if no server reported a master.

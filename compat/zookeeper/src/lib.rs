@@ -2,7 +2,7 @@
 //!
 //! Frameworks are configured with `zk://a:2181,b:2181,c:2181/mesos`. A master or gateway either
 //! answers them itself ([`server`]) or registers in an external ZooKeeper (`announce`). In both
-//! cases they find one directory with one entry, whose name and content are defined in [`entry`].
+//! cases they find one directory of entries, whose names and content are defined in [`entry`].
 //! This is not a general ZooKeeper server, and nothing can be stored in it.
 //!
 //! Reading order: [`entry`], [`wire`] (bytes), `frame`, [`request`], [`answer`] (what each

@@ -17,20 +17,32 @@ const SESSION: i64 = 77;
 
 /// Starts a server whose entry has this port. The returned sender controls whether it is usable.
 async fn server(port: u16) -> (String, watch::Sender<bool>) {
+    server_with(port, watch::channel(Vec::new()).1).await
+}
+
+async fn server_with(
+    port: u16,
+    others: watch::Receiver<Vec<Entry>>,
+) -> (String, watch::Sender<bool>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (usable, watched) = watch::channel(true);
-    tokio::spawn(serve(listener, watched, move |dialled| {
+    let own = move |dialled| {
         assert_eq!(dialled, IpAddr::V4(Ipv4Addr::LOCALHOST));
-        Entry {
-            id: "x".to_owned(),
-            ip: Ipv4Addr::LOCALHOST,
-            port,
-            hostname: "localhost".to_owned(),
-            version: "1.11.0".to_owned(),
-        }
-    }));
+        entry(port)
+    };
+    tokio::spawn(serve(listener, watched, own, others));
     (address, usable)
+}
+
+fn entry(port: u16) -> Entry {
+    Entry {
+        id: "x".to_owned(),
+        ip: Ipv4Addr::LOCALHOST,
+        port,
+        hostname: "localhost".to_owned(),
+        version: "1.11.0".to_owned(),
+    }
 }
 
 /// A connection of the session.
@@ -76,15 +88,44 @@ impl Client {
 
     /// Returns the name and port of the only entry, and the last transaction ID.
     async fn leader(&mut self) -> (String, u64, i64) {
+        let (entries, change) = self.entries().await;
+        let [(name, port)] = entries.try_into().unwrap();
+        (name, port, change)
+    }
+
+    /// Returns the names and ports of all entries in their order, and the last transaction ID.
+    async fn entries(&mut self) -> (Vec<(String, u64)>, i64) {
         let (change, error, children) = self.ask(8, "/mesos").await;
         assert_eq!(error, 0);
-        let names = Reader(&children).texts().unwrap().join(" ");
-        let (_, error, data) = self.ask(4, &format!("/mesos/{names}")).await;
-        assert_eq!(error, 0);
-        let entry = Reader(&data).buffer().unwrap();
-        let entry: serde_json::Value = serde_json::from_slice(entry).unwrap();
-        (names, entry["port"].as_u64().unwrap(), change)
+        let mut entries = Vec::new();
+        for name in Reader(&children).texts().unwrap() {
+            let (_, error, data) = self.ask(4, &format!("/mesos/{name}")).await;
+            assert_eq!(error, 0);
+            let entry = Reader(&data).buffer().unwrap();
+            let entry: serde_json::Value = serde_json::from_slice(entry).unwrap();
+            entries.push((name.to_owned(), entry["port"].as_u64().unwrap()));
+        }
+        entries.sort();
+        (entries, change)
     }
+}
+
+#[tokio::test]
+async fn other_masters_follow_the_own_entry_and_their_changes_fire_watches() {
+    let (others, watched) = watch::channel(vec![entry(1), entry(3)]);
+    let (address, _usable) = server_with(2, watched).await;
+    let mut client = Client::connect(&address).await;
+    let (before, seen) = client.entries().await;
+    let ports = |entries: &[(String, u64)]| Vec::from_iter(entries.iter().map(|it| it.1));
+    assert_eq!(ports(&before), [2, 1, 3]);
+
+    others.send_replace(vec![entry(4)]);
+    assert!(client.next().await.ends_with(b"/mesos"));
+    let (after, change) = client.entries().await;
+    assert_eq!(ports(&after), [2, 4]);
+    assert_eq!(after[0], before[0], "the client sees no new leader");
+    assert!(after[1].0 > before[2].0, "a name is used again");
+    assert!(change > seen);
 }
 
 #[tokio::test]

@@ -22,8 +22,10 @@ impl Takeover {
     }
 
     /// Returns the channels for this master's registration in ZooKeeper.
-    pub fn member(&self) -> Member {
+    pub fn member(&self, address: &str, members: watch::Receiver<Vec<String>>) -> Member {
         Member {
+            address: address.to_owned(),
+            members,
             awaits_import: self.awaits_import.subscribe(),
             mesos_masters: self.mesos_masters.clone(),
         }
