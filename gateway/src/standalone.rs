@@ -2,6 +2,7 @@
 //! from all masters, and forwards every request.
 
 mod masters;
+pub(crate) mod stand_in;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use bytes::Bytes;
 use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::server::{self, AnyBody, any_body};
@@ -24,6 +26,7 @@ use caprock_process::own_address::Own;
 use caprock_process::supervise;
 use caprock_tls::Role;
 use futures::future::BoxFuture;
+use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 
@@ -32,6 +35,7 @@ use super::zookeeper::ZooKeeperFlags;
 use super::{Gateway, GatewaySettings, LeaderAddress};
 use crate::{access, relay};
 use masters::MembersFile;
+use stand_in::StandIn;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long open requests may take to finish at shutdown.
@@ -54,7 +58,9 @@ pub struct GatewayConfig {
     pub cors_allow_origin: Cors,
     pub tls: caprock_tls::Flags,
     pub join: JoinFlags,
-    /// The address that libmesos drivers connect to, if it differs from `listen`.
+    /// Whether the gateway names itself instead of the leader.
+    pub stand_in: bool,
+    /// The address that schedulers connect to, if it differs from `listen`.
     pub advertise: Option<String>,
     pub zookeeper: ZooKeeperFlags,
     /// The directory for the certificate, the list of members and the records of drivers.
@@ -74,6 +80,7 @@ impl GatewayConfig {
             cors_allow_origin: Cors::default(),
             tls: caprock_tls::Flags::default(),
             join: JoinFlags::default(),
+            stand_in: false,
             advertise: None,
             zookeeper: ZooKeeperFlags::default(),
             data_dir: "caprock-gateway".into(),
@@ -85,6 +92,7 @@ struct Service {
     gateway: Gateway,
     drivers: Arc<Drivers>,
     relay: relay::Relay,
+    stand_in: Option<StandIn>,
 }
 
 impl server::Service for Service {
@@ -130,10 +138,24 @@ impl Service {
             Ok(body) => body,
             Err(refused) => return *refused,
         };
-        match endpoint {
-            Ok(Endpoint::SchedulerApi) => self.gateway.forward_scheduler(parts, body).await,
-            _ => self.gateway.forward(parts, body).await,
+        let (gateway, endpoint) = (&self.gateway, endpoint.ok());
+        match &self.stand_in {
+            Some(stand_in) => stand_in.answer(gateway, endpoint, parts, body).await,
+            None => forward(gateway, endpoint, parts, body).await,
         }
+    }
+}
+
+async fn forward(
+    gateway: &Gateway,
+    endpoint: Option<Endpoint>,
+    parts: Parts,
+    body: Bytes,
+) -> Reply {
+    if endpoint == Some(Endpoint::SchedulerApi) {
+        gateway.forward_scheduler(parts, body).await
+    } else {
+        gateway.forward(parts, body).await
     }
 }
 
@@ -190,7 +212,8 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let gateway = Gateway::new(settings, LeaderAddress::new(leadership.clone()), link);
     let directory = own_path("drivers");
     let advertised = advertised(&config, listener.local_addr()?).await;
-    let (drivers, _sessions) = Drivers::start(gateway.clone(), directory, advertised)?;
+    let (drivers, _sessions) =
+        Drivers::start(gateway.clone(), directory, advertised, config.stand_in)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, None, leadership)?;
     tokio::spawn(access::warn_if_open(gateway.clone(), config.listen));
@@ -203,6 +226,10 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
         gateway,
         drivers,
         relay,
+        stand_in: config.stand_in.then(|| StandIn {
+            advertise: config.advertise.clone(),
+            advertised,
+        }),
     };
     tracing::info!(listen = %config.listen, masters = ?config.masters, "gateway started");
     let cors = config.cors_allow_origin;

@@ -160,6 +160,7 @@ async fn run_until_disk_full(
         master.gateway.clone(),
         config.data_dir.join("drivers"),
         advertised,
+        false,
     )?;
     let mesos_agents = MesosAgents::start(Arc::clone(&master.mesos_host), advertised);
     let members = master.store.member_addresses();

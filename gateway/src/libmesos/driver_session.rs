@@ -4,6 +4,7 @@
 
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use super::offers::{self, HeldOffers};
 use super::view::{self, StoredView};
 use super::{Drivers, Inbox, Sender, lock, upstream};
 use crate::session_table::SharedSession;
+use crate::standalone::stand_in::OwnAddress;
 
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -208,6 +210,11 @@ impl Session {
         let gateway = &self.drivers.gateway;
         let view = lock(&self.view).view.as_proto().clone();
         let answer = upstream::subscribe(gateway, &self.record, view, !self.takes_over).await;
+        let own = self.record.master_pid.trim_start_matches("master@");
+        let answer = match own.parse::<SocketAddr>() {
+            Ok(own) if self.drivers.stands_in => OwnAddress::from(own).in_subscribed(answer),
+            _ => answer,
+        };
         match answer.status() {
             StatusCode::OK => {}
             StatusCode::UNAUTHORIZED => {

@@ -47,6 +47,8 @@ pub struct Drivers {
     gateway: Gateway,
     records: Records,
     advertised: Option<SocketAddr>,
+    /// Whether drivers are told the address that they connected to, instead of the leader's.
+    stands_in: bool,
     inboxes: Mutex<BTreeMap<Sender, mpsc::Sender<FromScheduler>>>,
     /// The proofs of schedulers that have just authenticated.
     proofs: Mutex<BTreeMap<Sender, String>>,
@@ -75,11 +77,13 @@ impl Drivers {
         gateway: Gateway,
         directory: PathBuf,
         advertised: Option<SocketAddr>,
+        stands_in: bool,
     ) -> anyhow::Result<(Arc<Self>, DropGuard)> {
         let drivers = Arc::new(Self {
             gateway,
             records: Records(directory),
             advertised,
+            stands_in,
             inboxes: Mutex::default(),
             proofs: Mutex::default(),
             per_address: Tally::default(),
