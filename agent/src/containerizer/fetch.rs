@@ -101,3 +101,26 @@ impl Containerizer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn dropped_fetcher_is_killed_with_its_children() {
+        let mut command = tokio::process::Command::new("sh");
+        command
+            .args(["-c", "sleep 120 & echo; wait"])
+            .stdout(Stdio::piped())
+            .process_group(0);
+        let mut fetcher = Fetcher(command.spawn().unwrap());
+        let mut output = fetcher.0.stdout.take().unwrap();
+        output.read_u8().await.unwrap();
+        drop(fetcher);
+        // The pipe closes only when both processes have exited.
+        let closed = tokio::time::timeout(Duration::from_secs(60), output.read_u8()).await;
+        assert!(closed.unwrap().is_err());
+    }
+}
