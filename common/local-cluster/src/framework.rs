@@ -167,7 +167,10 @@ impl Framework {
             match next {
                 Ok(Some(event)) => {
                     self.take(&event).await?;
-                    self.launch_dropped().await?;
+                    if !self.dropped.is_empty() {
+                        // This future is large, and every wait for an event would contain it.
+                        Box::pin(self.launch_dropped()).await?;
+                    }
                     return Ok(event);
                 }
                 Ok(None) | Err(ClientError::Broken { .. }) if self.mode != Mode::Strict => {
