@@ -31,7 +31,6 @@ mod environments;
 mod events;
 mod every_command;
 mod explain;
-mod first_cluster;
 mod first_hour;
 mod fixtures;
 mod follower_reads;

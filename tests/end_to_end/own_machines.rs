@@ -61,21 +61,15 @@ fn rerun(test: &str, more: &[&str], work: impl Future<Output = Result<()>>) -> R
 pub struct Machines {
     pub dir: TempDir,
     names: Vec<String>,
-    subnet: &'static str,
 }
 
 impl Machines {
     /// Creates machines with the addresses 10.7.0.1, 10.7.0.2 and so on.
     pub fn new(names: &[&str]) -> Result<Self> {
-        Self::in_subnet("10.7.0", names)
-    }
-
-    /// Creates machines whose addresses begin with these three numbers.
-    pub fn in_subnet(subnet: &'static str, names: &[&str]) -> Result<Self> {
         run("ip", &["link", "add", "hub", "type", "bridge"])?;
         run("ip", &["link", "set", "hub", "up"])?;
         for (name, number) in names.iter().zip(1..) {
-            let (out, address) = (format!("to-{name}"), format!("{subnet}.{number}/24"));
+            let (out, address) = (format!("to-{name}"), format!("10.7.0.{number}/24"));
             run("ip", &["netns", "add", name])?;
             let peer = ["peer", "name", "eth0", "netns", name];
             let pair = [&["link", "add", &out, "type", "veth"][..], &peer].concat();
@@ -88,7 +82,6 @@ impl Machines {
         }
         Ok(Self {
             dir: test_dir()?,
-            subnet,
             names: names.iter().map(ToString::to_string).collect(),
         })
     }
@@ -97,7 +90,7 @@ impl Machines {
     pub fn ip(&self, name: &str) -> String {
         let place = self.names.iter().position(|known| known == name);
         let place = place.expect("a machine of this test");
-        format!("{}.{}", self.subnet, place + 1)
+        format!("10.7.0.{}", place + 1)
     }
 
     /// Returns a machine's data directory.
