@@ -38,6 +38,7 @@ jobs:
           - script/suites/power-failure
           - script/suites/spark
           - script/suites/matrix
+          - script/suites/frameworks
           - script/suites/site
           - script/suites/examples
           - script/suites/packages cargo
