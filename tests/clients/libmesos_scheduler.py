@@ -1,6 +1,6 @@
 """A framework on the real driver of Mesos, for Python 2.7.
 
-    libmesos_scheduler.py MASTER [id=ID] [secret=SECRET] [explicit=1] [role=ROLE]
+    libmesos_scheduler.py MASTER [id=ID] [secret=SECRET] [explicit=1] [role=ROLE] [master=1]
 
 Prints a line for each callback, and takes a command from each line of its input. It holds its
 offers until a task waits for one. With a role, it uses only that role's reservations.
@@ -43,6 +43,8 @@ class Framework(Scheduler):
 
     def registered(self, driver, framework, master):
         say("registered", framework.value)
+        if "master" in OPTIONS:
+            say("master", master.pid)
 
     def reregistered(self, driver, master):
         say("reregistered")

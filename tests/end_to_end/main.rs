@@ -94,6 +94,7 @@ mod secure_cluster;
 mod silent_masters;
 mod site;
 mod stacks;
+mod stand_in;
 mod state_size;
 mod task_tokens;
 mod team_commands;
