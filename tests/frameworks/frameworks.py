@@ -93,7 +93,7 @@ class Singularity(Framework):
     name = "singularity"
     subscribed = r"Starting up\.\.\. fetching state data from: http://([^/]+)"
     error = r"(Observable was unexpectedly closed|Could not connect|Abort called.*)"
-    launch = r"SingularityOfferHolder: Launching (\S+) with possible offers"
+    launch = r": Launching (\S+) with possible offers"
     update = r"Update: task (\S+) is now (TASK_\w+)"
 
     def start(self) -> None:
