@@ -1,5 +1,7 @@
 //! Service discovery over HTTP and over DNS, with `dig` as the client.
 
+mod addresses;
+
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result, ensure};
