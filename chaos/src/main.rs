@@ -138,8 +138,14 @@ struct RunFlags {
     /// Upgrade all processes to this binary instead of injecting faults
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["minutes", "nemesis"])]
     upgrade_to: Option<PathBuf>,
-    /// Upgrade with this log revision pinned, return the masters to the old binary, and then
-    /// upgrade them again without the pin
+    /// Return the masters to the old binary after the upgrade, and then upgrade them again
+    #[arg(long, requires = "upgrade_to")]
+    downgrade: bool,
+    /// Directory with the old binary's manual and examples. Its job files, and commands of both
+    /// CLIs, must give the same results as before the upgrade
+    #[arg(long, value_name = "DIR", requires = "upgrade_to")]
+    old_manual: Option<PathBuf>,
+    /// Pin this log revision during the first upgrade; implies --downgrade
     #[arg(long, value_name = "REVISION", requires = "upgrade_to")]
     pin_revision: Option<u32>,
     /// Python interpreter with pymesos, for a third-party scheduler (not with --tls require)
@@ -229,7 +235,9 @@ impl RunFlags {
             evictions,
             caprock,
             upgrade_to,
+            downgrade: self.downgrade || self.pin_revision.is_some(),
             pin_revision: self.pin_revision,
+            old_manual: self.old_manual,
             // pymesos does not support TLS.
             python: self.python.filter(|_| self.tls != TlsMode::Require),
             own_disks: !self.shared_disk,

@@ -34,8 +34,12 @@ pub struct Settings {
     pub caprock: PathBuf,
     /// The binary that replaces it, if the run is an upgrade.
     pub upgrade_to: Option<PathBuf>,
-    /// The log revision of the old binary, if the upgrade is pinned and undone first.
+    /// The upgrade is undone and then repeated.
+    pub downgrade: bool,
+    /// The log revision of the old binary, if the first of those upgrades is pinned.
     pub pin_revision: Option<u32>,
+    /// A directory with the manual and the examples of the old binary.
+    pub old_manual: Option<PathBuf>,
     /// A Python interpreter that has pymesos installed.
     pub python: Option<PathBuf>,
     /// Each master has a file system of its own, where root allows it.

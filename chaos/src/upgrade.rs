@@ -1,8 +1,12 @@
 //! A rolling upgrade under load, as described in `docs/operating/upgrading.md`: every process is
 //! restarted as another version. While the versions are mixed, leaders of both are killed.
 
+mod cli;
+mod job_files;
+mod programs;
 mod round_trip;
 mod tenant;
+mod transcript;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,9 +15,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use caprock_client::{Masters, Operator};
 use caprock_local_cluster::active_agents;
-use tokio::process::Command;
 use tokio::time::Instant;
 
+use self::cli::tool;
+use self::programs::Programs;
 use crate::nemesis::complain;
 use crate::work::sharing::upgrade::{await_eviction, release_gang, release_victims};
 use crate::world::{Slot, World};
@@ -28,8 +33,7 @@ const POLL: Duration = Duration::from_millis(100);
 const COMPARISON: Duration = Duration::from_secs(60);
 /// The number of log indexes at which digests must be compared.
 const COMPARED: usize = 10;
-const TOOL: Duration = Duration::from_secs(60);
-/// The commands that scripts may still run with the older binary.
+/// The commands that even the first release has. `programs` compares many more for later ones.
 const OLD_TOOLS: [&[&str]; 8] = [
     &["quorum", "status", "-o", "json"],
     &["agents", "-o", "json"],
@@ -54,10 +58,15 @@ pub fn can_evict(program: &Path) -> Result<bool> {
 /// Upgrades the cluster to this binary.
 pub async fn run(world: &World, new: &Path) -> Result<()> {
     await_eviction(world).await?;
-    match world.settings.pin_revision {
-        Some(revision) => Box::pin(round_trip::run(world, new, revision)).await?,
-        None => Box::pin(replace_all(world, new)).await?,
+    let programs = Box::pin(Programs::record(world)).await?;
+    Box::pin(programs.check_scripts(world, new, "before the upgrade")).await?;
+    if world.settings.downgrade {
+        Box::pin(round_trip::run(world, new, &programs)).await?;
+    } else {
+        Box::pin(replace_all(world, new, &programs)).await?;
     }
+    Box::pin(programs.check_scripts(world, new, "after the upgrade")).await?;
+    Box::pin(programs.check_job_files(world, new)).await?;
     old_tools_work(world).await;
     kill_leader(world).await?;
     tokio::time::sleep(WORK).await;
@@ -72,16 +81,18 @@ fn leader_last(world: &World) -> Vec<Slot> {
 }
 
 /// Replaces all processes with this binary, masters first.
-async fn replace_all(world: &World, new: &Path) -> Result<()> {
+async fn replace_all(world: &World, new: &Path, programs: &Programs) -> Result<()> {
     for (place, slot) in leader_last(world).iter().enumerate() {
         replace(world, &slot.name, new).await?;
         let whole = world.is_whole(CATCH_UP).await;
         whole.with_context(|| format!("after the upgrade of {}", slot.name))?;
         if place == 0 {
             in_mixed_state(world, slot).await?;
+            Box::pin(check_under_both_leaders(world, new, programs, slot)).await?;
         }
         tokio::time::sleep(WORK).await;
     }
+    Box::pin(programs.check_scripts(world, new, "with old agents")).await?;
     for name in world.nodes.names("agent") {
         replace(world, &name, new).await?;
         agents_are_back(world).await?;
@@ -140,6 +151,31 @@ async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
     kill_leader(world).await?;
     tokio::time::sleep(WORK).await;
     compare_registries(world, "members of two versions").await;
+    Ok(())
+}
+
+/// Runs the scripts while the only upgraded member leads, and while an old one does.
+async fn check_under_both_leaders(
+    world: &World,
+    new: &Path,
+    programs: &Programs,
+    upgraded: &Slot,
+) -> Result<()> {
+    if world.settings.old_manual.is_none() {
+        return Ok(());
+    }
+    let old = world
+        .slots()
+        .into_iter()
+        .find(|it| it.name != upgraded.name);
+    let old = old.context("there is no other master")?;
+    for (leader, stage) in [
+        (upgraded, "under a new leader"),
+        (&old, "under an old leader"),
+    ] {
+        make_leader(world, leader).await?;
+        programs.check_scripts(world, new, stage).await?;
+    }
     Ok(())
 }
 
@@ -223,27 +259,4 @@ async fn old_tools_work(world: &World) {
         };
         complain(world, &format!("the old version's {problem}"));
     }
-}
-
-/// Runs a command in the directory of the run, and returns what it prints.
-async fn tool(world: &World, program: &Path, arguments: &[&str]) -> Result<String> {
-    let what = format!("`caprock {}`", arguments.join(" "));
-    let mut tool = Command::new(program);
-    tool.args(arguments)
-        .current_dir(&world.settings.dir)
-        .env("CAPROCK_MASTERS", world.fronts().join(","))
-        .kill_on_drop(true);
-    let ended = tokio::time::timeout(TOOL, tool.output()).await;
-    let output = ended
-        .with_context(|| what.clone())?
-        .with_context(|| what.clone())?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{what}: {errors}");
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-/// Runs a command line whose arguments have no spaces.
-async fn line(world: &World, program: &Path, line: &str) -> Result<String> {
-    let arguments: Vec<&str> = line.split(' ').collect();
-    Box::pin(tool(world, program, &arguments)).await
 }

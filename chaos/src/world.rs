@@ -120,7 +120,8 @@ impl World {
         security::log_in(self).await?;
         for number in 1..=self.settings.agents {
             let name = format!("agent-{number}");
-            self.start_agent(&name, RESOURCES, &[]).await?;
+            let attribute = format!("--attributes=number:n{number}");
+            self.start_agent(&name, RESOURCES, &[&attribute]).await?;
         }
         sharing::start_agents(self).await?;
         for number in 1..=2 {

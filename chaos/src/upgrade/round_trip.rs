@@ -1,33 +1,41 @@
-//! An upgrade with a pinned log revision that is undone, and then repeated without the pin. A team
-//! starts to work in each stage, and every later stage must still have all that it stored.
+//! An upgrade that is undone, and then repeated. If the releases differ in their log revision, it
+//! is pinned the first time. A team starts to work in each stage, and every later stage must still
+//! have all that it stored.
 
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
 
+use super::cli::{line, tool};
+use super::programs::Programs;
 use super::tenant::Tenant;
 use super::{
-    CATCH_UP, STOP, WORK, compare_registries, kill_leader, leader_last, line, make_leader, replace,
-    replace_all, tool,
+    CATCH_UP, STOP, WORK, compare_registries, kill_leader, leader_last, make_leader, replace,
+    replace_all,
 };
 use crate::world::World;
 
-pub(super) async fn run(world: &World, new: &Path, revision: u32) -> Result<()> {
+pub(super) async fn run(world: &World, new: &Path, programs: &Programs) -> Result<()> {
+    let pin = world.settings.pin_revision;
     let old = world.settings.caprock.as_path();
     let mut tenants = Vec::new();
     work(world, old, "before", &mut tenants).await?;
 
-    set_pin(world, Some(revision));
-    Box::pin(replace_all(world, new)).await?;
-    work(world, new, "pinned", &mut tenants).await?;
+    set_pin(world, pin);
+    Box::pin(replace_all(world, new, programs)).await?;
+    work(world, new, "upgraded", &mut tenants).await?;
     kill_leader(world).await?;
-    status_shows(world, new, "(pinned by").await?;
+    if pin.is_some() {
+        status_shows(world, new, "(pinned by").await?;
+        Box::pin(programs.check_scripts(world, new, "with the pin")).await?;
+    }
     old_release_knows_the_snapshots(world).await?;
 
     set_pin(world, None);
     replace_masters(world, old).await?;
     work(world, old, "back", &mut tenants).await?;
+    Box::pin(programs.check_scripts(world, new, "after the downgrade")).await?;
 
     replace_masters(world, new).await?;
     status_shows(world, new, "(final;").await?;
@@ -35,7 +43,10 @@ pub(super) async fn run(world: &World, new: &Path, revision: u32) -> Result<()> 
     for tenant in &tenants {
         tenant.finish(world, new).await?;
     }
-    old_release_refuses(world).await
+    if pin.is_some() {
+        old_release_refuses(world).await?;
+    }
+    Ok(())
 }
 
 fn set_pin(world: &World, revision: Option<u32>) {

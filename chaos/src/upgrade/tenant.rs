@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use super::line;
+use super::cli::line;
 use crate::world::World;
 
 const JOBS: [&str; 3] = ["web", "done", "held"];
