@@ -108,7 +108,7 @@ impl Session {
     }
 
     pub async fn connect_to(&mut self, server: &str, url: &ZkUrl) -> Result<Connection, Failure> {
-        let stream = in_time(TcpStream::connect(server)).await?;
+        let stream = caprock_resolver::connect(server, ANSWER_MAX).await?;
         let mut connection = Connection { stream, last: 0 };
         let hello = Writer::default()
             .int(0)
