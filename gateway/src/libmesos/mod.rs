@@ -11,7 +11,7 @@ mod upstream;
 mod view;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -60,14 +60,15 @@ pub struct Drivers {
 /// process publishes, and replaces the loopback address of the machine's own name.
 pub fn advertised(flag: Option<&str>, own: IpAddr) -> Option<SocketAddr> {
     let flag = flag?;
-    let found = flag.to_socket_addrs().inspect_err(|error| {
+    let found = caprock_resolver::resolve_blocking(flag).inspect_err(|error| {
         tracing::warn!(%error, "cannot resolve --advertise; drivers must connect to --listen");
     });
     let for_others = |found: SocketAddr| {
         let is_open = found.ip().is_unspecified() || means_this_machine(host_of(flag), found.ip());
         SocketAddr::new(if is_open { own } else { found.ip() }, found.port())
     };
-    found.ok()?.map(for_others).find(SocketAddr::is_ipv4)
+    let found = found.ok()?.into_iter();
+    found.map(for_others).find(SocketAddr::is_ipv4)
 }
 
 impl Drivers {

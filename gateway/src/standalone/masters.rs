@@ -154,8 +154,9 @@ async fn keep(
 }
 
 async fn watch_master(masters: Arc<Masters>, master: String) {
-    loop {
-        let Err(error) = watch_once(&masters, &master).await;
+    for attempt in 0.. {
+        let server = caprock_resolver::server_for_attempt(&master, attempt).await;
+        let Err(error) = watch_once(&masters, &master, &server).await;
         tracing::debug!(%master, %error, "cannot watch the leader through this master");
         masters.update(&master, None);
         tokio::time::sleep(RETRY).await;
@@ -167,8 +168,12 @@ async fn watch_master(masters: Arc<Masters>, master: String) {
     }
 }
 
-async fn watch_once(masters: &Arc<Masters>, master: &str) -> anyhow::Result<Infallible> {
-    let endpoint = transport::Endpoint::from_shared(format!("http://{master}"))?
+async fn watch_once(
+    masters: &Arc<Masters>,
+    master: &str,
+    server: &str,
+) -> anyhow::Result<Infallible> {
+    let endpoint = transport::Endpoint::from_shared(format!("http://{server}"))?
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
