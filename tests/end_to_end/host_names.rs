@@ -203,6 +203,16 @@ fn each_address_of_a_name_counts_as_a_master() -> Result<()> {
         let all = "all.site.test:5050";
         let _agent = site.start_agent(all, "127.0.7.2:5050").await?;
         run_job(all).await?;
+        let table = run(&["quorum", "status", "--masters", all]).await?.stdout;
+        ensure!(table.contains("leader") && !table.contains(all), "{table}");
+        let address = SocketAddr::from((ip(12), 5060));
+        let _gateway = site.launcher.gateway("gateway", address, all).start()?;
+        eventually("a response through the gateway", async || {
+            let answer = wire::get(&address.to_string(), "/slaves").await?;
+            ensure!(answer.status == 200, "{}", answer.text());
+            Ok(())
+        })
+        .await;
         let file = site.dir.path().join("saved").display().to_string();
         command(all, &["snapshot", "save", "--no-key", &file]).await?;
         Ok(())

@@ -3,7 +3,8 @@
 //! Reading order: [`admin`] (the status of the quorum, and changes of its members) with
 //! [`peer_identity`]; [`leader_health`] (a slow leader transfers leadership); [`consistency`]
 //! (compares the state of the members); [`health_facts`] and `alarm_checks` (the verdict);
-//! [`metrics`]; `names` (keeps the members' names resolved). [`chores`] starts the background tasks.
+//! [`metrics`]; `names` (keeps the members' names resolved). [`chores`] starts the background
+//! tasks.
 
 pub mod admin;
 mod alarm_checks;

@@ -30,7 +30,16 @@ pub struct Answer {
 /// Queries the given masters, and the other members that they report. The queries are concurrent,
 /// so that the answers describe the same moment even if a member does not respond.
 pub async fn ask_all(masters: &Masters) -> Vec<Answer> {
-    ask_within(masters, Duration::MAX).await
+    let mut answers = ask_within(masters, Duration::MAX).await;
+    // A name that several members share is not down because the first of them is.
+    if let Some(members) = reference(&answers).map(|it| it.members.clone()) {
+        answers.retain(|answer| {
+            answer.status.is_ok()
+                || members.iter().any(|it| it.address == answer.address)
+                || caprock_resolver::servers(&answer.address).len() == 1
+        });
+    }
+    answers
 }
 
 async fn ask_within(masters: &Masters, limit: Duration) -> Vec<Answer> {
