@@ -33,6 +33,7 @@ jobs:
           - script/rolling-upgrade f979f352
           - script/rolling-upgrade adfa61a7
           - script/rolling-upgrade b59d11f5
+          - script/rolling-upgrade f00affba
           - script/suites/cgroup2
           - script/test-systemd b59d11f5
           - script/suites/power-failure
