@@ -45,6 +45,8 @@ caprock_model::declare_faults! {
     RepeatGangs,
     /// The job runner waits for the tasks of a claim that the leader has refused.
     IgnoreRefusedClaims,
+    /// No offer is rescinded for a job, however long it has waited.
+    NeverRescind,
     /// The usage of a user is not written to the log.
     ForgetUsage,
     /// The fair policy starts jobs in the order of their submission.

@@ -9,6 +9,7 @@ use caprock_model::{AgentId, DurationMs, Quantities, Role};
 use super::amounts::Amounts;
 use super::search::Search;
 use super::{Round, Verdict};
+use crate::faults::{self, Fault};
 use crate::job::Job;
 use crate::runner::queue::backfill_memory::{Memo, Weight};
 use crate::runner::queue::need::{Form, Need};
@@ -70,6 +71,7 @@ impl<'a> Round<'a> {
         let id = search.need.job.id;
         let since = self.jobs.queue.backfill_memory.outbid_since(id);
         let is_due = since.is_some_and(|since| self.now >= since + GATHER_WAIT);
+        let is_due = is_due && !faults::is(Fault::NeverRescind);
         if !is_due || self.decisions.backfill_update.rescinding.contains(&id) {
             return false;
         }
