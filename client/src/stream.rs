@@ -80,7 +80,7 @@ impl<E: Message + Default> EventStream<E> {
 
     /// Returns the address of the server.
     pub fn address(&self) -> &str {
-        &self.source.name
+        &self.source.address
     }
 
     /// Returns the next event, or `None` when the server has ended the stream.
@@ -137,7 +137,7 @@ impl<E: Message + Default> EventStream<E> {
             let successor = async { self.handover.as_mut()?.successors.recv().await };
             let piece = tokio::select! {
                 biased;
-                piece = piece => piece.map_err(|_| silent(&self.source.address, self.silence_max))?,
+                piece = piece => piece.map_err(|_| silent(&self.source.server, self.silence_max))?,
                 Some(successor) = successor => {
                     self.continue_with(successor);
                     continue;
@@ -151,9 +151,9 @@ impl<E: Message + Default> EventStream<E> {
         }
     }
 
-    /// Returns how much longer the stream may be idle. Callers may cancel and repeat a read, so this
-    /// counts from the last received data. It is no deadline, because an executor's limit is too
-    /// large to be added to an instant.
+    /// Returns how much longer the stream may be idle. Callers may cancel and repeat a read, so
+    /// this counts from the last received data. It is not a deadline, because an executor's limit
+    /// is too large to be added to an instant.
     fn silence_left(&self) -> Duration {
         self.silence_max.saturating_sub(self.heard_at.elapsed())
     }
@@ -168,7 +168,7 @@ impl<E: Message + Default> EventStream<E> {
 
     fn bad(&self, reason: &str) -> ClientError {
         ClientError::BadAnswer {
-            address: self.source.address.clone(),
+            address: self.source.server.clone(),
             reason: reason.to_owned(),
         }
     }

@@ -33,7 +33,8 @@ pub enum Error {
     NoFrameworksHome,
     #[error(
         "this scheme is not supported without a Hadoop client, and '{}' cannot be started: \
-         {source}; set the agent's flag --hadoop-home, or use http, https, ftp, ftps, file or a path",
+         {source}; set the agent's flag --hadoop-home, or use http, https, ftp, ftps, file or a \
+         path",
         program.display()
     )]
     NoHadoop { program: PathBuf, source: io::Error },

@@ -61,7 +61,7 @@ impl Handover {
         let (opened, successors) = mpsc::unbounded_channel();
         let task = tokio::spawn(async move {
             loop {
-                failover.lost(&current.address).await;
+                failover.lost(&current.server).await;
                 // A closed stream ends, and the application decides whether to subscribe again.
                 if current.has_ended().await {
                     return;

@@ -21,20 +21,21 @@ type Piece = Result<Option<Bytes>, ClientError>;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Source {
-    pub address: String,
+    /// The server that sends the response. It may have the form `IP@host:port`.
+    pub server: String,
     /// The address as applications know it, without a choice among the servers behind a name.
-    pub name: String,
+    pub address: String,
     /// The body, and the pieces that were read ahead.
     shared: Arc<Mutex<(Incoming, VecDeque<Piece>)>>,
 }
 
 impl Source {
-    pub fn new(address: String, body: Incoming) -> Self {
+    pub fn new(server: String, body: Incoming) -> Self {
         let shared = Arc::new(Mutex::new((body, VecDeque::new())));
-        let name = caprock_resolver::without_ip(&address).into_owned();
+        let address = caprock_resolver::without_ip(&server).into_owned();
         Self {
+            server,
             address,
-            name,
             shared,
         }
     }
@@ -44,7 +45,7 @@ impl Source {
         let (body, ahead) = &mut *self.shared.lock().await;
         match ahead.pop_front() {
             Some(piece) => piece,
-            None => next_piece(&self.address, body).await,
+            None => next_piece(&self.server, body).await,
         }
     }
 
@@ -55,8 +56,7 @@ impl Source {
         };
         let (body, ahead) = &mut *shared;
         while ahead.len() < AHEAD_MAX
-            && let Ok(piece) =
-                tokio::time::timeout(READ_TIME, next_piece(&self.address, body)).await
+            && let Ok(piece) = tokio::time::timeout(READ_TIME, next_piece(&self.server, body)).await
         {
             let is_end = !matches!(piece, Ok(Some(_)));
             ahead.push_back(piece);

@@ -178,7 +178,7 @@ async fn silent_and_refusing_addresses_do_not_use_up_the_timeout() {
 #[test]
 fn runtime_shuts_down_while_a_lookup_hangs() {
     let rig = Rig::new(EAGER);
-    let names = rig.names.clone();
+    let names = rig.names;
     let (done, finished) = mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Runtime::new().unwrap();

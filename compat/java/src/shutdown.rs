@@ -1,5 +1,5 @@
-//! The limits that an agent sets for its executor, and their enforcement. The executor enforces them
-//! itself, because its agent may be gone (Mesos: src/exec/exec.cpp).
+//! The limits that an agent sets for its executor, and their enforcement. The executor enforces
+//! them itself, because its agent may be gone (Mesos: src/exec/exec.cpp).
 
 use std::thread;
 use std::time::Duration;
