@@ -15,7 +15,7 @@ use crate::world::World;
 
 /// The fields of a script's own objects that are the same in every run. The others have IDs,
 /// times and addresses.
-const STABLE: [&str; 18] = [
+const STABLE: [&str; 17] = [
     "changes",
     "desired",
     "exit_code",
@@ -28,7 +28,6 @@ const STABLE: [&str; 18] = [
     "priority",
     "ready",
     "reason",
-    "rollout",
     "spec",
     "state",
     "tasks",
@@ -36,12 +35,14 @@ const STABLE: [&str; 18] = [
     "version",
 ];
 /// The fields that depend on the agent or on timing even in their presence or their keys.
-const IGNORED: [&str; 5] = [
+const IGNORED: [&str; 6] = [
     "cpu_ms",
     "expected_ms",
     "hostnames",
     "notes",
     "peak_mem_bytes",
+    // It can be `progressing` after `--wait` has returned. `deployments` has the lasting result.
+    "rollout",
 ];
 
 /// What is compared of a command's output, besides its exit status.
