@@ -249,15 +249,42 @@ async fn advertised(config: &GatewayConfig, bound: SocketAddr) -> Option<SocketA
 
 /// Returns the settings with which the gateway obtains its certificate.
 fn certificate_request(config: &GatewayConfig, masters: MasterList) -> anyhow::Result<Start> {
+    let mut names = names_of(&config.listen.to_string(), None);
+    // A stand-in sends its clients to the advertised address, so they will verify that name.
+    if let Some(advertise) = config.advertise.as_ref().filter(|_| config.stand_in) {
+        names.extend(names_of(advertise, None));
+        names.sort();
+        names.dedup();
+    }
     Ok(Start {
         directory: directory_in(&config.data_dir),
         token: config.join.token()?,
         applicant: Applicant {
             role: Role::Gateway,
             id: None,
-            names: names_of(&config.listen.to_string(), None),
+            names,
         },
         masters,
         is_certified: config.tls.tls_cert.is_some(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificate_of_a_stand_in_has_its_advertised_address() {
+        for stand_in in [false, true] {
+            let config = GatewayConfig {
+                stand_in,
+                advertise: Some("192.0.2.1:5060".to_owned()),
+                ..GatewayConfig::new("0.0.0.0:5060".parse().unwrap(), Vec::new())
+            };
+            let request = certificate_request(&config, MasterList::new(Vec::new())).unwrap();
+            let names = request.applicant.names;
+            assert_eq!(names.iter().any(|name| name == "192.0.2.1"), stand_in);
+            assert!(names.iter().any(|name| name == "localhost"));
+        }
+    }
 }
