@@ -104,12 +104,18 @@ where
     F: Future<Output = Result<Channel, SessionError>>,
 {
     let mut backoff = BACKOFF_MIN;
+    let mut has_warned = false;
     loop {
         match session(link, connect(), &inbox).await {
             Ok(true) => backoff = BACKOFF_MIN,
             Ok(false) => {}
             Err(error) => {
                 tracing::debug!(%address, error = &*error, "no session with the master");
+                // A name that has resolved once keeps its addresses, so one warning is enough.
+                if !has_warned && let Some(error) = caprock_resolver::unresolved(address) {
+                    tracing::warn!(%address, %error, "cannot resolve a master's name; retrying");
+                    has_warned = true;
+                }
                 if is_refused(&*error) {
                     backoff = BACKOFF_MAX;
                 }

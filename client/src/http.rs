@@ -160,9 +160,13 @@ pub(crate) async fn in_time<T>(
 }
 
 pub(crate) fn silent(address: &str, limit: Duration) -> ClientError {
+    let reason = match caprock_resolver::unresolved(address) {
+        Some(error) => error.to_string(),
+        None => format!("no data received for {} s", limit.as_secs_f64()),
+    };
     ClientError::Broken {
         address: address.to_owned(),
-        reason: format!("no data received for {} s", limit.as_secs_f64()),
+        reason,
     }
 }
 

@@ -144,6 +144,33 @@ fn failover_needs_no_name_server() -> Result<()> {
 }
 
 #[test]
+fn new_processes_name_the_lookup_that_fails() -> Result<()> {
+    let test = "host_names::new_processes_name_the_lookup_that_fails";
+    with_own_processes(test, async {
+        let site = Site::start("timeout:5 attempts:1").await?;
+        site.dns.zone().silent_servers = 2;
+        let address = SocketAddr::from((ip(11), 5051));
+        let agent = site.launcher.agent("agent", address, NAMES);
+        let agent = agent.args(["--launcher=posix"]).start()?;
+
+        let ended = run(&["quorum", "status", "--masters", "127.0.7.2:5050"]).await?;
+        let rows = |name: &str| {
+            let lines = ended.stdout.lines();
+            Vec::from_iter(lines.filter(|it| it.split_whitespace().nth(1) == Some(name)))
+        };
+        ensure!(rows("m2.site.test:5050").len() == 1, "{ended:?}");
+        let leader = rows("m1.site.test:5050").concat();
+        ensure!(leader.contains("cannot resolve m1.site.test"), "{ended:?}");
+        eventually("the agent's warning", async || {
+            ensure!(agent.log().contains("cannot resolve a master's name"));
+            Ok(())
+        })
+        .await;
+        Ok(())
+    })
+}
+
+#[test]
 fn commands_wait_for_a_slow_lookup() -> Result<()> {
     with_own_processes("host_names::commands_wait_for_a_slow_lookup", async {
         let site = Site::start("timeout:3").await?;

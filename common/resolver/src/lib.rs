@@ -135,6 +135,15 @@ pub fn trouble(address: &str) -> Option<Trouble> {
     }
 }
 
+/// Returns why the lookups of a name have found no IP address so far. A connection to it fails or
+/// waits for that reason, which says nothing about its server.
+pub fn unresolved(address: &str) -> Option<io::Error> {
+    match Address::parse(address).ok()?.host {
+        Host::Name(name) if NAMES.was_looked_up(name) => NAMES.last(name).err(),
+        _ => None,
+    }
+}
+
 /// Returns what this process knows about these addresses.
 pub fn snapshot<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Snapshot {
     let known = addresses.into_iter().filter_map(|address| {

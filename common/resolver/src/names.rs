@@ -106,6 +106,10 @@ impl Names {
         Err(io::Error::other(format!("cannot resolve {name}: {error}")))
     }
 
+    pub fn was_looked_up(&self, name: &str) -> bool {
+        self.state().names.contains_key(name)
+    }
+
     pub fn trouble(&self, name: &str) -> Option<Trouble> {
         let state = self.state();
         let known = state.names.get(name)?;

@@ -31,6 +31,15 @@ pub struct Answer {
 /// so that the answers describe the same moment even if a member does not respond.
 pub async fn ask_all(masters: &Masters) -> Vec<Answer> {
     let mut answers = ask_within(masters, Duration::MAX).await;
+    // A member that has answered at its IP address is not down because its name does not resolve.
+    let statuses = answers.iter().filter_map(|it| it.status.as_ref().ok());
+    let answered = statuses.filter_map(|it| Some(it.member.as_ref()?.address.clone()));
+    let answered: Vec<String> = answered.collect();
+    answers.retain(|answer| {
+        answer.status.is_ok()
+            || !answered.contains(&answer.address)
+            || caprock_resolver::unresolved(&answer.address).is_none()
+    });
     // A name that several members share is not down because the first of them is.
     if let Some(members) = reference(&answers).map(|it| it.members.clone()) {
         answers.retain(|answer| {
@@ -99,9 +108,13 @@ async fn ask_within(masters: &Masters, limit: Duration) -> Vec<Answer> {
     }
     for (place, (address, listed_by)) in to_ask.into_iter().enumerate() {
         if answers.iter().all(|(answered, _)| *answered != place) {
+            let reason = match caprock_resolver::unresolved(&address) {
+                Some(error) => error.to_string(),
+                None => "the master does not respond".to_owned(),
+            };
             let status = Err(ClientError::Broken {
                 address: address.clone(),
-                reason: "the master does not respond".to_owned(),
+                reason,
             });
             let is_given = listed_by.is_none();
             let answer = Answer {

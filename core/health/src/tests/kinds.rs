@@ -262,7 +262,7 @@ pub const REMARKS: &[Kind] = &[
         "names_unresolved",
         "A master cannot resolve the name of a member. It keeps using the \
          [last addresses](clients.md#host-names) until it restarts.",
-        "Repair the name servers or the record before you restart or move a master.",
+        "Repair the name servers or the record before you restart an agent or a master.",
     ),
     kind(
         "names_slow",
