@@ -34,9 +34,9 @@ pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
         .map(|name| Problem {
             field: "fetch",
             text: format!(
-                "'{name}' is also stored under a name with the URL's query, so '{name}*' matches \
-                 both: set 'destination: {name}' to store it once, or 'destination: ./' to also \
-                 extract an archive"
+                "'{name}' is also stored under a name with the URL's query, so '{name}*' can \
+                 match both: set 'destination: {name}' to store it once, or 'destination: ./' to \
+                 also extract an archive"
             ),
         })
         .collect()
