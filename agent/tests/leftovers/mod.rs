@@ -146,8 +146,10 @@ async fn many_containers_leave_nothing_behind() {
                 let start = std::time::Instant::now();
                 until("all containers are removed", || {
                     let mut now = found();
-                    // The first count may include files that were about to be closed.
+                    // The first count may include files that were about to be closed, and a
+                    // launcher that was about to exit.
                     now.open_files = now.open_files.max(before.open_files);
+                    now.processes = now.processes.max(before.processes);
                     let late = start.elapsed() > super::DEADLINE / 2;
                     assert!(!late || now == *before, "{now:?} instead of {before:?}");
                     now == *before
