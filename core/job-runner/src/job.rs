@@ -121,6 +121,8 @@ pub struct Progress {
     pub stalled: bool,
     /// When the rollout has to be evaluated again.
     pub wake_at: Option<Millis>,
+    /// Whether an earlier leader has deployed the service, and this one has only adopted it so far.
+    pub is_resumed: bool,
     /// The numbers of instances by `spread` value when the last move began.
     pub spread_before_move: Vec<usize>,
     /// The runs whose instance has to stop before its successor starts, and may not yet.

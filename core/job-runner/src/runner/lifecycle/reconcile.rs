@@ -276,6 +276,9 @@ impl Jobs {
         self.settle_volume_bindings();
         self.review_agents_except(now, &plain);
         self.resume_places();
+        if is_first {
+            self.resume_stability(now);
+        }
         if is_first && let Some(senior) = self.stored_senior() {
             self.queue.backfill_memory.resume(now, senior);
         }

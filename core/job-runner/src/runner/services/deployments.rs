@@ -218,7 +218,7 @@ impl Job {
             || runs().any(|run| run.tasks().count() > 1)
             || (self.surplus_runs()).any(|(_, run)| run.kept().next().is_some());
         // A service with `every_agent` has no runs until it is evaluated for the first time.
-        let is_evaluated = self.progress.wake_at.is_none();
+        let is_evaluated = self.progress.wake_at.is_none() || self.progress.is_resumed;
         let is_ready = runs().all(|run| run.is_ready(self.version)) && !self.lacks_agents();
         // An update fails by being rolled back. Until then, the old version may be what crashes.
         let has_failed =

@@ -41,6 +41,7 @@ impl Jobs {
                 continue;
             };
             job.progress.wake_at = None;
+            job.progress.is_resumed = false;
             job.progress.stop_waits.clear();
             if let Some(service) = job.spec.service.clone()
                 && job.phase == Phase::Active

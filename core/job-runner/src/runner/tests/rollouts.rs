@@ -36,6 +36,15 @@ pub(super) fn state(world: &World, id: JobId) -> RolloutState {
 }
 
 #[test]
+fn first_answer_of_a_new_leader_shows_a_deployed_service_as_ready() {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, web("ok 9000", 2));
+    world.elect();
+    let rollout = world.detail(id).rollout.unwrap();
+    assert_eq!((rollout.state, rollout.ready), (RolloutState::Complete, 2));
+}
+
+#[test]
 fn scaling_leaves_the_other_instances_alone_and_reuses_no_task_id() {
     let mut world = World::new(&[8]);
     let id = deploy(&mut world, web("ok 9000", 2));

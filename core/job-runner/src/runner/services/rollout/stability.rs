@@ -3,8 +3,27 @@
 use caprock_jobs::spec::Service;
 use caprock_model::{DurationMs, Millis};
 
-use crate::job::{Job, Run};
+use crate::job::{Job, Phase, Run};
+use crate::runner::Jobs;
 use crate::runner::lifecycle::end::STEADY;
+
+impl Jobs {
+    /// Marks the adopted instances that have already proved themselves. A new leader answers the
+    /// requests that have waited for it before it evaluates any service.
+    pub(crate) fn resume_stability(&mut self, now: Millis) {
+        for id in self.services.ids() {
+            let job = &mut self.jobs[id];
+            if let Some(service) = job.spec.service.clone()
+                && job.phase == Phase::Active
+                && job.is_deployed()
+            {
+                // The evaluation that follows sets the timer for the other instances.
+                job.update_stability(now, &service);
+                job.progress.is_resumed = !job.runs.is_empty();
+            }
+        }
+    }
+}
 
 impl Run {
     /// Returns how long an instance of a new version has to be healthy. If the previous one failed
