@@ -155,10 +155,9 @@ fn runnable(original: &Value, prefix: &str) -> Option<Value> {
         return None;
     }
     let mut job = original.clone();
-    let rename = |name: &Value| json!(format!("{prefix}-{}", name.as_str().unwrap_or_default()));
-    job["name"] = rename(&original["name"]);
+    job["name"] = prefixed(prefix, &original["name"]);
     if let Some(after) = original["after"].as_array() {
-        job["after"] = after.iter().map(rename).collect();
+        job["after"] = after.iter().map(|name| prefixed(prefix, name)).collect();
     }
     let command = command.strip_prefix("exec ").unwrap_or(command);
     if command.starts_with(WEB_SERVER) {
@@ -180,6 +179,10 @@ fn runnable(original: &Value, prefix: &str) -> Option<Value> {
     job["files"]["stand-in"] = json!(script);
     job["command"] = json!(format!("exec sh stand-in {command}"));
     Some(job)
+}
+
+fn prefixed(prefix: &str, name: &Value) -> Value {
+    json!(format!("{prefix}-{}", name.as_str().unwrap_or_default()))
 }
 
 #[cfg(test)]
