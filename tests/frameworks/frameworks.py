@@ -102,8 +102,8 @@ class Singularity(Framework):
         server = "org.apache.zookeeper.server.ZooKeeperServerMain 2181 /var/tmp/zookeeper"
         options = f"-Xmx128m -Dzookeeper.jmx.log4j.disable=true -cp {jar}"
         self._run(f"{JAVA} {options} {server}", self._directory / "zookeeper.log")
-        self._home.path("/root/singularity.yaml").write_text(json.dumps(SINGULARITY))
-        self._run(f"{JAVA} -Xmx512m -jar {jar} server /root/singularity.yaml", self.log)
+        self._home.path("/etc/singularity.yaml").write_text(json.dumps(SINGULARITY))
+        self._run(f"{JAVA} -Xmx512m -jar {jar} server /etc/singularity.yaml", self.log)
         wait_until("Singularity to start", self._has_started, seconds=600)
         self._deploy({"id": "keeper", "requestType": "RUN_ONCE"}, KEEPER)
         for second in range(3):
