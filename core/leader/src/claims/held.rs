@@ -1,7 +1,7 @@
 //! Holds a claim until its agents have answered this leader.
 //!
 //! An agent that is only in sync may have died with the previous leader. A launch that is in the
-//! log cannot be taken back, because any later leader may send it, so its job would wait for
+//! log cannot be withdrawn, because any later leader may send it, so its job would wait for
 //! `lost_after`. The leader therefore asks the agent to attach first. If the agent stays silent, it
 //! leaves the supply and the claim is refused, which costs the job no retry.
 //!
