@@ -63,7 +63,7 @@ def keep_up(flags: argparse.Namespace) -> None:
 
 def control(flags: argparse.Namespace) -> None:
     site = Site(flags.dir.resolve())
-    machine = site.machines[flags.machine]
+    machine = (site.machines | site.reserve)[flags.machine]
     if flags.command == "on":
         terminal = f"TERM={os.environ.get('TERM', 'dumb')}"
         command = machine.arguments(["env", terminal, *(flags.arguments or ["bash", "--login"])])

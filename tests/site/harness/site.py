@@ -17,7 +17,9 @@ from .sandbox import Sandbox, sandbox, workspace
 DOMAIN = "site.test"
 SERVERS = {"m1": 1, "m2": 2, "m3": 3}
 NAME_SERVERS = ["m1", "m2"]
-NUMBERS = {**SERVERS, "laptop": 100}
+# These are off and empty until a test adds them.
+RESERVE = {"m4": 4, "m5": 5}
+NUMBERS = {**SERVERS, **RESERVE, "laptop": 100}
 ACLS = {"role_bindings": [{"role": "admin", "principals": ["ops"]}]}
 NAME_SERVER_UNIT = """\
 [Unit]
@@ -71,11 +73,13 @@ class Site:
         self.directory = directory
         self.shared = directory / "shared"
         self.machines: dict[str, Machine] = {}
+        self.reserve: dict[str, Machine] = {}
         for name, number in NUMBERS.items():
             layers = [directory / "settings" / name, (directory / "system").readlink()]
             # The laptop can run the checkout's scripts, with the Python that runs this one.
-            mounts = [] if name in SERVERS else [CHECKOUT, Path(sys.prefix)]
-            self.machines[name] = Machine(own, name, number, layers, mounts)
+            mounts = [CHECKOUT, Path(sys.prefix)] if name == "laptop" else []
+            group = self.reserve if name in RESERVE else self.machines
+            group[name] = Machine(own, name, number, layers, mounts)
         self.servers = [self.machines[name] for name in SERVERS]
         self.laptop = self.machines["laptop"]
 
@@ -83,6 +87,14 @@ class Site:
         """Installs the site's package, and makes `ops` the administrator."""
         machine.install((self.directory / "caprock.deb").readlink())
         machine.path("/etc/caprock/acls.json").write_text(json.dumps(ACLS))
+
+    def add_machine(self, name: str) -> Machine:
+        """Boots a machine of the reserve, and installs the package on it."""
+        machine = self.reserve.pop(name)
+        self.machines[name] = machine
+        machine.power_on()
+        self.install(machine)
+        return machine
 
     def form_cluster(self, by_name: bool = True) -> None:
         """Starts a master and an agent on each server, and logs the laptop in as `ops`."""
