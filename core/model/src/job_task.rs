@@ -11,6 +11,7 @@
 //! | [`JobTask`], [`StartOrder`] | the labels of the task and of its executor |
 //! | [`Signals`] | environment variables |
 //! | [`PseudoSecret`], [`Setting`] | references to secrets that cannot exist |
+//! | [`is_free_of_secrets`] | the form of a file's contents |
 //! | [`slurm`] | files whose contents are a placeholder |
 //!
 //! [`crate::exit`] is the other direction: what an agent reports when the task has exited.
@@ -23,7 +24,7 @@ pub mod slurm;
 
 pub use ids::{JobTaskId, JobVolumeId};
 pub use labels::{JobTask, StartOrder, is_confidential_label, stop_delay};
-pub use pseudo_secrets::{PseudoSecret, Setting};
+pub use pseudo_secrets::{PseudoSecret, Setting, is_free_of_secrets};
 pub use signals::Signals;
 
 #[cfg(test)]

@@ -6,6 +6,8 @@
 use caprock_proto::mesos::v1::environment::{Variable, variable};
 use caprock_proto::mesos::v1::{Secret, secret};
 
+use crate::template::{self, Placeholder};
+
 const TEMPLATE: &str = "caprock:template";
 const FILE_MODE: &str = "caprock:file-mode";
 const ARGUMENT: &str = "caprock:argument";
@@ -60,6 +62,19 @@ impl<'a> PseudoSecret<'a> {
             reference: Some(secret::Reference { name, key }),
             value: None,
         }
+    }
+}
+
+/// Returns whether the runner marks the contents of a file as free of secrets. It passes only the
+/// text of the job by value, and every stored secret by name. Other frameworks pass real secrets
+/// by value, so the caller has to know that the task is the runner's, and has not been resolved.
+pub fn is_free_of_secrets(contents: &Secret) -> bool {
+    match PseudoSecret::decode(contents) {
+        Some(PseudoSecret::Template(text)) => {
+            let is_secret = |it| matches!(it, Placeholder::Secret(_));
+            template::parse(text).is_ok() && !template::placeholders(text).any(is_secret)
+        }
+        _ => contents.reference.is_none(),
     }
 }
 

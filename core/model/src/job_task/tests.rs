@@ -179,3 +179,21 @@ fn settings_keep_their_released_variables() {
         assert_eq!(reference.and_then(|it| it.key).as_deref(), key);
     }
 }
+
+#[test]
+fn only_text_and_templates_without_secrets_are_free_of_secrets() {
+    for (template, expected) in [
+        ("{{address}} secret.key", true),
+        ("{{address}} {{secret.key}}", false),
+        ("{{secret.key|json}}", false),
+        ("{{future}}", false),
+    ] {
+        let contents = PseudoSecret::Template(template).encode();
+        assert_eq!(is_free_of_secrets(&contents), expected, "{template}");
+    }
+    let mut contents = PseudoSecret::Template("").encode();
+    contents.reference.as_mut().unwrap().name = "key@shop".into();
+    assert!(!is_free_of_secrets(&contents));
+    contents.reference = None;
+    assert!(is_free_of_secrets(&contents));
+}
