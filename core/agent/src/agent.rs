@@ -206,6 +206,7 @@ impl Agent {
             Input::DiskMeasured(measured) => self.disk_measured(&measured),
             Input::DiskSurveyed(shortages) => self.disk_surveyed(&shortages),
             Input::ProcessesCounted(shortage) => self.processes_counted(&shortage),
+            Input::FeaturesChecked(missing) => self.features_checked(missing),
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
             Input::VolumeTended(work, outcome) => self.volume_tended(&work, outcome),
             Input::LaunchSuspect(subject) => self.launch_suspect(subject),

@@ -1,10 +1,11 @@
 //! Reports to the leader the agent's conditions, its revocable resources, its unusable volumes,
-//! volume directories that belong to no volume, and the files that have mistakes.
+//! volume directories that belong to no volume, the files that have mistakes, and the features
+//! that it is not set up for.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::log_line::LogLine;
-use caprock_proto::caprock::session::{self, UnclaimedVolume, from_agent};
+use caprock_proto::caprock::session::{self, MissingFeature, UnclaimedVolume, from_agent};
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
@@ -28,6 +29,7 @@ pub(crate) struct Health {
     refused_files: Vec<String>,
     /// The flags whose files are used despite a mistake.
     doubtful_files: Vec<String>,
+    missing_features: Vec<MissingFeature>,
     /// The current report, or `None` if there has never been anything to report.
     report: Option<session::Health>,
 }
@@ -96,6 +98,11 @@ impl Agent {
         self.review_health();
     }
 
+    pub(crate) fn features_checked(&mut self, missing: Vec<MissingFeature>) {
+        self.health.missing_features = missing;
+        self.review_health();
+    }
+
     /// Logs and reports any change.
     pub(crate) fn review_health(&mut self) {
         let unclaimed = self.health.unclaimed.iter().take(VOLUMES_MAX);
@@ -115,6 +122,7 @@ impl Agent {
         let report = session::Health {
             conditions,
             launch_problems,
+            missing_features: self.health.missing_features.clone(),
             unclaimed_volumes: unclaimed.collect(),
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),

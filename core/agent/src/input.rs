@@ -143,6 +143,8 @@ pub enum Input {
     DiskSurveyed(Vec<crate::shortage::Shortage>),
     /// Process IDs are short, and the shell has counted those of each container.
     ProcessesCounted(crate::shortage::Shortage),
+    /// The shell has found that the agent is not set up for these features.
+    FeaturesChecked(Vec<caprock_proto::caprock::session::MissingFeature>),
     /// The shell has listed the directories of persistent volumes in the work directory.
     VolumesFound(Vec<crate::Volume>),
     /// The shell has performed a step for a persistent volume.

@@ -88,6 +88,20 @@ fn refused_file_is_reported_until_a_reload_succeeds_and_is_no_condition() {
 }
 
 #[test]
+fn missing_feature_is_reported_once_and_is_no_condition() {
+    let mut rig = AgentRig::attached();
+    let missing = vec![caprock_proto::caprock::session::MissingFeature::default()];
+    let expected = Health {
+        missing_features: missing.clone(),
+        ..Health::default()
+    };
+    let mut check = |missing| report(&rig.step(Input::FeaturesChecked(missing)));
+    assert_eq!(check(missing.clone()), Some(expected));
+    assert_eq!(check(missing), None);
+    assert_eq!(check(Vec::new()), Some(Health::default()));
+}
+
+#[test]
 fn restart_does_not_clear_a_condition_early() {
     let mut rig = AgentRig::attached();
     measure(&mut rig, Finding::Bad("few".into()));

@@ -92,12 +92,14 @@ fn bounded(health: &Health) -> Health {
     let volumes = health.unclaimed_volumes.iter().take(VOLUMES_MAX);
     let problems = health.volume_problems.iter().take(VOLUMES_MAX);
     let launches = health.launch_problems.iter().take(CONDITIONS_MAX);
+    let missing = health.missing_features.iter().take(CONDITIONS_MAX);
     let files = |flags: &[String]| Vec::from_iter(flags.iter().take(FILES_MAX).cloned());
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
         unclaimed_volumes: volumes.cloned().collect(),
         volume_problems: problems.cloned().collect(),
         launch_problems: launches.cloned().collect(),
+        missing_features: missing.cloned().collect(),
         refused_files: files(&health.refused_files),
         doubtful_files: files(&health.doubtful_files),
         lending: health
@@ -112,6 +114,9 @@ fn bounded(health: &Health) -> Health {
     for problem in &mut bounded.launch_problems {
         problem.only_network.iter_mut().for_each(clip);
         clip(&mut problem.message);
+    }
+    for feature in &mut bounded.missing_features {
+        clip(&mut feature.reason);
     }
     for amount in bounded
         .lending

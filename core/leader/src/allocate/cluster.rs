@@ -170,6 +170,7 @@ impl<'a> Cluster<'a> {
             },
             conditions: conditions.map(|it| it.kind.clone()).collect(),
             launch_problems: health.map_or_else(Vec::new, |it| it.launch_problems.clone()),
+            missing_features: health.map_or_else(Vec::new, |it| it.missing_features.clone()),
             is_offerable: free.is_some(),
             vacancy,
             offers,

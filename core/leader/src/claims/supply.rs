@@ -7,7 +7,7 @@ use caprock_allocator::{Accounts, Holder, RoleUsage, Vacancy};
 use caprock_model::{
     AgentId, DurationMs, FrameworkId, Millis, Name, OfferId, Quantities, Resources, Role, Scalar,
 };
-use caprock_proto::caprock::session::LaunchProblem;
+use caprock_proto::caprock::session::{LaunchProblem, MissingFeature};
 use caprock_proto::mesos::v1::{AgentInfo, Unavailability};
 use caprock_registry::{FreedPorts, Map};
 
@@ -63,6 +63,8 @@ pub struct Stock {
     pub conditions: Vec<String>,
     /// The kinds of container that it cannot start.
     pub launch_problems: Vec<LaunchProblem>,
+    /// What it is not set up for. An older agent does not say.
+    pub missing_features: Vec<MissingFeature>,
     /// Whether it may be offered or claimed now.
     pub is_offerable: bool,
     pub freed_ports: FreedPorts,
@@ -141,6 +143,7 @@ impl Stock {
         self.state != old.state
             || self.conditions != old.conditions
             || self.launch_problems != old.launch_problems
+            || self.missing_features != old.missing_features
             || self.total != old.total
             || !(Arc::ptr_eq(&self.info, &old.info) || self.info == old.info)
             || (self.state == AgentState::Draining && self.is_shared != old.is_shared)
