@@ -12,7 +12,7 @@
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
-//!                 outside_writes, java_library
+//!                 java_library
 //!  pure rules     environment, limits, subject, supported, error
 //! ```
 //!
@@ -28,7 +28,6 @@ mod counts;
 mod deletions;
 mod description;
 mod disk;
-mod disk_baseline;
 mod disk_report;
 mod disk_survey;
 pub mod enclosures;
@@ -54,7 +53,6 @@ mod limits;
 mod namespaces;
 pub mod nested;
 mod oci_bundle;
-mod outside_writes;
 mod pod;
 mod prepare;
 pub mod protections;

@@ -253,8 +253,7 @@ impl Monitor {
             free,
             lack,
             used,
-            lasting: BTreeMap::new(),
-            largest_ended: 0,
+            volumes: BTreeMap::new(),
         })
     }
 

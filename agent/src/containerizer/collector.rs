@@ -3,7 +3,7 @@
 //! A sandbox is deleted when `--gc-delay` has passed. Below `--gc-disk-headroom`, sandboxes that
 //! are no longer young go earlier. Once the disk is too full to start tasks, the fetcher cache and
 //! unused images follow, which can be downloaded again, and young sandboxes go last. Before that,
-//! `disk_survey` deletes rotated logs, and the state machine may stop the task that fills the disk.
+//! `disk_survey` deletes logs, and the state machine may stop a task, whose sandbox is not kept.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,6 +23,8 @@ use crate::disk_reserve;
 
 /// How long a request for space waits for terminated containers to be cleaned up.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// It waits longer once a task was stopped, because a second one would be stopped for its files.
+const STOPPED_CLEANUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A handle to the task.
 #[derive(Debug)]
@@ -37,7 +39,7 @@ pub(super) struct Collector {
 #[derive(Debug)]
 enum Message {
     Collect(ContainerId, RunDir, Millis),
-    FreeExpendable(oneshot::Sender<Space>),
+    FreeExpendable(Vec<ContainerId>, oneshot::Sender<()>),
     FreeYoung,
 }
 
@@ -59,15 +61,18 @@ impl Collector {
         }
     }
 
-    /// Frees space with everything but young sandboxes. If that is not enough, it returns the size
-    /// of the largest one.
-    pub async fn free_expendable(&self) -> Space {
-        // Otherwise the files of a task that was just stopped would seem to belong to nobody.
-        drop(tokio::time::timeout(CLEANUP_TIMEOUT, self.announced.write()).await);
-        let (reply, largest) = oneshot::channel();
-        self.send(Message::FreeExpendable(reply));
+    /// Frees space with everything but young sandboxes. Those of `stopped` are not kept.
+    pub async fn free_expendable(&self, stopped: Vec<ContainerId>) {
+        let timeout = if stopped.is_empty() {
+            CLEANUP_TIMEOUT
+        } else {
+            STOPPED_CLEANUP_TIMEOUT
+        };
+        drop(tokio::time::timeout(timeout, self.announced.write()).await);
+        let (reply, freed) = oneshot::channel();
+        self.send(Message::FreeExpendable(stopped, reply));
         // The task drops the request only during shutdown.
-        largest.await.unwrap_or_default()
+        let _ = freed.await;
     }
 
     /// Frees space with sandboxes of any age.
@@ -140,10 +145,12 @@ impl Task {
         };
         let (requests, lacks_reserve) = self.on_disk(add).await;
         for request in requests {
-            if let Message::FreeExpendable(reply) = request {
+            if let Message::FreeExpendable(stopped, reply) = request {
+                self.on_disk(move |it, ended| ended.free_stopped(lack_of_minimum(it), &stopped))
+                    .await;
                 self.free_expendable().await;
                 // The caller stops waiting only during shutdown.
-                let _ = reply.send(self.on_disk(largest_needed).await);
+                let _ = reply.send(());
             } else {
                 self.on_disk(free_young).await;
             }
@@ -211,14 +218,6 @@ fn routine(settings: &Settings, ended: &mut Ended) -> bool {
 fn free_young(settings: &Settings, ended: &mut Ended) {
     ended.free(lack_of_minimum(settings), DurationMs::ZERO, Cause::Pressure);
     take_reserve(settings);
-}
-
-/// Measures the sandboxes only while the disk needs their space.
-fn largest_needed(settings: &Settings, ended: &mut Ended) -> Space {
-    match lack_of_minimum(settings).is_zero() {
-        true => Space::default(),
-        false => ended.largest(),
-    }
 }
 
 fn lack_of_minimum(settings: &Settings) -> Space {

@@ -58,25 +58,25 @@ impl Ended {
 
     /// Deletes those of the sandboxes of at least this age that help to free `lack`.
     pub fn free(&mut self, lack: Space, age: DurationMs, cause: Cause) {
+        self.free_among(self.at_least(age), lack, cause);
+    }
+
+    /// Does the same with the sandboxes of these containers, whatever their age is.
+    pub fn free_stopped(&mut self, lack: Space, stopped: &[ContainerId]) {
+        let keys = self.containers.keys().filter(|it| stopped.contains(&it.1));
+        self.free_among(keys.cloned().collect(), lack, Cause::Pressure);
+    }
+
+    fn free_among(&mut self, keys: Vec<Key>, lack: Space, cause: Cause) {
         if lack.is_zero() {
             return;
         }
-        let keys = self.at_least(age).into_iter();
+        let keys = keys.into_iter();
         let sized: Vec<_> = keys.map(|key| (key.clone(), self.size_of(key))).collect();
         if let removed @ 1.. = self.delete(&collection::choose(&sized, lack), cause) {
             let work_dir = self.work_dir.display();
             tracing::warn!(%work_dir, removed, "disk is low; removed completed sandboxes");
         }
-    }
-
-    /// Returns the most bytes, and the most inodes, that one sandbox holds.
-    pub fn largest(&mut self) -> Space {
-        let keys: Vec<Key> = self.containers.keys().cloned().collect();
-        let sizes = keys.into_iter().map(|key| self.size_of(key));
-        sizes.fold(Space::default(), |most, size| Space {
-            bytes: most.bytes.max(size.bytes),
-            inodes: most.inodes.max(size.inodes),
-        })
     }
 
     fn insert(&mut self, key: Key) {

@@ -48,7 +48,6 @@ impl Containerizer {
                 joining_pod: tokio::sync::Mutex::default(),
                 disk_usage: Mutex::default(),
                 disk_report: Arc::default(),
-                outside_writes: Mutex::default(),
                 exits: Exits::default(),
                 collector,
                 fork_server: ForkServer::default(),

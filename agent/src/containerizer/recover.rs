@@ -141,12 +141,6 @@ impl Containerizer {
                 this.ended(&container).await;
             });
         }
-        // This comes last, because all files of a container that a measurement has missed would
-        // later count as its growth.
-        self.restore_baseline().await;
-        let this = self.clone();
-        let growth = move || this.clone().watch_growth();
-        tokio::spawn(supervise::restarting("disk growth", growth));
     }
 
     /// Adopts nested and standalone containers. If a parent is dead, the state machine releases it,

@@ -77,13 +77,6 @@ impl CollectionPolicy {
         lack(dir, |total| self.minimum(total))
     }
 
-    /// Returns what can be written to the disk of a directory before it lacks anything.
-    pub fn room(&self, dir: &Path) -> Space {
-        total_and_free(dir).map_or_else(Space::default, |(total, free)| {
-            free.minus(self.minimum(total))
-        })
-    }
-
     /// Returns what the disk of a directory lacks to have its headroom as well.
     pub fn lack_of_headroom(&self, dir: &Path) -> Space {
         lack(dir, |total| {

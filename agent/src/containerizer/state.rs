@@ -51,7 +51,6 @@ pub(super) struct Shared {
     pub joining_pod: tokio::sync::Mutex<()>,
     pub disk_usage: Mutex<BTreeMap<ContainerId, DiskUsage>>,
     pub disk_report: Arc<tokio::sync::Mutex<Option<DiskReport>>>,
-    pub outside_writes: Mutex<super::outside_writes::OutsideWrites>,
     pub exits: Exits,
     pub collector: Collector,
     pub fork_server: ForkServer,

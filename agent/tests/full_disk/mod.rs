@@ -136,10 +136,7 @@ async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_dele
     master.launch(command_task("done", "head -c 5M /dev/zero > result"));
     master.receive_state("done", TaskState::TaskFinished).await;
     let executors = disk.path().join("slaves/S0/frameworks/F0/executors");
-    let free = || {
-        let space = rustix::fs::statvfs(disk.path()).unwrap();
-        space.f_bavail * space.f_frsize
-    };
+    let free = || free_on(&disk);
     let before = free();
     for (id, script) in [
         ("visible", "head -c 30M /dev/zero > big"),
@@ -190,9 +187,6 @@ async fn task_that_has_filled_the_disk_while_the_agent_was_down_is_stopped() {
     );
     let pid = text_of(&idle.join("pid"));
     master.receive_state("filler", TaskState::TaskRunning).await;
-    until("it has measured", || {
-        work.join("disk-baseline.json").exists()
-    });
     agent.signal(Signal::KILL);
     agent.child.wait().unwrap();
     File::create(filler.join("go")).unwrap();
@@ -207,20 +201,68 @@ async fn task_that_has_filled_the_disk_while_the_agent_was_down_is_stopped() {
     assert!(!super::has_exited(pid.trim()));
 }
 
-/// A restarted agent would otherwise blame the tasks that have only added to that shortage.
+/// Returns the free bytes of a disk.
+fn free_on(disk: &Disk) -> usize {
+    let space = rustix::fs::statvfs(disk.path()).unwrap();
+    usize::try_from(space.f_bavail * space.f_frsize).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn stored_measurement_is_removed_once_a_shortage_is_judged() {
+async fn idle_task_that_holds_the_disk_is_stopped_and_its_sandbox_goes_before_larger_results() {
     if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let disk = Disk::new();
-    let (_master, _agent) = beside_a_home(&disk).await;
-    let stored = disk.path().join("work/disk-baseline.json");
-    until("it has measured", || stored.exists());
-    let space = rustix::fs::statvfs(disk.path()).unwrap();
-    let excess = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (30 << 20);
-    fs::write(disk.path().join("home/backup"), vec![1; excess]).unwrap();
-    until("the measurement is removed", || !stored.exists());
+    let mut master = FakeMaster::start().await;
+    let port = caprock_local_cluster::free_ports(1).unwrap()[0];
+    let _agent = disk.start_agent(&master, port, &["--min-free-disk=20MB"]);
+    master.receive_attach().await;
+    master.launch(command_task("done", "head -c 30M /dev/zero > result"));
+    master.receive_state("done", TaskState::TaskFinished).await;
+    let sandbox = |id| super::sandbox(&disk.path(), id);
+    launch_limited(&master, "hoard", "head -c 22M /dev/zero > own");
+    text_of(&sandbox("hoard").join("pid"));
+
+    launch_limited(&master, "last", "head -c 12M /dev/zero > scratch");
+    let update = master.receive_state("hoard", TaskState::TaskFailed).await;
+    let reason = update.status.unwrap().reason();
+    assert_eq!(reason, Reason::ContainerLimitationDisk);
+    let pid = text_of(&sandbox("last").join("pid"));
+    until("its space is free", || free_on(&disk) > 30 << 20);
+    assert!(!super::has_exited(pid.trim()) && sandbox("done").join("result").exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_current_log_is_emptied_and_its_task_keeps_logging() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let mut master = FakeMaster::start().await;
+    let port = caprock_local_cluster::free_ports(1).unwrap()[0];
+    let _agent = disk.start_agent(&master, port, &["--min-free-disk=40MB"]);
+    master.receive_attach().await;
+    let script = "echo quiet >&2; head -c 30M /dev/zero; \
+                  until [ -e go ]; do sleep 0.1; done; echo later";
+    launch_limited(&master, "web", script);
+    master.receive_state("web", TaskState::TaskRunning).await;
+    let sandbox = super::sandbox(&disk.path(), "web");
+    let size = || fs::metadata(sandbox.join("stdout")).unwrap().len();
+    until("it has logged", || size() == 30 << 20);
+
+    let excess = free_on(&disk) - (30 << 20);
+    fs::write(disk.path().join("backup"), vec![1; excess]).unwrap();
+    until("the log is emptied", || (1..1000).contains(&size()));
+    assert!(text_of(&sandbox.join("stdout")).contains("output was deleted"));
+    assert_eq!(text_of(&sandbox.join("stderr")).trim(), "quiet");
+    File::create(sandbox.join("go")).unwrap();
+    text_of(&sandbox.join("pid"));
+    until("it has logged again", || {
+        text_of(&sandbox.join("stdout")).ends_with("later")
+    });
+    let index = text_of(&sandbox.join(".stdout.index"));
+    let start: u64 = index.split_once(' ').unwrap().1.parse().unwrap();
+    assert_eq!(start + size(), (30 << 20) + 6, "offsets keep growing");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -233,8 +275,7 @@ async fn rotated_logs_are_deleted_and_their_task_keeps_running() {
     launch_limited(&master, "web", "echo own > stderr.1; head -c 17M /dev/zero");
     let sandbox = super::sandbox(&disk.path().join("work"), "web");
     let pid = text_of(&sandbox.join("pid"));
-    let space = rustix::fs::statvfs(disk.path()).unwrap();
-    let excess = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (39 << 20);
+    let excess = free_on(&disk) - (39 << 20);
     assert!(sandbox.join("stdout.4").exists());
     fs::write(disk.path().join("home/backup"), vec![1; excess]).unwrap();
     until("the oldest logs are deleted", || {
@@ -246,47 +287,19 @@ async fn rotated_logs_are_deleted_and_their_task_keeps_running() {
 
 /// Idle pods were evicted for one that wrote to a directory of the host (kubernetes#127548).
 #[tokio::test(flavor = "multi_thread")]
-async fn task_that_keeps_writing_to_its_home_is_stopped_and_an_idle_one_is_not() {
-    if caprock_process::prerequisites::skip_without_root() {
-        return;
-    }
-    let disk = Disk::new();
-    let (mut master, _agent) = beside_a_home(&disk).await;
-    let home = disk.place.path().join("home").display().to_string();
-    launch_limited(
-        &master,
-        "idle",
-        &format!("head -c 12M /dev/zero > own; cd {home}"),
-    );
-    let pid = text_of(&disk.path().join("home/pid"));
-    let script = "fallocate -l 32M big; while head -c 256K /dev/zero >> big; do sleep 0.1; done";
-    launch_limited(&master, "script", &format!("cd {home}; {script}"));
-    let update = master.receive_state("script", TaskState::TaskFailed).await;
-    assert_eq!(
-        update.status.unwrap().reason(),
-        Reason::ContainerLimitationDisk
-    );
-    assert!(!super::has_exited(pid.trim()));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn task_that_holds_a_file_open_is_not_stopped_for_the_writes_of_another() {
+async fn files_outside_the_work_directory_count_for_no_task() {
     if caprock_process::prerequisites::skip_without_root() {
         return;
     }
     let disk = Disk::new();
     let (master, _agent) = beside_a_home(&disk).await;
     let log = disk.place.path().join("home/log").display().to_string();
-    let holder = format!("exec 3>>{log}; echo $$ > pid; while sleep 0.2; do echo a >&3; done");
-    launch_limited(&master, "holder", &holder);
-    let pid_of = |id| text_of(&super::sandbox(&disk.path().join("work"), id).join("pid"));
-    let pid = pid_of("holder");
     let script = format!(
-        "head -c 36M /dev/zero >>{log}; \
-         for i in $(seq 30); do head -c 1M /dev/zero >>{log}; sleep 0.2; done"
+        "exec 3>>{log}; head -c 41M /dev/zero >&3; \
+         for i in $(seq 25); do head -c 1M /dev/zero >&3; sleep 0.2; done"
     );
     launch_limited(&master, "script", &script);
-    pid_of("script");
+    let pid = text_of(&super::sandbox(&disk.path().join("work"), "script").join("pid"));
     assert!(!super::has_exited(pid.trim()));
 }
 

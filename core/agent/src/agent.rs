@@ -203,7 +203,6 @@ impl Agent {
             Input::CheckResult { container, status } => self.check_result(&container, &status),
             Input::Measured(readings) => self.measured(readings),
             Input::UsageMeasured(usage) => self.usage_measured(usage),
-            Input::DiskMeasured(measured) => self.disk_measured(&measured),
             Input::DiskSurveyed(shortages) => self.disk_surveyed(&shortages),
             Input::ProcessesCounted(shortage) => self.processes_counted(&shortage),
             Input::FeaturesChecked(missing) => self.features_checked(missing),

@@ -66,8 +66,11 @@ pub enum Effect {
     /// reading of [`crate::conditions::Kind::LaunchesFailing`].
     ProbeLaunch(crate::launch_subject::Subject),
     /// A disk is so full that the agent is not offered. Delete what can be downloaded again, old
-    /// sandboxes and rotated logs, and answer with [`crate::Input::DiskSurveyed`].
-    FreeDiskSpace,
+    /// sandboxes and logs, and answer with [`crate::Input::DiskSurveyed`].
+    FreeDiskSpace {
+        /// The containers that were stopped to free their space. Their sandboxes go first.
+        stopped: Vec<ContainerId>,
+    },
     /// Delete as many of the remaining sandboxes of terminated containers as the disk needs.
     DeleteYoungSandboxes,
     /// Add these volumes to a running container.

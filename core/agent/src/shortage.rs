@@ -1,20 +1,16 @@
-//! Stops the task that has caused a shortage of disk space, inodes or process IDs.
+//! Stops the task that exceeds its share most when disk space, inodes or process IDs are short.
 //!
 //! A task may use more than its share while there is enough for all. The agent stops one at a time,
 //! and measures again when it has exited, so that it stops no more than it must. It stops only
 //! tasks whose confinement has limits, and only if that makes a difference.
 
-mod growth;
-
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::log_line::LogLine;
 use caprock_model::{ContainerId, DurationMs, Millis, Protection};
-use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::task_status::Reason;
-use serde::{Deserialize, Serialize};
+use caprock_proto::mesos::v1::{Resource, TaskState};
 
-use self::growth::{Baseline, Verdict};
 use crate::agent::Agent;
 use crate::conditions::Kind;
 use crate::effect::Effect;
@@ -36,7 +32,7 @@ const PROCESSES_MIN: u64 = 4096;
 const PROCESSES_MIN_PART: u64 = 8;
 
 /// Something that tasks can exhaust.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scarce {
     /// Bytes on the disk of the work directory, shared in proportion to `disk`.
     Bytes,
@@ -72,11 +68,11 @@ impl Scarce {
         }
     }
 
-    /// Returns the megabytes that determine an executor's share.
-    fn request_of(self, executor: &Executor) -> f64 {
+    /// Returns the megabytes in these resources that buy a share.
+    fn request_in<'a>(self, resources: impl Iterator<Item = &'a Resource>) -> f64 {
         let (_, name, _) = self.terms();
         // Shared volumes and other disks are not measured.
-        let resources = executor.allocated().filter(|it| {
+        let resources = resources.filter(|it| {
             let source = it.disk.as_ref().and_then(|disk| disk.source.as_ref());
             it.name == name && it.shared.is_none() && source.is_none()
         });
@@ -85,7 +81,7 @@ impl Scarce {
 }
 
 /// How much of something the machine has, and the size of the disk or the memory that goes with it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Supply {
     pub total: u64,
     pub megabytes: u64,
@@ -104,19 +100,17 @@ impl Supply {
 }
 
 /// A measurement of something that can be short.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortage {
     pub of: Scarce,
     pub supply: Supply,
     pub free: u64,
     /// What must be freed for the condition to clear.
     pub lack: u64,
-    /// What the container of each running executor uses.
+    /// What stopping the container of each running executor would free.
     pub used: BTreeMap<ContainerId, u64>,
-    /// The part of that which outlives the container, such as its volumes.
-    pub lasting: BTreeMap<ContainerId, u64>,
-    /// The most that deleting the sandbox of one terminated container would free.
-    pub largest_ended: u64,
+    /// What its volumes hold besides.
+    pub volumes: BTreeMap<ContainerId, u64>,
 }
 
 impl Shortage {
@@ -125,14 +119,48 @@ impl Shortage {
         self.free.saturating_add(self.lack) / NEGLIGIBLE_PART
     }
 
-    fn used_by(&self, container: &ContainerId) -> u64 {
-        self.used.get(container).copied().unwrap_or_default()
+    fn share_of<'a>(&self, resources: impl Iterator<Item = &'a Resource>) -> u64 {
+        self.supply.share(self.of.request_in(resources))
     }
 
-    /// Returns what stopping a container would free.
-    fn freed_by(&self, container: &ContainerId) -> u64 {
-        let lasting = self.lasting.get(container).copied().unwrap_or_default();
-        self.used_by(container).saturating_sub(lasting)
+    /// Returns the usage that counts against the share of an executor. Stopping it frees nothing
+    /// in its volumes, and its team needs it in order to delete data. So what they hold beyond
+    /// their size counts only while they grow.
+    fn usage_of(&self, executor: &Executor, are_volumes_growing: bool) -> u64 {
+        let amount = |all: &BTreeMap<_, u64>| all.get(&executor.container).copied().unwrap_or(0);
+        if are_volumes_growing {
+            return amount(&self.used) + amount(&self.volumes);
+        }
+        let is_volume = |it: &&Resource| it.disk.iter().any(|disk| disk.persistence.is_some());
+        let size = self.share_of(executor.allocated().filter(is_volume));
+        amount(&self.used) + amount(&self.volumes).min(size)
+    }
+}
+
+/// What the surveys of one shortage have found.
+#[derive(Debug, Default)]
+struct Trend {
+    free: Option<u64>,
+    /// The size of each container's volumes from which their growth is counted.
+    volumes: BTreeMap<ContainerId, u64>,
+}
+
+impl Trend {
+    /// Returns whether the disk may be filling, and the containers whose volumes have grown. Growth
+    /// adds up over surveys until it is no longer negligible, so a slow writer is found too.
+    fn note(&mut self, now: &Shortage) -> (bool, BTreeSet<ContainerId>) {
+        let (before, mut growing) = (std::mem::take(self), BTreeSet::new());
+        for (container, size) in &now.volumes {
+            let mut start = *before.volumes.get(container).unwrap_or(size).min(size);
+            if size - start > now.negligible() {
+                growing.insert(container.clone());
+                start = *size;
+            }
+            self.volumes.insert(container.clone(), start);
+        }
+        self.free = Some(now.free);
+        let has_fallen = |free: u64| free.saturating_sub(now.free) > now.negligible();
+        (before.free.is_none_or(has_fallen), growing)
     }
 }
 
@@ -145,9 +173,11 @@ pub(crate) struct Relief {
     next_survey: Millis,
     /// The container that was stopped last, and when.
     victim: Option<(ContainerId, Millis)>,
+    /// The containers that were stopped for each condition.
+    stopped: BTreeMap<ContainerId, Kind>,
     /// The text that names a task in each condition, and whether that task was stopped.
     culprits: BTreeMap<Kind, (String, bool)>,
-    baselines: BTreeMap<Kind, Baseline>,
+    trends: BTreeMap<Kind, Trend>,
 }
 
 impl Relief {
@@ -158,9 +188,11 @@ impl Relief {
         Some(text)
     }
 
-    /// Drops the names in the conditions that have cleared.
+    /// Forgets the conditions that have cleared.
     pub fn retain(&mut self, holds: impl Fn(Kind) -> bool) {
+        self.stopped.retain(|_, kind| holds(*kind));
         self.culprits.retain(|kind, _| holds(*kind));
+        self.trends.retain(|kind, _| holds(*kind));
     }
 }
 
@@ -170,6 +202,11 @@ fn name_of(executor: &Executor) -> String {
         Some(task) if !executor.is_custom() => format!("task {task}"),
         _ => format!("executor {}", executor.id),
     }
+}
+
+fn largest(excesses: Vec<(&Executor, u64)>) -> Option<&Executor> {
+    let (executor, _) = excesses.into_iter().max_by_key(|(_, excess)| *excess)?;
+    Some(executor)
 }
 
 impl Agent {
@@ -184,30 +221,26 @@ impl Agent {
         }
         self.relief.requested_at = Some(self.now);
         self.relief.next_survey = self.after(SURVEY_TIMEOUT);
-        self.emit(Effect::FreeDiskSpace);
-    }
-
-    /// Keeps the measurements from which the growth in a later shortage is counted.
-    pub(crate) fn disk_measured(&mut self, measured: &[Shortage]) {
-        for one in measured {
-            let kind = one.of.condition();
-            if one.lack == 0 || !self.relief.baselines.contains_key(&kind) {
-                self.relief.baselines.insert(kind, one.clone().into());
-            }
-        }
+        let stopped = self.relief.stopped.iter();
+        let stopped = stopped.filter(|(_, kind)| **kind != Kind::PidPressure);
+        let stopped = stopped.map(|(container, _)| container.clone()).collect();
+        self.emit(Effect::FreeDiskSpace { stopped });
     }
 
     pub(crate) fn disk_surveyed(&mut self, measured: &[Shortage]) {
         let requested_at = self.relief.requested_at.take().unwrap_or(self.now);
         self.relief.next_survey = self.now;
-        self.disk_measured(measured);
-        let shortages = Vec::from_iter(measured.iter().filter(|it| it.lack > 0));
-        let is_filling = shortages.iter().any(|it| {
-            let before = &self.relief.baselines[&it.of.condition()].measured;
-            before.free.saturating_sub(it.free) > it.negligible()
-        });
-        if shortages.is_empty() || shortages.iter().any(|it| self.relieve_disk(it)) {
-            return self.review_health();
+        if measured.iter().all(|it| it.lack == 0) {
+            return;
+        }
+        let mut is_filling = false;
+        for shortage in measured.iter().filter(|it| it.lack > 0) {
+            let trend = self.relief.trends.entry(shortage.of.condition());
+            let (has_fallen, growing) = trend.or_default().note(shortage);
+            is_filling |= has_fallen && self.has_condition(shortage.of.condition());
+            if self.relieve(shortage, &growing) {
+                return self.review_health();
+            }
         }
         let pause = DurationMs(self.now.since(requested_at).0.saturating_mul(PAUSE_FACTOR));
         self.relief.next_survey = self.after(match is_filling {
@@ -221,7 +254,7 @@ impl Agent {
     pub(crate) fn processes_counted(&mut self, shortage: &Shortage) {
         let is_counted = |victim: &ContainerId| shortage.used.contains_key(victim);
         if !self.recent_victim().is_some_and(is_counted) {
-            self.relieve_processes(shortage);
+            self.relieve(shortage, &BTreeSet::new());
             self.review_health();
         }
     }
@@ -232,77 +265,40 @@ impl Agent {
     }
 
     /// Returns the executors whose excess over their share matters, with that excess.
-    fn excesses(&self, shortage: &Shortage) -> impl Iterator<Item = (&Executor, u64)> {
+    fn excesses(
+        &self,
+        shortage: &Shortage,
+        has_growing_volumes: impl Fn(&ContainerId) -> bool,
+    ) -> Vec<(&Executor, u64)> {
         let is_killed = |it: &Executor| it.termination.is_some() && it.eviction().is_none();
-        self.running_executors().filter_map(move |executor| {
-            let share = shortage.supply.share(shortage.of.request_of(executor));
-            let excess = shortage.used_by(&executor.container).saturating_sub(share);
+        let excesses = self.running_executors().filter_map(|executor| {
+            let used = shortage.usage_of(executor, has_growing_volumes(&executor.container));
+            let excess = used.saturating_sub(shortage.share_of(executor.allocated()));
             (excess > shortage.negligible() && !is_killed(executor)).then_some((executor, excess))
-        })
+        });
+        excesses.collect()
     }
 
-    /// Returns the containers that a shortage may stop, with their excess.
-    fn stoppable(&self, shortage: &Shortage) -> BTreeMap<ContainerId, u64> {
-        self.excesses(shortage)
-            .filter(|(it, _)| it.confinement.has(Protection::Limits))
-            .map(|(it, excess)| (it.container.clone(), excess))
-            .collect()
-    }
-
-    fn running_in(&self, container: &ContainerId) -> Option<&Executor> {
-        self.running_executors()
-            .find(|it| it.container == *container)
-    }
-
-    /// Returns whether it has stopped a task. Otherwise it at most names one.
-    fn relieve_disk(&mut self, shortage: &Shortage) -> bool {
-        let (of, kind) = (shortage.of, shortage.of.condition());
+    /// Stops the task with the largest excess, or else names it. Returns whether it was stopped.
+    fn relieve(&mut self, shortage: &Shortage, growing: &BTreeSet<ContainerId>) -> bool {
+        let kind = shortage.of.condition();
         if !self.has_condition(kind) {
             return false;
         }
-        match growth::judge(
-            &self.relief.baselines[&kind],
-            shortage,
-            &self.stoppable(shortage),
-        ) {
-            Verdict::Stop(container, growth) => {
-                let cause = format!("grew most, by {}", of.show(growth));
-                self.stop_culprit(shortage, container, &cause);
-                return true;
-            }
-            Verdict::Wait => {}
-            Verdict::Spare { cause, next } => {
-                self.relief.baselines.insert(kind, next);
-                let text = cause.and_then(|(container, growth)| {
-                    let name = name_of(self.running_in(&container)?);
-                    Some(format!(
-                        "{name} grew most, by {}, and was not stopped",
-                        of.show(growth)
-                    ))
-                });
-                self.name_spared(kind, text);
-            }
-        }
-        false
-    }
-
-    /// All process IDs of a task are freed with it, so the largest excess decides.
-    fn relieve_processes(&mut self, shortage: &Shortage) {
-        let kind = shortage.of.condition();
-        if !self.has_condition(kind) {
-            return;
-        }
-        let stoppable = self.stoppable(shortage);
+        let mut stoppable = self.excesses(shortage, |it| growing.contains(it));
+        stoppable.retain(|(it, _)| it.confinement.has(Protection::Limits));
         // With another cause, stopping is in vain until the tasks hold more than is left.
-        let helps = stoppable.values().sum::<u64>() >= shortage.lack.min(shortage.free);
-        let victim = stoppable.into_iter().max_by_key(|(_, excess)| *excess);
-        if let Some((container, _)) = victim.filter(|_| helps) {
-            return self.stop_culprit(shortage, container, "exceeded its share most");
+        let total: u64 = stoppable.iter().map(|(_, excess)| excess).sum();
+        let helps = total >= shortage.lack.min(shortage.free);
+        if let Some(victim) = largest(stoppable).filter(|_| helps) {
+            let container = victim.container.clone();
+            self.stop_culprit(shortage, container);
+            return true;
         }
-        let largest = self.excesses(shortage).max_by_key(|(_, excess)| *excess);
-        let name = largest.map(|(executor, _)| name_of(executor));
+        let name = largest(self.excesses(shortage, |_| true)).map(name_of);
         let text = name.map(|name| format!("{name} exceeds its share most, and keeps running"));
         self.name_spared(kind, text);
+        false
     }
 
     /// Replaces the text about a task that was spared. Without one, a stopped task stays named.
@@ -312,13 +308,16 @@ impl Agent {
         culprits.extend(text.map(|text| (kind, (text, false))));
     }
 
-    fn stop_culprit(&mut self, shortage: &Shortage, container: ContainerId, cause: &str) {
+    fn stop_culprit(&mut self, shortage: &Shortage, container: ContainerId) {
         let (of, kind) = (shortage.of, shortage.of.condition());
-        let Some(victim) = self.running_in(&container) else {
+        let Some(victim) = self
+            .running_executors()
+            .find(|it| it.container == container)
+        else {
             return;
         };
-        let used = of.show(shortage.used_by(&container));
-        let share = of.show(shortage.supply.share(of.request_of(victim)));
+        let used = of.show(shortage.usage_of(victim, true));
+        let share = of.show(shortage.share_of(victim.allocated()));
         let name = name_of(victim);
         let text = format!("stopped {name}, which used {used} with a share of {share}");
         let (what, resource, reason) = of.terms();
@@ -326,15 +325,16 @@ impl Agent {
             state: TaskState::TaskFailed,
             reason,
             message: format!(
-                "The agent ran short of {what}, and this task {cause}: it used {used}, and its \
-                 share is {share}. Use less, or request more `{resource}`"
+                "The agent ran short of {what}, and this task exceeded its share most: it used \
+                 {used}, and its share is {share}. Use less, or request more `{resource}`"
             ),
             exceeded: Vec::new(),
         };
         let (framework, executor) = (victim.framework_id.clone(), victim.id.clone());
-        let line = LogLine::warn("stopping the task that has caused a shortage");
+        let line = LogLine::warn("stopping the task that exceeds its share most in a shortage");
         let line = line.framework(&framework).executor(&executor);
         self.log(line.detail(format!("{}: {text}", kind.name())));
+        self.relief.stopped.insert(container.clone(), kind);
         self.relief.victim = Some((container, self.now));
         self.relief.culprits.insert(kind, (text, true));
         // A task that exhausts the machine would keep doing so during a grace period.

@@ -250,7 +250,7 @@ impl World {
                 | Effect::CollectSandbox(_)
                 | Effect::GiveGrace(_)
                 | Effect::ProbeLaunch(_)
-                | Effect::FreeDiskSpace
+                | Effect::FreeDiskSpace { .. }
                 | Effect::DeleteYoungSandboxes
                 | Effect::Log(_) => {}
             }

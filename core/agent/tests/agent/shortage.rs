@@ -47,10 +47,17 @@ fn measure(rig: &mut AgentRig, kind: Kind, finding: Finding) -> Effects {
     }]))
 }
 
-/// Reports a full disk, and returns whether the agent asks for a survey.
-fn asks_for_survey(rig: &mut AgentRig) -> bool {
+/// Reports a full disk. If the agent asks for a survey, returns the containers that it has stopped.
+fn requested_survey(rig: &mut AgentRig) -> Option<Vec<ContainerId>> {
     let effects = measure(rig, Kind::DiskPressure, Finding::Bad("full".into()));
-    effects.iter().any(|it| matches!(it, Effect::FreeDiskSpace))
+    effects.iter().find_map(|it| match it {
+        Effect::FreeDiskSpace { stopped } => Some(stopped.clone()),
+        _ => None,
+    })
+}
+
+fn asks_for_survey(rig: &mut AgentRig) -> bool {
+    requested_survey(rig).is_some()
 }
 
 /// Describes a disk on which 1600 MB should be free.
@@ -67,8 +74,7 @@ fn disk(free: u64, used: &[(&ContainerId, u64)]) -> Shortage {
             .iter()
             .map(|(id, it)| ((*id).clone(), it * MB))
             .collect(),
-        lasting: [].into(),
-        largest_ended: 0,
+        volumes: [].into(),
     }
 }
 
@@ -76,13 +82,10 @@ fn disk(free: u64, used: &[(&ContainerId, u64)]) -> Shortage {
 fn volumes(free: u64, used: &[(&ContainerId, u64)]) -> Shortage {
     let measured = disk(free, used);
     Shortage {
-        lasting: measured.used.clone(),
+        used: [].into(),
+        volumes: measured.used.clone(),
         ..measured
     }
-}
-
-fn baseline(rig: &mut AgentRig, measured: Shortage) {
-    rig.step(Input::DiskMeasured(vec![measured]));
 }
 
 fn survey(rig: &mut AgentRig, shortage: Shortage) -> Effects {
@@ -108,11 +111,10 @@ fn condition(effects: &Effects) -> String {
 }
 
 #[test]
-fn task_that_has_grown_most_is_stopped_and_named() {
+fn task_with_the_largest_excess_is_stopped_and_named() {
     let mut rig = AgentRig::attached();
-    let db = confined(&mut rig, "db", "mem:32;disk:900");
+    let db = confined(&mut rig, "db", "mem:32;disk:4800");
     let filler = confined(&mut rig, "filler", "mem:32");
-    baseline(&mut rig, disk(1710, &[(&db, 5000)]));
     let effects = survey(&mut rig, disk(1200, &[(&db, 5010), (&filler, 500)]));
     assert_eq!(killed(&effects), std::slice::from_ref(&filler));
     assert!(!deletes(&effects), "the output of other tasks stays");
@@ -132,7 +134,6 @@ fn task_that_has_grown_most_is_stopped_and_named() {
 fn space_of_a_stopped_task_is_freed_before_the_next_is_stopped() {
     let mut rig = AgentRig::attached();
     let [first, second] = ["first", "second"].map(|id| confined(&mut rig, id, "mem:32"));
-    baseline(&mut rig, disk(2900, &[]));
     assert!(asks_for_survey(&mut rig) && !asks_for_survey(&mut rig));
     let both = disk(1200, &[(&first, 900), (&second, 800)]);
     assert_eq!(
@@ -141,12 +142,9 @@ fn space_of_a_stopped_task_is_freed_before_the_next_is_stopped() {
     );
     assert!(!asks_for_survey(&mut rig));
     rig.exited(&first, 9);
-    let with_sandbox = Shortage {
-        largest_ended: 900 * MB,
-        ..disk(1200, &[(&second, 800)])
-    };
-    let effects = survey(&mut rig, with_sandbox);
-    assert!(killed(&effects).is_empty() && deletes(&effects));
+    assert_eq!(requested_survey(&mut rig), Some(vec![first]));
+    let effects = rig.step(Input::DiskSurveyed(Vec::new()));
+    assert!(killed(&effects).is_empty() && !deletes(&effects));
     assert_eq!(
         killed(&survey(&mut rig, disk(1200, &[(&second, 1700)]))),
         [second]
@@ -157,84 +155,70 @@ fn space_of_a_stopped_task_is_freed_before_the_next_is_stopped() {
 fn task_that_cannot_be_killed_does_not_protect_the_others() {
     let mut rig = AgentRig::attached();
     let [stuck, next] = ["stuck", "next"].map(|id| confined(&mut rig, id, "mem:32"));
-    baseline(&mut rig, disk(2900, &[]));
     let both = disk(1200, &[(&stuck, 900), (&next, 800)]);
     assert_eq!(
         killed(&survey(&mut rig, both.clone())),
         std::slice::from_ref(&stuck)
     );
     rig.advance(10_000);
-    assert!(killed(&survey(&mut rig, both)).is_empty());
-    let more = disk(500, &[(&stuck, 900), (&next, 1500)]);
-    assert_eq!(killed(&survey(&mut rig, more)), [next]);
+    assert_eq!(killed(&survey(&mut rig, both)), [next]);
+}
+
+#[test]
+fn idle_task_that_holds_the_disk_is_stopped_and_not_the_last_one_to_write() {
+    let mut rig = AgentRig::attached();
+    let [hoard, last] = ["hoard", "last"].map(|id| confined(&mut rig, id, "mem:32"));
+    let measured = disk(1200, &[(&hoard, 1500), (&last, 450)]);
+    assert_eq!(killed(&survey(&mut rig, measured)), [hoard]);
 }
 
 /// A pod was evicted for using 92 KB with a request of 0 (kubernetes#91600).
 #[test]
 fn no_task_is_stopped_in_vain() {
-    // Each step has the free space and the task's usage. Only the last may stop the task.
-    for (case, request, steps, is_stopped) in [
-        ("tiny", 0, &[(1600, 0), (1499, 100)][..], false),
-        ("idle", 0, &[(2000, 9000), (900, 9000), (0, 9001)], false),
-        ("minor part", 0, &[(3000, 0), (1000, 900)], false),
-        ("major part", 0, &[(3000, 0), (1000, 1100)], true),
-        ("within its request", 3000, &[(3000, 0), (0, 3000)], false),
-        ("found short", 0, &[(100, 9000), (100, 9000)], false),
-        ("adds little", 0, &[(9000, 0), (1100, 0), (900, 200)], false),
-        ("adds once", 0, &[(9000, 0), (1250, 0), (700, 550)], false),
-        ("adds most", 0, &[(9000, 0), (1250, 0), (600, 650)], true),
-        (
-            "takes the rest",
-            0,
-            &[(9000, 0), (1100, 0), (900, 200), (700, 400), (500, 600)],
-            true,
-        ),
-        (
-            "creeps",
-            0,
-            &[(400, 500), (340, 560), (280, 620), (220, 680), (160, 740)],
-            true,
-        ),
+    for (case, request, free, used, is_stopped) in [
+        ("within the margin", 0, 0, &[100, 100][..], false),
+        ("within its request", 3000, 0, &[3000], false),
+        ("less than the shortfall", 0, 1000, &[599], false),
+        ("the shortfall", 0, 1000, &[600], true),
+        ("the shortfall together", 0, 1000, &[350, 250], true),
+        ("less than is free", 1000, 300, &[1299], false),
+        ("as much as is free", 1000, 300, &[1300], true),
     ] {
         let mut rig = AgentRig::attached();
-        let task = confined(&mut rig, "t", &format!("mem:32;disk:{request}"));
-        baseline(&mut rig, disk(steps[0].0, &[(&task, steps[0].1)]));
-        for (at, (free, used)) in steps.iter().enumerate().skip(1) {
-            let effects = survey(&mut rig, disk(*free, &[(&task, *used)]));
-            let stops = is_stopped && at + 1 == steps.len();
-            let outcome = (!killed(&effects).is_empty(), deletes(&effects));
-            assert_eq!(outcome, (stops, !stops), "{case}, step {at}");
-        }
+        let resources = format!("mem:32;disk:{request}");
+        let start = |at| confined(&mut rig, &format!("t{at}"), &resources);
+        let tasks = Vec::from_iter((0..used.len()).map(start));
+        let used = Vec::from_iter(tasks.iter().zip(used.iter().copied()));
+        let effects = survey(&mut rig, disk(free, &used));
+        assert_eq!(killed(&effects), tasks[..usize::from(is_stopped)], "{case}");
+        assert_eq!(deletes(&effects), !is_stopped, "{case}");
     }
 }
 
 /// Evicting a pod freed nothing, because its files were on the host (kubernetes#35017).
 #[test]
-fn task_whose_files_outlive_it_is_stopped_only_to_end_its_growth() {
+fn excess_of_a_volume_counts_only_while_it_grows() {
     for (steps, is_stopped) in [
-        (&[(300, 2700), (300, 2700), (290, 2710)][..], false),
-        (&[(1200, 1800), (300, 2700), (300, 2700)], false),
-        (&[(1400, 1600), (1200, 1800), (900, 2100)], false),
-        (&[(1200, 1800), (900, 2100), (700, 2300)], false),
-        (&[(1200, 1800), (900, 2100), (500, 2500)], true),
+        ([(300, 2700), (300, 2700), (290, 2710)], false),
+        ([(300, 2700), (240, 2760), (180, 2820)], true),
+        ([(300, 2700), (900, 2100), (700, 2300)], true),
+        ([(700, 500), (500, 700), (300, 900)], false),
+        // It grew while its excess was small, and something else has written since.
+        ([(1000, 1100), (800, 1300), (100, 1300)], false),
     ] {
         let mut rig = AgentRig::attached();
         let db = confined(&mut rig, "db", "mem:32;disk:1000");
-        baseline(&mut rig, disk(3000, &[]));
-        let stops = steps.iter().map(|(free, used)| {
-            !killed(&survey(&mut rig, volumes(*free, &[(&db, *used)]))).is_empty()
+        let stops = steps.map(|(free, used)| {
+            !killed(&survey(&mut rig, volumes(free, &[(&db, used)]))).is_empty()
         });
-        assert_eq!(
-            Vec::from_iter(stops),
-            [false, false, is_stopped],
-            "{steps:?}"
-        );
+        assert_eq!(stops, [false, false, is_stopped], "{steps:?}");
     }
 }
 
 #[test]
 fn surveys_pause_while_nothing_changes() {
     let mut rig = AgentRig::attached();
+    survey(&mut rig, disk(1200, &[]));
     survey(&mut rig, disk(1200, &[]));
     assert!(!asks_for_survey(&mut rig));
     survey(&mut rig, disk(900, &[]));
@@ -245,12 +229,11 @@ fn surveys_pause_while_nothing_changes() {
 fn unconfined_task_is_named_until_the_condition_clears() {
     let mut rig = AgentRig::attached();
     let task = run(&mut rig, "old", "mem:32", Confinement::NONE);
-    baseline(&mut rig, disk(5000, &[]));
     let effects = survey(&mut rig, disk(0, &[(&task, 5000)]));
     assert!(killed(&effects).is_empty() && deletes(&effects));
     assert_eq!(
         condition(&effects),
-        "full; task old grew most, by 5000 MB, and was not stopped"
+        "full; task old exceeds its share most, and keeps running"
     );
     for _ in 0..2 {
         measure(&mut rig, Kind::DiskPressure, Finding::Good);
@@ -274,8 +257,7 @@ fn task_that_leaks_threads_is_stopped_once_they_are_short() {
         free: 0,
         lack: 500,
         used: [(large, 4200), (leak.clone(), 1000)].into(),
-        lasting: [].into(),
-        largest_ended: 0,
+        volumes: [].into(),
     };
     let count = |rig: &mut AgentRig| killed(&rig.step(Input::ProcessesCounted(counted.clone())));
     assert!(count(&mut rig).is_empty());
@@ -352,11 +334,10 @@ fn simulate(writers: Vec<Writer>, mut free: u64, foreign: &[u64]) -> (Vec<Writer
     for written in foreign {
         let used = Vec::from_iter(running.iter().map(|(id, it)| (id, it.used)));
         let mut measured = disk(free, &used);
-        let lasting = running.iter().filter(|(_, it)| it.writes_to_volume);
-        measured.lasting = lasting.map(|(id, it)| (id.clone(), it.used * MB)).collect();
-        if measured.lack == 0 {
-            baseline(&mut rig, measured);
-        } else {
+        for (id, _) in running.iter().filter(|(_, it)| it.writes_to_volume) {
+            measured.volumes.extend(measured.used.remove_entry(id));
+        }
+        if measured.lack > 0 {
             let victims = killed(&survey(&mut rig, measured));
             assert!(victims.len() <= 1, "{victims:?}");
             for (id, it) in running.extract_if(.., |(id, _)| victims.contains(id)) {
@@ -378,13 +359,14 @@ fn simulate(writers: Vec<Writer>, mut free: u64, foreign: &[u64]) -> (Vec<Writer
 
 proptest! {
     #[test]
-    fn only_confined_tasks_that_grow_beyond_their_request_are_stopped(
+    fn only_confined_tasks_beyond_their_request_are_stopped(
         writers in prop::collection::vec(writer(), 1..7),
         free in 0..4000_u64,
         foreign in prop::collection::vec(prop_oneof![4 => Just(0), 1 => 0..900_u64], 40),
     ) {
         for it in simulate(writers, free, &foreign).0 {
-            prop_assert!(it.is_confined && it.rate > 0 && it.used > it.request, "{it:?}");
+            prop_assert!(it.is_confined && it.used > it.request, "{it:?}");
+            prop_assert!(it.rate > 0 || !it.writes_to_volume, "{it:?}");
         }
     }
 
@@ -395,7 +377,7 @@ proptest! {
         steps in 2..40_u64,
     ) {
         let rate = free / 2 / steps / writers.len() as u64;
-        writers.iter_mut().for_each(|it| it.rate = rate);
+        writers.iter_mut().for_each(|it| (it.rate, it.used) = (rate, it.request));
         let foreign = Vec::from_iter((0..steps).map(|_| 0));
         prop_assert!(simulate(writers, free, &foreign).0.is_empty());
     }
@@ -410,8 +392,8 @@ proptest! {
         writers.iter_mut().for_each(|it| it.rate = 0);
         let filler = chosen.get_mut(&mut writers);
         (filler.rate, filler.request, filler.is_confined) = (rate, 0, true);
-        let (stopped, least) = simulate(writers, free, &[0; 80]);
-        prop_assert_eq!(Vec::from_iter(stopped.iter().map(|it| it.rate)), [rate]);
+        let (stopped, least) = simulate(writers, free, &[0; 1000]);
+        prop_assert!(stopped.iter().any(|it| it.rate == rate));
         prop_assert!(least > 0);
     }
 }
