@@ -5,7 +5,7 @@
 //! selects any new behaviour, and [`to_revision`](crate::to_revision) removes that field.
 
 /// The newest revision of the log that this build supports.
-pub const REVISION: u32 = 9;
+pub const REVISION: u32 = 10;
 
 macro_rules! features {
     ($($revision:literal => { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
@@ -156,5 +156,9 @@ features! {
         ScriptPlaceholders,
         /// A task has the routes of its instance, for a job that is quarantined after a restore.
         TaskRoutes,
+    }
+    10 => {
+        /// Spares, and masters that join with a token instead of an ID.
+        Spares,
     }
 }

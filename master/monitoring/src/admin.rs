@@ -335,13 +335,8 @@ fn member(status: MemberStatus) -> Member {
         voter: status.voter,
         matched_index: status.matched_index.map(|index| index.0),
         lag_entries: status.lag_entries,
-        last_contact_ms: None,
         vote_changes: status.vote_changes,
-        state_differs: false,
-        rolled_back: false,
-        never_joined: false,
-        replication: None,
-        missing_key: String::new(),
+        ..Member::default()
     }
 }
 

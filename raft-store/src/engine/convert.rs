@@ -73,6 +73,7 @@ pub(crate) fn membership_to_proto(membership: &Membership) -> pb::Membership {
             .nodes()
             .map(|(id, node)| (*id, node.addr.clone()))
             .collect(),
+        ..pb::Membership::default()
     }
 }
 

@@ -63,6 +63,8 @@ pub(super) fn install(
     let membership = pb::Membership {
         configs: vec![pb::VoterSet { members: voters }],
         addresses: content.members.clone(),
+        // The spares and unfinished joins of the previous epoch do not carry over.
+        intents: BTreeMap::new(),
     };
     let cluster = &content.cluster;
     let mut identity = content.identity.clone();
