@@ -1,7 +1,7 @@
 //! The built-in network: one bridge that all agents on a host share. Its subnet is configured, or
 //! chosen so that it overlaps with no route.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
@@ -12,6 +12,7 @@ use serde_json::json;
 use crate::configuration::{Configuration, object, port_mapper};
 use crate::error::Error;
 use crate::request::BRIDGE;
+use crate::uplink::{self, Uplink};
 
 /// Candidate subnets: private ranges that other container engines do not use first.
 const SUBNETS: [&str; 8] = [
@@ -58,21 +59,21 @@ impl Default for Bridge {
 
 /// An entry of the routing table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Route {
-    device: String,
-    subnet: Ipv4Net,
-    has_gateway: bool,
+pub(crate) struct Route {
+    pub device: String,
+    pub subnet: Ipv4Net,
+    pub gateway: Option<Ipv4Addr>,
 }
 
 impl Route {
     /// Returns whether this route leads to remote networks, and a route for `subnet` would win.
     fn summarizes(&self, subnet: Ipv4Net) -> bool {
         let length = self.subnet.prefix_len();
-        length < subnet.prefix_len() && (self.has_gateway || length < LAN_PREFIX_MIN)
+        length < subnet.prefix_len() && (self.gateway.is_some() || length < LAN_PREFIX_MIN)
     }
 
     /// Returns whether this is the route of a container that has a link of its own.
-    fn leads_to_container(&self) -> bool {
+    pub fn leads_to_container(&self) -> bool {
         self.subnet.prefix_len() == 32 && self.device.starts_with("veth")
     }
 }
@@ -96,17 +97,24 @@ impl Bridge {
             "routes": [{"dst": "0.0.0.0/0"}],
             "dataDir": self.leases_dir,
         });
-        let mut plugins = vec![object(match is_closed {
-            true => json!({"type": "ptp", "ipMasq": true, "ipam": ipam}),
-            false => json!({
+        let mut link = object(if is_closed {
+            json!({"type": "ptp", "ipMasq": true, "ipam": ipam})
+        } else {
+            json!({
                 "type": "bridge",
                 "bridge": self.device,
                 "isGateway": true,
                 "ipMasq": true,
                 "hairpinMode": true,
                 "ipam": ipam,
-            }),
-        })];
+            })
+        });
+        let uplink = Uplink::find(&routes, &self.device);
+        let known = self.reachable.iter().chain(name_servers);
+        if let Some(mtu) = uplink::mtu(uplink.as_ref(), known) {
+            link.insert("mtu".into(), mtu.into());
+        }
+        let mut plugins = vec![link];
         if maps_ports {
             plugins.push(port_mapper());
         }
@@ -121,7 +129,11 @@ impl Bridge {
     }
 
     /// Chooses the subnet. An existing bridge keeps its subnet, because containers may be using it.
-    fn choose(&self, routes: &[Route], name_servers: &[IpAddr]) -> Result<Ipv4Net, Error> {
+    pub(crate) fn choose(
+        &self,
+        routes: &[Route],
+        name_servers: &[IpAddr],
+    ) -> Result<Ipv4Net, Error> {
         let (own, others): (Vec<&Route>, Vec<&Route>) = routes
             .iter()
             .filter(|route| route.subnet.prefix_len() >= PREFIX_MIN && !route.leads_to_container())
@@ -169,7 +181,7 @@ impl Bridge {
 }
 
 /// Reads the routes of this thread's network namespace.
-fn routes() -> ProcResult<Vec<Route>> {
+pub(crate) fn routes() -> ProcResult<Vec<Route>> {
     let entries = RouteEntries::from_file("/proc/thread-self/net/route")?;
     Ok(entries.0.into_iter().filter_map(route).collect())
 }
@@ -178,7 +190,7 @@ fn route(entry: RouteEntry) -> Option<Route> {
     Some(Route {
         subnet: Ipv4Net::with_netmask(entry.destination, entry.mask).ok()?,
         device: entry.iface,
-        has_gateway: !entry.gateway.is_unspecified(),
+        gateway: Some(entry.gateway).filter(|it| !it.is_unspecified()),
     })
 }
 
@@ -192,7 +204,7 @@ mod tests {
             .map(|(device, subnet)| Route {
                 device: (*device).into(),
                 subnet: subnet.parse().unwrap(),
-                has_gateway: *device == "eth0",
+                gateway: (*device == "eth0").then_some(Ipv4Addr::new(10, 0, 0, 1)),
             })
             .collect()
     }

@@ -1,8 +1,10 @@
 //! The iptables rules that CNI plugins do not maintain: forwarding to mapped ports when the
-//! FORWARD policy is DROP, and restoring rules after a firewall reload has flushed them.
+//! FORWARD policy is DROP, and restoring rules after a firewall reload has flushed them. The
+//! kernel's switch for forwarding is restored with them.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -48,6 +50,19 @@ impl Family {
             Self::V6 => "ip6tables",
         }
     }
+
+    /// Turns forwarding on again, as after `sysctl --system` has applied a hardening guide.
+    fn restore_forwarding(self) -> io::Result<()> {
+        let switch = match self {
+            Self::V4 => "/proc/sys/net/ipv4/ip_forward",
+            Self::V6 => "/proc/sys/net/ipv6/conf/all/forwarding",
+        };
+        if fs::read_to_string(switch)?.trim() == "0" {
+            tracing::warn!(switch, "forwarding is off; turning it on for containers");
+            fs::write(switch, "1")?;
+        }
+        Ok(())
+    }
 }
 
 /// The restorable rules of one attachment in one address family.
@@ -67,11 +82,7 @@ impl<'a> Expected<'a> {
     }
 
     fn of(attachment: &'a Attachment, family: Family) -> Option<Self> {
-        let ips = attachment.result.as_ref()?["ips"].as_array()?;
-        let address = ips
-            .iter()
-            .filter_map(|ip| ip["address"].as_str()?.parse::<IpNet>().ok())
-            .find(|address| Family::of(address.addr()) == family)?;
+        let address = addresses(attachment).find(|it| Family::of(it.addr()) == family)?;
         let is_masqueraded = ["bridge", "ptp"].into_iter().any(|kind| {
             let plugin = plugin(attachment, kind);
             plugin.is_some_and(|plugin| plugin.get("ipMasq") == Some(&Value::Bool(true)))
@@ -140,6 +151,27 @@ impl Rules {
             filter: iptables(plugins, family, "-t filter -S").await?,
         })
     }
+}
+
+fn addresses(attachment: &Attachment) -> impl Iterator<Item = IpNet> {
+    let ips = attachment
+        .result
+        .iter()
+        .filter_map(|it| it["ips"].as_array());
+    ips.flatten()
+        .filter_map(|ip| ip["address"].as_str()?.parse().ok())
+}
+
+/// Returns whether the host is the container's gateway, for which its plugin turns forwarding on.
+fn is_routed(attachment: &Attachment) -> bool {
+    attachment.plugins.iter().any(|plugin| {
+        let is_set = |key: &str| plugin.get(key) == Some(&Value::Bool(true));
+        match plugin.get("type").and_then(Value::as_str) {
+            Some("bridge") => is_set("isGateway") || is_set("isDefaultGateway"),
+            Some("ptp") => true,
+            _ => false,
+        }
+    })
 }
 
 /// Returns whether the plugin maps ports in an address family. A mapping that is bound to a host
@@ -275,6 +307,7 @@ impl Networks {
         let containers =
             containers.map_err(|error| Error::io("list attached containers", error))?;
         foreign.retain(|container| containers.contains(container));
+        self.restore_forwarding(&containers);
         let (mut rules, mut subnets) = (BTreeMap::new(), BTreeSet::new());
         for container in containers.difference(&foreign.clone()) {
             let dir = self.dir(container)?;
@@ -301,17 +334,36 @@ impl Networks {
         }
         Ok(())
     }
+
+    fn restore_forwarding(&self, containers: &BTreeSet<String>) {
+        let mut families = BTreeSet::new();
+        for record in self.attached_records(containers) {
+            let routed = record.networks.iter().filter(|it| is_routed(it));
+            families.extend(routed.flat_map(addresses).map(|it| Family::of(it.addr())));
+        }
+        for family in families {
+            if let Err(error) = family.restore_forwarding() {
+                tracing::warn!(%error, "cannot turn forwarding on for containers");
+            }
+        }
+    }
+
+    /// Returns the records of those containers that are attached.
+    pub(crate) fn attached_records(&self, containers: &BTreeSet<String>) -> Vec<Record> {
+        let dirs = containers.iter().filter_map(|it| self.dir(it).ok());
+        dirs.filter_map(|dir| attached(&dir)).collect()
+    }
+}
+
+fn attached(dir: &Path) -> Option<Record> {
+    let record = Record::read(dir).ok()??;
+    (record.failures == 0 && namespace::is_mounted(&dir.join(NAMESPACE))).then_some(record)
 }
 
 /// Returns the record of a container that is attached and has iptables rules.
 fn restorable(dir: &Path) -> Option<Record> {
-    let record = Record::read(dir).ok()??;
-    let has_rules = record
-        .networks
-        .iter()
-        .any(|one| Expected::all(one).next().is_some());
-    let is_attached = record.failures == 0 && namespace::is_mounted(&dir.join(NAMESPACE));
-    (has_rules && is_attached).then_some(record)
+    let has_rules = |one: &Attachment| Expected::all(one).next().is_some();
+    attached(dir).filter(|record| record.networks.iter().any(has_rules))
 }
 
 /// Returns whether all rules of a container exist. `cache` holds the rules that have been read, so

@@ -65,7 +65,7 @@ impl Networks {
         Ok(listed.status.success() && !has_zone(&String::from_utf8_lossy(&listed.stdout), subnet))
     }
 
-    async fn run(&self, program: &str, arguments: &[&str]) -> io::Result<Output> {
+    pub(crate) async fn run(&self, program: &str, arguments: &[&str]) -> io::Result<Output> {
         let mut command = Command::new(program);
         command.env("PATH", program_path()).args(arguments);
         command.stdin(Stdio::null()).kill_on_drop(true);

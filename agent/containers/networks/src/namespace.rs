@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Stdio;
@@ -12,7 +12,7 @@ use std::process::Stdio;
 use rustix::fs::statfs;
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
-use rustix::thread::UnshareFlags;
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
 use tokio::process::Command;
 
 use crate::error::Error;
@@ -112,6 +112,22 @@ pub(crate) fn mount_from(pid: u32, file: &Path) -> io::Result<()> {
     }
     let source = format!("/proc/self/fd/{}", namespace.as_raw_fd());
     Ok(mount_bind(source, file)?)
+}
+
+/// Does blocking work in a namespace. The sockets and processes that it creates stay there.
+pub(crate) fn enter<T: Send>(
+    file: &Path,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    let namespace = File::open(file)?;
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+            work()
+        })?;
+        let joined = thread.join();
+        joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// Returns whether a namespace is mounted on the file. After a reboot, none is.

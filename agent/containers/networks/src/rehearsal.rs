@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use crate::error::Error;
 use crate::etc::Host;
 use crate::{BRIDGE, Joined, Network, Networks, Peers, PortMapping, Protocol, Request};
+use crate::{Settings, blocking};
 
 impl Networks {
     /// Attaches a container to the bridge, in namespaces that are discarded afterwards.
@@ -31,28 +32,32 @@ impl Networks {
     }
 
     async fn rehearse(&self, ports: Vec<PortMapping>, peers: Option<Peers>) -> Result<(), Error> {
-        let joined = Joined {
-            name: BRIDGE.into(),
-            ports,
-            ..Joined::default()
-        };
-        let request = Request {
-            network: Network::Joined(vec![joined]),
-            peers,
-            ..Request::default()
-        };
-        let (this, (sender, result)) = (self.clone(), oneshot::channel());
+        let request = on_bridge(ports, peers);
+        let (this, mut planned) = (self.clone(), request.clone());
+        // Only the host's own routes show whether a subnet is free.
+        blocking(move || this.plan(&mut planned, &Host::read(false))).await??;
+        let attach = async move |networks: Self| networks.attach("rehearsal", &request).await;
+        Self::apart(self.shared.settings.clone(), attach).await?;
+        Ok(())
+    }
+
+    /// Does work with the networks of an empty host, which is discarded afterwards.
+    pub(crate) async fn apart<T: Send + 'static>(
+        settings: Settings,
+        work: impl AsyncFnOnce(Self) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (sender, result) = oneshot::channel();
         // Namespaces belong to a thread, and disappear with it. The caller may have gone by then.
-        let work = move || drop(sender.send(this.attach_apart(request)));
+        let run = move || drop(sender.send(Self::on_empty_host(settings, work)));
         let thread = std::thread::Builder::new().name("rehearsal".into());
-        thread.spawn(work).map_err(failed)?;
+        thread.spawn(run).map_err(failed)?;
         result.await.map_err(io::Error::other).map_err(failed)?
     }
 
-    fn attach_apart(&self, mut request: Request) -> Result<(), Error> {
-        // Only the host's own routes show whether a subnet is free.
-        self.plan(&mut request, &Host::read(false))?;
-        let mut settings = self.shared.settings.clone();
+    fn on_empty_host<T>(
+        mut settings: Settings,
+        work: impl AsyncFnOnce(Self) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         leave_host(&settings.state_dir).map_err(failed)?;
         settings.bridge.leases_dir = settings.state_dir.join("leases");
         settings.state_dir.push("containers");
@@ -62,13 +67,25 @@ impl Networks {
         // The threads of a new runtime inherit the namespaces.
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().build().map_err(failed)?;
-        runtime
-            .block_on(networks.attach("rehearsal", &request))
-            .map(drop)
+        runtime.block_on(work(networks))
     }
 }
 
-fn failed(error: io::Error) -> Error {
+/// Returns the request of a container in the built-in network.
+pub(crate) fn on_bridge(ports: Vec<PortMapping>, peers: Option<Peers>) -> Request {
+    let joined = Joined {
+        name: BRIDGE.into(),
+        ports,
+        ..Joined::default()
+    };
+    Request {
+        network: Network::Joined(vec![joined]),
+        peers,
+        ..Request::default()
+    }
+}
+
+pub(crate) fn failed(error: io::Error) -> Error {
     Error::io("prepare a test of the bridge", error)
 }
 

@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use caprock_networks::{LastTest, Peers};
 use serde_json::json;
 
 use super::own_host::{on_own_host, run};
@@ -36,9 +37,10 @@ fn mapped_ports_survive_a_drop_policy_and_a_reload() {
         for reload in [
             "iptables -t nat -F",
             "iptables -F; iptables -X; iptables -t nat -F; iptables -t nat -X",
+            "echo 0 > /proc/sys/net/ipv4/ip_forward",
         ] {
             run("sh", &["-ec", reload]);
-            assert!(!connects("192.0.2.1", 31080));
+            assert!(!inside(peer, || connects("192.0.2.1", 31080)));
             fixture
                 .networks
                 .restore_firewall(&mut foreign)
@@ -107,7 +109,8 @@ fn ipv6_rules_are_restored_after_a_reload() {
             "sh",
             &[
                 "-ec",
-                "for t in filter nat; do ip6tables -t $t -F; ip6tables -t $t -X; done",
+                "for t in filter nat; do ip6tables -t $t -F; ip6tables -t $t -X; done
+                echo 0 > /proc/sys/net/ipv6/conf/all/forwarding",
             ],
         );
         assert!(!connects(peer, "[2001:db8::1]:31080"));
@@ -124,5 +127,99 @@ fn ipv6_rules_are_restored_after_a_reload() {
         fixture.networks.detach("c1").await;
         fixture.networks.detach("c2").await;
         assert!(!run("ip6tables", &["-t", "nat", "-S"]).contains("31080"));
+    });
+}
+
+/// Links the host, 192.0.2.1, to its gateway in the namespace [`PEER`].
+const UPLINK: &str = "ip netns add peer; ip link add v0 type veth peer name v1 netns peer
+    ip address add 192.0.2.1/24 dev v0; ip link set v0 up
+    ip -n peer address add 192.0.2.2/24 dev v1; ip -n peer link set v1 up
+    ip route add default via 192.0.2.2";
+const PEER: &str = "/run/netns/peer";
+
+#[test]
+fn container_gets_the_mtu_of_the_link() {
+    on_own_host("firewall::container_gets_the_mtu_of_the_link", async {
+        run("sh", &["-ec", UPLINK]);
+        let master = "198.51.100.7".parse().unwrap();
+        let fixture = Fixture::with(|settings| settings.bridge.reachable = vec![master]);
+        let vpn = "ip link add vpn mtu 1300 type veth; ip link set vpn up
+            ip address add 198.51.100.1/24 dev vpn";
+        let changes = [
+            ("ip link set v0 mtu 9000", 9000),
+            ("ip link set v0 mtu 1400", 1400),
+            ("ip route delete default; ip link set v0 mtu 1450", 1450),
+            (vpn, 1300),
+        ];
+        for (change, mtu) in changes {
+            run("sh", &["-ec", change]);
+            for peers in [None, Some(Peers { team: None, uid: 0 })] {
+                let name = format!("c{mtu}-{}", peers.is_some());
+                let mut request = docker("BRIDGE", &[], "");
+                request.peers = peers;
+                let attached = fixture.networks.attach(&name, &request).await.unwrap();
+                let show = || run("ip", &["link", "show", "eth0"]);
+                let link = inside(&attached.namespace.unwrap(), show);
+                assert!(link.contains(&format!(" mtu {mtu} ")), "{name}: {link}");
+            }
+        }
+    });
+}
+
+#[test]
+fn nft_firewall_is_reported_exactly_if_it_blocks_and_its_remedy_works() {
+    let name = "firewall::nft_firewall_is_reported_exactly_if_it_blocks_and_its_remedy_works";
+    on_own_host(name, async {
+        run("sh", &["-ec", UPLINK]);
+        run("ip", &["link", "add", "other", "type", "veth"]);
+        let (fixture, peer) = (Fixture::new(), Path::new(PEER));
+        let networks = &fixture.networks;
+        let mut request = docker("BRIDGE", &[("publish", "31080:8080")], "");
+        request.peers = Some(Peers { team: None, uid: 0 });
+        let attached = networks.attach("c1", &request).await.unwrap();
+        let container = attached.namespace.unwrap();
+        let _servers = (listen(&container, 8080), listen(peer, 443));
+        let is_reachable = || inside(peer, || connects("192.0.2.1", 31080));
+        let mut last = LastTest::default();
+        let replies = "policy drop; ct state established accept;";
+        for (table, rules, is_open) in [
+            ("inet filter", "policy accept;", true),
+            ("inet filter", "policy drop;", false),
+            ("ip filter", "policy accept; reject;", false),
+            (
+                "inet own",
+                &format!("{replies} iif v0 tcp dport 8080 accept;"),
+                true,
+            ),
+            (
+                "inet own",
+                &format!("{replies} iif other accept; reject;"),
+                false,
+            ),
+        ] {
+            let hook = "type filter hook forward priority 0;";
+            let chain = format!("table {table} {{ chain forward {{ {hook} {rules} }}; }}");
+            run("nft", &[&chain]);
+            assert_eq!(is_reachable(), is_open, "{chain}");
+            let found = networks.test_published_ports(&mut last).await.unwrap();
+            assert_eq!(found.is_none(), is_open, "{chain}: {found:?}");
+            if let Some(found) = found {
+                assert!(
+                    found.cause.contains(&format!("'{table} forward'")),
+                    "{found:?}"
+                );
+                assert!(networks.test_firewall().await.unwrap().is_some(), "{chain}");
+                for rule in found.remedy.split('`').skip(1).step_by(2) {
+                    run("nft", &[&format!("insert rule {table} forward {rule}")]);
+                }
+                assert!(is_reachable() && inside(&container, || connects("192.0.2.2", 443)));
+                assert_eq!(
+                    networks.test_published_ports(&mut last).await.unwrap(),
+                    None
+                );
+                assert_eq!(networks.test_firewall().await.unwrap(), None, "{chain}");
+            }
+            run("nft", &[&format!("delete chain {table} forward")]);
+        }
     });
 }
