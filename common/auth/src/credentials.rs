@@ -166,6 +166,11 @@ impl Credentials {
         self.secrets.is_empty()
     }
 
+    /// Returns the secret of each principal.
+    pub fn secrets(&self) -> &BTreeMap<String, String> {
+        &self.secrets
+    }
+
     /// Returns the secret, for challenge-response authentication.
     pub fn secret(&self, principal: &str) -> Option<&str> {
         self.secrets.get(principal).map(String::as_str)

@@ -11,8 +11,8 @@ use caprock_process::source;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::de::Error;
-use serde::{Deserialize, Deserializer};
-use serde_json::Value;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Value, json};
 use serde_saphyr::UserMessageFormatter;
 
 use crate::claims::{claim, is_name, text_of, texts_of, time};
@@ -38,12 +38,14 @@ pub(crate) struct Config {
     pub mistakes: Vec<String>,
 }
 
-/// The provider through which people log in.
-#[derive(Debug, Clone, PartialEq, Deserialize)]
+/// The provider through which people log in. Masters of different versions compare its serialized
+/// form, so a new field must be skipped while it has its default.
+#[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Provider {
     pub issuer: String,
     pub client_id: String,
+    #[serde(skip_serializing)]
     client_secret_file: Option<PathBuf>,
     #[serde(skip)]
     pub client_secret: Option<Secret>,
@@ -77,7 +79,7 @@ impl std::fmt::Debug for Secret {
 }
 
 /// Gives a name to the tokens that have all of these claims.
-#[derive(Debug, PartialEq, Deserialize)]
+#[derive(Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Pipeline {
     name: String,
@@ -179,6 +181,21 @@ impl Config {
             );
         }
         Ok(())
+    }
+
+    /// Returns the settings, with the content of files in place of their paths.
+    pub fn content(&self) -> Value {
+        let secret = self
+            .provider
+            .iter()
+            .find_map(|it| it.client_secret.as_ref());
+        let authorities: BTreeSet<&[u8]> = self.authorities.iter().map(AsRef::as_ref).collect();
+        json!({
+            "provider": self.provider,
+            "client_secret": secret.map(|it| &it.0),
+            "pipelines": self.pipelines,
+            "authorities": authorities,
+        })
     }
 
     pub fn issuers(&self) -> BTreeSet<&str> {

@@ -142,6 +142,11 @@ impl Logins {
         Ok(())
     }
 
+    /// Returns the settings that are in effect, including the client's secret.
+    pub fn content(&self) -> Value {
+        self.settings.load().config.content()
+    }
+
     /// Returns whether people can log in.
     pub fn has_provider(&self) -> bool {
         self.settings.load().config.provider.is_some()

@@ -8,20 +8,38 @@ use caprock_auth::acl::{self, Action, BadAcls, Common, Rights};
 use caprock_login::Callers;
 use caprock_master_state::published::Published;
 use serde::Deserialize;
+use serde_json::{Map, Value};
+
+/// The rules of an ACL file, with the JSON that they were read from.
+#[derive(Debug, Default, Deserialize)]
+#[serde(try_from = "Map<String, Value>")]
+pub struct AclFile {
+    rules: Common,
+    content: Map<String, Value>,
+}
+
+impl TryFrom<Map<String, Value>> for AclFile {
+    type Error = serde_json::Error;
+
+    fn try_from(content: Map<String, Value>) -> Result<Self, Self::Error> {
+        let rules = serde_json::from_value(content.clone().into())?;
+        Ok(Self { rules, content })
+    }
+}
 
 /// The ACLs of a master: its file, and the teams in its registry. If no ACLs are configured,
 /// everything is allowed.
 #[derive(Debug, Default, Deserialize)]
-#[serde(from = "Common")]
+#[serde(from = "AclFile")]
 pub struct Acls {
-    file: ArcSwap<Common>,
+    file: ArcSwap<AclFile>,
     reloads: AtomicU64,
     published: Option<Arc<Published>>,
     callers: Arc<Callers>,
 }
 
-impl From<Common> for Acls {
-    fn from(file: Common) -> Self {
+impl From<AclFile> for Acls {
+    fn from(file: AclFile) -> Self {
         let file = ArcSwap::from_pointee(file);
         Self {
             file,
@@ -51,9 +69,14 @@ impl Acls {
     }
 
     /// Replaces the file.
-    pub fn set_file(&self, file: Common) {
+    pub fn set_file(&self, file: AclFile) {
         self.file.store(Arc::new(file));
         self.reloads.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Returns the JSON of the file that is in effect.
+    pub(crate) fn content(&self) -> Value {
+        self.file.load().content.clone().into()
     }
 
     /// Returns how often the file or the groups have changed, which outdates cached responses.
@@ -64,10 +87,10 @@ impl Acls {
     /// Returns the current rules. Keep them for one request only, because they do not follow later
     /// changes.
     pub fn common(&self) -> Common {
-        let file = self.file.load();
+        let file = &self.file.load().rules;
         let rules = match &self.published {
             Some(published) => file.with_teams(Arc::clone(published.registry().teams())),
-            None => Common::clone(&file),
+            None => file.clone(),
         };
         rules.with_groups(self.callers.groups())
     }

@@ -37,11 +37,12 @@ pub mod revocation;
 mod secrets;
 mod selection;
 mod service;
+pub mod settings;
 mod table;
 mod users;
 mod viewer;
 
-pub use acls::Acls;
+pub use acls::{AclFile, Acls};
 pub use authenticator::{Authenticator, Bearer};
 pub use caller::Caller;
 pub use changes::{Approved, SecretName};

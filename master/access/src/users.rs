@@ -188,15 +188,14 @@ mod tests {
                 };
                 teams.insert(&team.to_record());
                 let file = acls(r#"{"permissive":false}"#).common();
-                let acls = Acls::from(file.with_teams(teams.into()));
+                let rights = Rights::new(file.with_teams(teams.into()), Some("ann"));
                 let json = format!(
                     r#"{{"launch":{{"task_infos":[{{"name":"t","task_id":{{"value":"t"}},
                     "agent_id":{{"value":"a"}},"container":{{{container}}}}}]}}}}"#
                 );
                 let operations = [Operation::from_json(json.as_bytes()).unwrap()];
                 let (team, user) = (Some("shop"), "www");
-                let denied =
-                    denied_tasks(&acls.rights(Some("ann")), Owner { team, user }, &operations);
+                let denied = denied_tasks(&rights, Owner { team, user }, &operations);
                 assert_eq!(denied.is_empty(), has_root || !needs_root, "{json}");
             }
         }
