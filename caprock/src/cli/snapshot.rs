@@ -1,12 +1,13 @@
 //! Flags of `caprock snapshot`.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use caprock_master::config::{Quorum, quorum};
 use clap::{Args, Subcommand};
 
-use super::Target;
+use super::{Target, own_id};
 use crate::output::Format;
 
 #[derive(Debug, Args)]
@@ -37,8 +38,8 @@ pub enum SnapshotCommand {
     /// The command refuses while the masters in the snapshot still have a leader; to repair one
     /// master, use `caprock quorum replace`. The cluster keeps its id and starts a new epoch, which
     /// shuts out the old masters. Changes made after the snapshot are lost, but tasks that still
-    /// run are adopted. Start the master with the same --data-dir, --id and --listen, then add
-    /// members with `caprock quorum add`.
+    /// run are adopted. Run it on every master with the same file and --epoch, and then start the
+    /// masters.
     Restore(RestoreFlags),
 }
 
@@ -111,13 +112,15 @@ pub struct RestoreFlags {
     /// Data directory to create; it may contain only scheduled snapshots
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// ID of this member in the restored cluster
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
-    pub id: u64,
+    /// ID of this member in the restored cluster; 0 selects the member that has an address of this
+    /// machine [default: 1 with --listen or --quorum, otherwise 0]
+    #[arg(long)]
+    pub id: Option<u64>,
     /// Address of this member; restores a single-member cluster
-    #[arg(long, value_name = "HOST:PORT", required_unless_present = "quorum")]
+    #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<SocketAddr>,
     /// All members of the restored cluster; restore each with the same file, list and --epoch
+    /// [default: the voters in the snapshot]
     #[arg(long, value_name = "ID=HOST:PORT,...", value_parser = quorum)]
     pub quorum: Option<Quorum>,
     /// Epoch of the restored cluster; by default the current time in seconds
@@ -135,4 +138,40 @@ pub struct RestoreFlags {
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,
+}
+
+impl RestoreFlags {
+    /// Returns the ID of this member, and all members of the restored cluster.
+    pub fn members(&self, saved_voters: Quorum) -> anyhow::Result<(u64, Quorum)> {
+        let (id, members) = match (&self.quorum, self.listen) {
+            (Some(quorum), _) => (self.id.unwrap_or(1), quorum.clone()),
+            (None, Some(listen)) => {
+                let id = self.id.filter(|id| *id != 0).unwrap_or(1);
+                (id, Quorum::from([(id, listen.to_string())]))
+            }
+            (None, None) => (self.id.unwrap_or(0), saved_voters),
+        };
+        if id != 0 {
+            return Ok((id, members));
+        }
+        // The master's own port is unknown here, so every port of the list is a candidate.
+        let port = |address: &String| address.rsplit_once(':')?.1.parse::<u16>().ok();
+        let ports: BTreeSet<_> = members.values().filter_map(port).collect();
+        let local: Vec<_> = ports
+            .into_iter()
+            .filter_map(|port| own_id::find(&members, port).ok())
+            .collect();
+        if let [id] = local[..] {
+            return Ok((id, members));
+        }
+        let listed: Vec<_> = members
+            .iter()
+            .map(|(id, address)| format!("{id}={address}"))
+            .collect();
+        anyhow::bail!(
+            "cannot tell which of the members {} is this machine: give --id, and if the masters \
+             have new addresses, also --quorum or --listen",
+            listed.join(",")
+        )
+    }
 }

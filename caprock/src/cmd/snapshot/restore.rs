@@ -1,6 +1,5 @@
 //! `caprock snapshot restore`: creates a master's data directory from a snapshot file.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
@@ -15,8 +14,8 @@ use crate::cmd::restore::{REVOCATIONS, describe_quarantine};
 use crate::output::{self, Format};
 
 /// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
-fn check_listen(flags: &RestoreFlags) -> anyhow::Result<()> {
-    let own = flags.quorum.as_ref().and_then(|it| it.get(&flags.id));
+fn check_listen(flags: &RestoreFlags, id: u64) -> anyhow::Result<()> {
+    let own = flags.quorum.as_ref().and_then(|it| it.get(&id));
     let Some((own, listen)) = own.zip(flags.listen) else {
         return Ok(());
     };
@@ -26,21 +25,18 @@ fn check_listen(flags: &RestoreFlags) -> anyhow::Result<()> {
     };
     ensure!(
         agrees,
-        "--listen {listen} contradicts --quorum, in which member {} is {own}: remove --listen, or \
-         correct --id",
-        flags.id
+        "--listen {listen} contradicts --quorum, in which member {id} is {own}: remove --listen, \
+         or correct --id"
     );
     Ok(())
 }
 
 pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
-    check_listen(flags)?;
     let file = SnapshotFile::read(&flags.file)?;
-    let members = match (&flags.quorum, flags.listen) {
-        (Some(quorum), _) => quorum.clone(),
-        (None, Some(listen)) => BTreeMap::from([(flags.id, listen.to_string())]),
-        (None, None) => anyhow::bail!("give --listen or --quorum"),
-    };
+    let voters = file.info.members.iter().filter(|(_, _, votes)| *votes);
+    let voters = voters.map(|(id, address, _)| (*id, address.clone()));
+    let (id, members) = flags.members(voters.collect())?;
+    check_listen(flags, id)?;
     let keys = keys(&flags.file, &flags.keys)?;
     let old = file.info.members.iter().map(|(_, address, _)| address);
     let old = recovery::ask(&file.info.cluster_id, old.cloned(), flags.epoch)?;
@@ -51,7 +47,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     recovery::act_as_owner(&flags.data_dir)?;
     let target = RestoreTarget {
         data_dir: flags.data_dir.clone(),
-        member_id: flags.id,
+        member_id: id,
         members,
         epoch: new_epoch,
     };
@@ -65,7 +61,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
         .with_context(|| format!("cannot restore {}", flags.file.display()))?;
     eprintln!("warning: the snapshot is from {saved_at};\n{REVOCATIONS}");
     let (ca, advice) = describe_ca(ca);
-    let (dir, id) = (flags.data_dir.display(), flags.id);
+    let dir = flags.data_dir.display();
     if matches!(flags.output, Format::Json) {
         output::print_one(&serde_json::json!({
             "cluster_id": cluster_id,
