@@ -3,9 +3,9 @@
 use openraft::ServerState;
 use openraft::vote::RaftLeaderId;
 
-use crate::engine::types::{ClusterState, LogId, Metrics};
+use crate::engine::types::{ClusterState, LogId, MemberRecord, Metrics};
 use crate::peers::addresses::Addresses;
-use crate::{Leader, LogIndex, MemberId};
+use crate::{Intent, Leader, LogIndex, MemberId};
 
 /// A member's current Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub struct MemberStatus {
     pub voter: bool,
     /// Whether a membership change that promotes or demotes it is in progress.
     pub vote_changes: bool,
+    /// What the operator intends for it. It replaces nobody once the old member is removed.
+    pub intent: Intent,
     /// The last entry that the member is known to have. Only the leader sets it.
     pub matched_index: Option<LogIndex>,
     /// How many entries the member is behind the leader. Only the leader sets it.
@@ -172,7 +174,7 @@ fn members(metrics: &Metrics, addresses: &Addresses) -> Vec<MemberStatus> {
     // There are two sets of voters during a membership change.
     let sets = membership.membership().get_joint_config();
     let last = metrics.last_log_index.unwrap_or(0);
-    let describe = |(id, node): (&MemberId, &openraft::BasicNode)| {
+    let describe = |(id, node): (&MemberId, &MemberRecord)| {
         let matched = metrics.replication.as_ref().map(|progress| {
             let known = progress.get(id).and_then(Option::as_ref);
             if *id == metrics.id {
@@ -187,6 +189,13 @@ fn members(metrics: &Metrics, addresses: &Addresses) -> Vec<MemberStatus> {
             address: addresses.of(*id, &node.addr),
             voter,
             vote_changes: sets.iter().any(|voters| voters.contains(id) != voter),
+            intent: Intent {
+                replaces: node
+                    .intent
+                    .replaces
+                    .filter(|old| membership.get_node(old).is_some()),
+                ..node.intent
+            },
             matched_index: matched,
             lag_entries: matched.map(|matched| last.saturating_sub(matched.0)),
         }

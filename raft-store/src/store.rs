@@ -11,15 +11,15 @@ use bytes::Bytes;
 use caprock_quorum::epochs::{Claim, Ruling};
 use caprock_quorum::{KeyId, MissingKey, Unusable};
 use futures::stream::BoxStream;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 use tonic::service::Routes;
 
 use crate::machine::{AnyOutcome, Erased};
 use crate::node::boxed_calls;
 use crate::node::{Applied, Node};
 use crate::{
-    Finding, Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options,
-    ProposeError, Resignation, StateMachine, Status, TransferError,
+    Enrollment, Finding, Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options,
+    ProposeError, Resignation, StateMachine, Status, Step, TransferError,
 };
 
 /// A proposal that is committed, and applied on this leader.
@@ -355,6 +355,33 @@ impl<S> Store<S> {
     /// Adds a learner. Only the leader can do this.
     pub async fn add_learner(&self, id: MemberId, address: String) -> Result<(), MemberError> {
         boxed_calls::add_learner(&self.node, id, address).await
+    }
+
+    /// Adds a member that the leaders give its part by themselves, once it is usable. Its process
+    /// may be started before or after this call, which can be repeated. Only the leader can do
+    /// this.
+    pub async fn enroll(
+        &self,
+        id: MemberId,
+        address: String,
+        enrollment: Enrollment,
+    ) -> Result<(), MemberError> {
+        boxed_calls::enroll(&self.node, id, address, enrollment).await
+    }
+
+    /// Returns an ID above all that this member knows to have been used.
+    pub fn next_member_id(&self) -> MemberId {
+        self.node.next_member_id()
+    }
+
+    /// Subscribes to the steps that this member takes as the leader towards the intended voters.
+    pub fn steps(&self) -> broadcast::Receiver<Step> {
+        self.node.steps.subscribe()
+    }
+
+    /// Returns the usable members, without those that are denied a vote. Only the leader knows.
+    pub fn eligible_members(&self) -> Option<BTreeSet<MemberId>> {
+        Some(&self.node.survey()?.usable() - &self.node.barred())
     }
 
     /// Promotes a usable learner if a majority of the resulting voters is usable. `force` skips

@@ -13,4 +13,10 @@ caprock_model::declare_faults! {
     NewerEpochAlwaysWins,
     /// Masters that return after a recovery serve again.
     OldQuorumResumes,
+    /// A spare gets a vote before the unusable voter has lost its own.
+    SpareVotesFirst,
+    /// The log does not record that a voter which has lost its vote is meant to have one.
+    SeatForgotten,
+    /// A member gets a vote although its settings differ from the leader's.
+    BarIgnored,
 }

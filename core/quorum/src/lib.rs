@@ -8,7 +8,7 @@
 //! "recently" requires), `digests` (when a state is known to differ). `epochs` decides between the
 //! masters of a recovery and the previous ones. `staleness` decides whether a master may answer
 //! from its own state. `directory` decides which masters a client tries, and `revision` when the
-//! log revision rises.
+//! log revision rises. `seats` decides when a new master or a spare gets a vote.
 
 mod digests;
 pub mod directory;
@@ -18,6 +18,7 @@ mod keys;
 mod log_ends;
 mod replication;
 pub mod revision;
+pub mod seats;
 pub mod staleness;
 mod survey;
 

@@ -7,6 +7,9 @@
 /// is the lowest that the members report.
 pub const LAST_UNCOMMITTED: u32 = 8;
 
+/// The first revision in which the membership may have [intents](crate::seats::Intent).
+pub const INTENTS: u32 = 10;
+
 /// What a member has reported about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {

@@ -15,13 +15,14 @@ use caprock_process::clock;
 use caprock_process::version::CAPROCK_VERSION;
 use caprock_proto::caprock::admin::admin_server::{Admin, AdminServer};
 use caprock_proto::caprock::admin::{
-    AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, LogRevision, Member, MemberRole,
-    MembersResponse, PromoteMemberRequest, QuorumStatusRequest, QuorumStatusResponse,
-    RemoveMemberRequest, Replication, SaveSnapshotRequest, SnapshotPiece, TransferLeaderRequest,
-    TransferLeaderResponse, WatchLeaderRequest,
+    AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, LogRevision, Member,
+    MemberIntent, MemberRole, MembersResponse, PromoteMemberRequest, QuorumStatusRequest,
+    QuorumStatusResponse, RemoveMemberRequest, Replication, SaveSnapshotRequest, SnapshotPiece,
+    TransferLeaderRequest, TransferLeaderResponse, WatchLeaderRequest,
 };
 use caprock_raft_store::{
-    LAST_UNCOMMITTED, Leader, Leadership, MemberError, MemberStatus, Remedy, Role, TransferError,
+    LAST_UNCOMMITTED, Leader, Leadership, MemberError, MemberStatus, Part, Remedy, Role,
+    TransferError,
 };
 use caprock_registry::{Feature, REVISION};
 use caprock_resolver::Trouble;
@@ -118,7 +119,9 @@ impl AdminService {
         let differing = events::differing_members(&self.published.registry_to_keep());
         let mut missing = self.store.missing_keys();
         missing.retain(|_, key| key.remedy != Remedy::Wait);
+        let eligible = self.store.eligible_members();
         let members = members.into_iter().map(|status| Member {
+            usable: eligible.as_ref().map(|ids| ids.contains(&status.id)),
             missing_key: (missing.get(&status.id).map(ToString::to_string)).unwrap_or_default(),
             state_differs: differing.contains(&status.id),
             replication: reports.get(&status.id).map(replication),
@@ -329,6 +332,12 @@ fn leader(leader: Leader) -> Member {
 }
 
 fn member(status: MemberStatus) -> Member {
+    let intent = match status.intent.part {
+        Part::Manual => MemberIntent::Manual,
+        Part::Joining => MemberIntent::Joining,
+        Part::Voter => MemberIntent::Voter,
+        Part::Spare => MemberIntent::Spare,
+    };
     Member {
         member_id: status.id,
         address: status.address,
@@ -336,6 +345,8 @@ fn member(status: MemberStatus) -> Member {
         matched_index: status.matched_index.map(|index| index.0),
         lag_entries: status.lag_entries,
         vote_changes: status.vote_changes,
+        intent: intent.into(),
+        replaces: status.intent.replaces.unwrap_or(0),
         ..Member::default()
     }
 }

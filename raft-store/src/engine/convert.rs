@@ -2,12 +2,14 @@
 //! the disk format, so upgrading openraft never changes stored data.
 
 use caprock_proto::caprock::raft as pb;
+use caprock_quorum::seats::{Intent, Part};
 use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, LogId as EngineLogId};
 
 use crate::engine::types::{
-    Command, CommittedLeaderId, Entry, LogId, Membership, Node, Payload, StoredMembership, Vote,
+    Command, CommittedLeaderId, Entry, LogId, MemberRecord, Membership, Payload, StoredMembership,
+    Vote,
 };
 
 /// A message that this version does not understand.
@@ -73,7 +75,37 @@ pub(crate) fn membership_to_proto(membership: &Membership) -> pb::Membership {
             .nodes()
             .map(|(id, node)| (*id, node.addr.clone()))
             .collect(),
-        ..pb::Membership::default()
+        // Without intents, the entry is what older releases write.
+        intents: membership
+            .nodes()
+            .filter(|(_, node)| node.intent != Intent::default())
+            .map(|(id, node)| (*id, intent_to_proto(node.intent)))
+            .collect(),
+    }
+}
+
+fn intent_to_proto(intent: Intent) -> pb::Intent {
+    let part = match intent.part {
+        Part::Manual => pb::intent::Part::Manual,
+        Part::Joining => pb::intent::Part::Joining,
+        Part::Voter => pb::intent::Part::Voter,
+        Part::Spare => pb::intent::Part::Spare,
+    };
+    pb::Intent {
+        part: part.into(),
+        replaces: intent.replaces.unwrap_or(0),
+    }
+}
+
+fn intent_from_proto(intent: &pb::Intent) -> Intent {
+    Intent {
+        part: match intent.part() {
+            pb::intent::Part::Manual => Part::Manual,
+            pb::intent::Part::Joining => Part::Joining,
+            pb::intent::Part::Voter => Part::Voter,
+            pb::intent::Part::Spare => Part::Spare,
+        },
+        replaces: Some(intent.replaces).filter(|id| *id != 0),
     }
 }
 
@@ -88,10 +120,17 @@ pub(crate) fn membership_from_proto(
         .iter()
         .map(|voters| voters.members.iter().copied().collect())
         .collect();
+    let record = |id, address: &String| {
+        let intent = membership.intents.get(&id);
+        MemberRecord {
+            addr: address.clone(),
+            intent: intent.map(intent_from_proto).unwrap_or_default(),
+        }
+    };
     let nodes = membership
         .addresses
         .iter()
-        .map(|(id, address)| (*id, Node::new(address)))
+        .map(|(id, address)| (*id, record(*id, address)))
         .collect::<std::collections::BTreeMap<_, _>>();
     Membership::new(configs, nodes).map_err(|error| ConvertError::Membership(error.to_string()))
 }
@@ -167,7 +206,14 @@ mod tests {
 
     #[test]
     fn every_entry_type_round_trips() {
-        let nodes = BTreeMap::from([(1, Node::new("a:1")), (2, Node::new("b:2"))]);
+        let spare = MemberRecord {
+            addr: "b:2".to_owned(),
+            intent: Intent {
+                part: Part::Spare,
+                replaces: Some(1),
+            },
+        };
+        let nodes = BTreeMap::from([(1, MemberRecord::new("a:1")), (2, spare)]);
         let joint = vec![BTreeSet::from([1]), BTreeSet::from([1, 2])];
         let payloads = [
             EntryPayload::Blank,

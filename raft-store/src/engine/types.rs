@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use caprock_quorum::seats::Intent;
 use openraft::impls::leader_id_std;
 
 use crate::MemberId;
@@ -16,6 +17,7 @@ openraft::declare_raft_types!(
     pub(crate) TypeConfig:
         D = Command,
         R = Reply,
+        Node = MemberRecord,
         LeaderId = leader_id_std::LeaderId<u64, u64>,
         AsyncRuntime = crate::engine::runtime::Runtime,
 );
@@ -25,11 +27,28 @@ pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(crate) type Vote = openraft::Vote<leader_id_std::LeaderId<u64, u64>>;
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
 pub(crate) type Payload = openraft::alias::PayloadOf<TypeConfig>;
-pub(crate) type Node = openraft::BasicNode;
-pub(crate) type Membership = openraft::Membership<MemberId, Node>;
+pub(crate) type Membership = openraft::Membership<MemberId, MemberRecord>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
+
+/// What a membership has about one member. The intent is here, and not in a command, so that it
+/// changes in the same entry as the voters, and leaves with the member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemberRecord {
+    pub(crate) addr: String,
+    pub(crate) intent: Intent,
+}
+
+impl MemberRecord {
+    /// Describes a member whose vote only the operator changes.
+    pub(crate) fn new(address: impl Into<String>) -> Self {
+        Self {
+            addr: address.into(),
+            intent: Intent::default(),
+        }
+    }
+}
 
 /// The payload of a log entry, apart from openraft's own entries.
 #[derive(Clone, Debug, PartialEq, Eq)]

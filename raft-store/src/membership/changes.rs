@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use caprock_model::marks;
+use caprock_quorum::seats::{Intent, Part};
 use caprock_quorum::{Obstacle, Survey, Unusable};
+use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::{BasicNode, ChangeMembers};
 
-use crate::engine::types::{Metrics, TypeConfig};
+use crate::engine::types::{MemberRecord, Metrics, TypeConfig};
 use crate::faults::{self, Fault};
 use crate::node::Node;
 use crate::peers::upgrade;
@@ -23,6 +24,34 @@ impl Node {
         address: String,
     ) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
+        if self.is_added(member_id, &address)? {
+            return Ok(());
+        }
+        self.add(member_id, address, Intent::default()).await
+    }
+
+    /// Returns whether an addition is a repeated one. Fails if the ID is another member's.
+    pub(super) fn is_added(&self, member_id: MemberId, address: &str) -> Result<bool, MemberError> {
+        match self.metrics().membership_config.get_node(&member_id) {
+            Some(node) if node.addr == address => {
+                marks::reach("addition_of_a_member_is_repeated");
+                Ok(true)
+            }
+            Some(_) => Err(MemberError::Refused {
+                member_id,
+                reason: "it is already a member, with another address".to_owned(),
+            }),
+            None => Ok(false),
+        }
+    }
+
+    /// Adds a member without a vote. The caller has begun the change.
+    pub(super) async fn add(
+        &self,
+        member_id: MemberId,
+        address: String,
+        intent: Intent,
+    ) -> Result<(), MemberError> {
         let refuse = |reason: &str| {
             Err(MemberError::Refused {
                 member_id,
@@ -32,34 +61,39 @@ impl Node {
         if member_id == 0 {
             return refuse("ids start at 1");
         }
+        // A replacement may be on the old member's machine. It rejects messages for the old ID.
         let membership = self.metrics().membership_config;
-        match membership.get_node(&member_id) {
-            Some(node) if node.addr == address => {
-                marks::reach("addition_of_a_member_is_repeated");
-                return Ok(());
-            }
-            Some(_) => return refuse("it is already a member, with another address"),
-            None => {}
-        }
-        if membership.nodes().any(|(_, node)| node.addr == address) {
+        let mut others = membership
+            .nodes()
+            .filter(|(id, _)| Some(**id) != intent.replaces);
+        if others.any(|(_, node)| node.addr == address) {
             return refuse("another member has this address; remove that member first");
         }
-        let used = self.cluster.borrow().used.clone();
-        if used.contains(&member_id) && !faults::is(Fault::OldIdsAgain) {
-            let next = used.last().map_or(1, |highest| highest + 1);
+        let is_used = self.cluster.borrow().used.contains(&member_id);
+        if is_used && !faults::is(Fault::OldIdsAgain) {
+            let next = self.next_member_id();
             return refuse(&format!(
                 "this id was used before, and ids are never reused; the next free id is {next}"
             ));
         }
         Box::pin(upgrade::check_newcomer(self, member_id, &address)).await?;
         compaction::renew_for_new_member(self).await;
-        let nodes = BTreeMap::from([(member_id, BasicNode::new(address))]);
+        let record = MemberRecord {
+            addr: address,
+            intent,
+        };
+        let nodes = BTreeMap::from([(member_id, record)]);
         self.change_members(ChangeMembers::AddNodes(nodes)).await
+    }
+
+    pub(crate) fn next_member_id(&self) -> MemberId {
+        let highest = self.cluster.borrow().used.last().copied();
+        highest.unwrap_or(0).saturating_add(1)
     }
 
     /// Promotes a usable learner. Not even `force` promotes one that has never responded: it needs
     /// an entry that binds its ID to its disk, and that entry might not be committed without its
-    /// vote.
+    /// vote. A spare becomes an intended voter.
     pub(crate) async fn promote(
         &self,
         member_id: MemberId,
@@ -68,11 +102,19 @@ impl Node {
         let _turn = self.begin_change().await?;
         let refuse = |reason: String| Err(MemberError::Refused { member_id, reason });
         let mut voters = self.voters();
-        if (self.metrics().membership_config.get_node(&member_id)).is_none() {
+        let membership = self.metrics().membership_config;
+        let Some(member) = membership.get_node(&member_id) else {
             return refuse("it is not a member; add it first".to_owned());
-        }
+        };
+        let seated = |id, part| match part {
+            Part::Joining | Part::Spare if id == member_id => Part::Voter,
+            _ => part,
+        };
         if !voters.insert(member_id) {
-            return Ok(());
+            return match member.intent.part {
+                Part::Spare => self.change_voters(voters, seated).await,
+                _ => Ok(()),
+            };
         }
         if !self.cluster.borrow().disks.contains_key(&member_id) {
             return refuse("it has not joined yet; start it if it is not running".to_owned());
@@ -84,14 +126,15 @@ impl Node {
             let is_enough = |it: &Survey| it.check(member_id).is_ok() && it.can_change_to(&voters);
             let survey = self.probe(self.probe_timeout(), is_enough).await;
             self.check_learner(member_id, survey.as_ref(), Survey::check)?;
+            if let Some(objection) = self.objection(member_id) {
+                return refuse(format!("it {objection}"));
+            }
             let survey = survey.ok_or_else(|| self.not_leader())?;
             if !survey.can_change_to(&voters) {
                 self.refuse_without_quorum(member_id, &survey, &voters)?;
             }
         }
-        let voters = BTreeSet::from([member_id]);
-        self.change_members(ChangeMembers::AddVoterIds(voters))
-            .await
+        self.change_voters(voters, seated).await
     }
 
     /// Removes a voter or a learner, but not the leader. Without `force`, that must lose neither
@@ -108,7 +151,7 @@ impl Node {
         if membership.get_node(&member_id).is_none() {
             return refuse("it is not a member");
         }
-        let voters = self.voters();
+        let mut voters = self.voters();
         if voters.contains(&member_id) {
             if voters.len() == 1 {
                 return refuse(
@@ -125,10 +168,10 @@ impl Node {
         if !force {
             self.check_removal(member_id).await?;
         }
-        if voters.contains(&member_id) {
-            let removed = BTreeSet::from([member_id]);
-            self.change_members(ChangeMembers::RemoveVoters(removed))
-                .await?;
+        if voters.remove(&member_id) {
+            // It loses its seat too, or the next leader might give the vote back.
+            let unseated = |id, part| if id == member_id { Part::Manual } else { part };
+            self.change_voters(voters, unseated).await?;
         }
         let still_listed = self
             .metrics()
@@ -143,7 +186,26 @@ impl Node {
         Ok(())
     }
 
-    fn voters(&self) -> BTreeSet<MemberId> {
+    /// Changes the voters and the members' parts in the same entry.
+    pub(super) async fn change_voters(
+        &self,
+        voters: BTreeSet<MemberId>,
+        new_part: impl Fn(MemberId, Part) -> Part,
+    ) -> Result<(), MemberError> {
+        let membership = self.metrics().membership_config;
+        let records = membership.nodes().map(|(id, record)| {
+            let mut record = record.clone();
+            record.intent.part = new_part(*id, record.intent.part);
+            (*id, record)
+        });
+        let change = ChangeMembers::Batch(vec![
+            ChangeMembers::SetNodes(records.collect()),
+            ChangeMembers::ReplaceAllVoters(voters),
+        ]);
+        self.change_members(change).await
+    }
+
+    pub(super) fn voters(&self) -> BTreeSet<MemberId> {
         self.metrics().membership_config.voter_ids().collect()
     }
 
@@ -244,7 +306,7 @@ impl Node {
 
     pub(crate) async fn change_members(
         &self,
-        change: ChangeMembers<MemberId, BasicNode>,
+        change: ChangeMembers<MemberId, MemberRecord>,
     ) -> Result<(), MemberError> {
         let limit = Duration::from_millis(self.options.propose_timeout_ms);
         let changed = Box::pin(self.raft.change_membership(change, true));

@@ -19,7 +19,7 @@ use pb::join_response::Verdict;
 use crate::disk::blocking::blocking;
 use crate::disk::identity::random_id;
 use crate::engine::convert::ConvertError;
-use crate::engine::types::Command;
+use crate::engine::types::{Command, MemberRecord};
 use crate::faults::{self, Fault};
 use crate::health::supervision;
 use crate::membership::{epoch, removal};
@@ -151,9 +151,9 @@ async fn admit(node: &Node) -> anyhow::Result<()> {
 /// number of them may do it.
 async fn initialize(node: &Node) -> anyhow::Result<()> {
     let quorum = node.options.first_quorum();
-    let nodes: BTreeMap<MemberId, openraft::BasicNode> = quorum
+    let nodes: BTreeMap<MemberId, MemberRecord> = quorum
         .iter()
-        .map(|(id, address)| (*id, openraft::BasicNode::new(address)))
+        .map(|(id, address)| (*id, MemberRecord::new(address)))
         .collect();
     tracing::info!(quorum = describe_members(&quorum), "forming a new cluster");
     match node.raft.initialize(nodes).await {

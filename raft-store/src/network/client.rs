@@ -34,7 +34,7 @@ use crate::engine::convert::{
     ConvertError, entry_to_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
     vote_to_proto,
 };
-use crate::engine::types::{ClusterState, Node, TypeConfig, Vote};
+use crate::engine::types::{ClusterState, MemberRecord, TypeConfig, Vote};
 use crate::health::divergence::Differing;
 use crate::health::replication::{Heartbeat, Replicas};
 use crate::lease::acks::Acks;
@@ -92,7 +92,7 @@ impl Network {
         Ok(())
     }
 
-    fn peer(&self, target: MemberId, node: &Node, lane: Lane) -> Peer {
+    fn peer(&self, target: MemberId, node: &MemberRecord, lane: Lane) -> Peer {
         Peer {
             network: self.clone(),
             target,
@@ -105,15 +105,15 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: MemberId, node: &Node) -> Peer {
+    async fn new_client(&mut self, target: MemberId, node: &MemberRecord) -> Peer {
         self.peer(target, node, Lane::Entries)
     }
 
-    async fn new_heartbeat_client(&mut self, target: MemberId, node: &Node) -> Peer {
+    async fn new_heartbeat_client(&mut self, target: MemberId, node: &MemberRecord) -> Peer {
         self.peer(target, node, Lane::Control)
     }
 
-    async fn new_snapshot_client(&mut self, target: MemberId, node: &Node) -> Peer {
+    async fn new_snapshot_client(&mut self, target: MemberId, node: &MemberRecord) -> Peer {
         self.peer(target, node, Lane::Snapshot)
     }
 }

@@ -11,7 +11,9 @@ use futures::stream::BoxStream;
 
 use crate::machine::ErasedMachine;
 use crate::node::{Applied, Node};
-use crate::{LogIndex, MemberError, MemberId, OpenError, Options, ProposeError, TransferError};
+use crate::{
+    Enrollment, LogIndex, MemberError, MemberId, OpenError, Options, ProposeError, TransferError,
+};
 
 type Call<'a, T, E> = BoxFuture<'a, Result<T, E>>;
 
@@ -51,6 +53,15 @@ pub(crate) fn transfer_leadership(
 
 pub(crate) fn add_learner(node: &Node, id: MemberId, address: String) -> Call<'_, (), MemberError> {
     Box::pin(node.add_learner(id, address))
+}
+
+pub(crate) fn enroll(
+    node: &Node,
+    id: MemberId,
+    address: String,
+    enrollment: Enrollment,
+) -> Call<'_, (), MemberError> {
+    Box::pin(node.enroll(id, address, enrollment))
 }
 
 pub(crate) fn promote(node: &Node, id: MemberId, force: bool) -> Call<'_, (), MemberError> {

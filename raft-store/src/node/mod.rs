@@ -19,7 +19,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::{Instant as _, ServerState};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::Instant;
 
 use crate::disk::identity::MemberIdentity;
@@ -37,7 +37,7 @@ use crate::node::published::Published;
 use crate::node::shared_state::{Compaction, Followers, Integrity, Links};
 use crate::node::storage::Storage;
 use crate::status::{self, Role, Status};
-use crate::{Leader, Leadership, LogIndex, MemberId, OpenError, Options, ProposeError};
+use crate::{Leader, Leadership, LogIndex, MemberId, OpenError, Options, ProposeError, Step};
 
 /// How long `shutdown` waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,6 +56,8 @@ pub(crate) struct Node {
     pub(crate) unstored_leader: Mutex<Option<(u64, MemberId)>>,
     /// Locked during a change of members, so that there is only one at a time.
     pub(crate) changing_members: tokio::sync::Mutex<()>,
+    /// Announces the steps that this member has taken towards the intended voters.
+    pub(crate) steps: broadcast::Sender<Step>,
     pub(crate) followers: Followers,
     pub(crate) contact: Arc<Contact>,
     pub(crate) timeouts: Arc<Timeouts>,

@@ -21,7 +21,7 @@ use crate::lease::read_rounds::ReadRounds;
 use crate::log::LogStore;
 use crate::machine::ErasedMachine;
 use crate::membership::epoch::Standing;
-use crate::membership::{formation, joint_configuration};
+use crate::membership::{formation, joint_configuration, seats};
 use crate::network::{MESSAGE_BYTES_MAX, Network, Service};
 use crate::node::lifecycle::Lifecycle;
 use crate::node::published::Published;
@@ -33,6 +33,9 @@ use crate::simulation::determinism;
 use crate::snapshot::SnapshotStore;
 use crate::{OpenError, Options};
 use crate::{compaction, leadership, simulation};
+
+/// How many steps a slow subscriber can lag behind. There are at most four in a second.
+const STEPS_KEPT: usize = 64;
 
 /// The parts of an open data directory.
 struct Opened {
@@ -119,6 +122,7 @@ impl Node {
             published: Published::default(),
             unstored_leader: Mutex::default(),
             changing_members: tokio::sync::Mutex::default(),
+            steps: tokio::sync::broadcast::Sender::new(STEPS_KEPT),
             followers,
             contact: Arc::new(Contact::default()),
             timeouts,
@@ -151,6 +155,7 @@ impl Node {
         self.spawn(supervision::stop_on_loss(self.clone()));
         self.spawn(monitor::track_replication(self.clone()));
         self.spawn(compaction::run(self.clone(), db));
+        self.spawn(seats::run(self.clone()));
         if upgrade::is_unfinished(self) {
             self.spawn(upgrade::run(self.clone()));
         }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use caprock_proto::caprock::raft as pb;
 use caprock_quorum::revision::Report;
 use futures::future::join_all;
-use openraft::{BasicNode, ChangeMembers};
+use openraft::ChangeMembers;
 use tokio::time::Instant;
 
 use crate::disk::identity::Loss;
-use crate::engine::types::StoredMembership;
+use crate::engine::types::{MemberRecord, StoredMembership};
 use crate::membership::{epoch, removal};
 use crate::network::{Channels, Lane, Throttle, header};
 use crate::node::Node;
@@ -241,7 +241,8 @@ async fn log_addresses(node: &Node) -> Result<(), MemberError> {
         return Ok(());
     }
     let _turn = node.begin_change().await?;
-    let moved = moved(node, &node.metrics().membership_config).await;
+    let membership = node.metrics().membership_config;
+    let moved = moved(node, &membership).await;
     if moved.is_empty() {
         return Ok(());
     }
@@ -249,8 +250,10 @@ async fn log_addresses(node: &Node) -> Result<(), MemberError> {
         members = describe_members(&moved),
         "member addresses have changed"
     );
-    let moved = moved.into_iter();
-    let nodes = moved.map(|(id, address)| (id, BasicNode::new(address)));
+    let nodes = moved.into_iter().filter_map(|(id, addr)| {
+        let intent = membership.get_node(&id)?.intent;
+        Some((id, MemberRecord { addr, intent }))
+    });
     let change = ChangeMembers::SetNodes(nodes.collect());
     node.change_members(change).await
 }

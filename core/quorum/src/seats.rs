@@ -1,0 +1,306 @@
+//! Decides who should vote: the leader's next step from the present voters to the intended ones.
+//!
+//! The membership in the log has an [`Intent`] for each member. There is one *seat* for each
+//! intended voter, and a spare occupies the seat of a voter that is unusable. A step depends only
+//! on the membership and on what the leader has observed, so any leader can finish a change that
+//! another one has begun. Without intents there is no step.
+
+mod spells;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use caprock_model::DurationMs;
+
+use crate::faults::{self, Fault};
+use crate::{MemberId, Members, Survey, is_majority};
+pub use spells::Spells;
+
+/// The part that the operator intends for a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Part {
+    /// A voter or a learner, as the operator has made it. Only a voter has a seat.
+    #[default]
+    Manual,
+    /// It gets a seat and its first vote as soon as it is usable.
+    Joining,
+    /// It has a seat, also while it has no vote.
+    Voter,
+    /// It votes only in the seat of another member.
+    Spare,
+}
+
+/// What the operator intends for a member.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Intent {
+    /// Its part.
+    pub part: Part,
+    /// The member that is removed once this one has taken its place. IDs are never reused, so this
+    /// has no effect after that removal.
+    pub replaces: Option<MemberId>,
+}
+
+/// Why a vote moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// A new member has become usable.
+    Join,
+    /// A voter has been unusable for the delay, or its seat is vacant.
+    Takeover,
+    /// An intended voter has been usable again for the delay.
+    Return,
+    /// The operator's changes have left a member with a vote that no seat needs.
+    Surplus,
+}
+
+/// One change of the voters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Move {
+    /// The member that loses its vote.
+    pub from: Option<MemberId>,
+    /// The member that gets one.
+    pub to: Option<MemberId>,
+    /// Why.
+    pub reason: Reason,
+}
+
+impl Move {
+    /// Returns the voters after this move.
+    pub fn applied_to(self, voters: &Members) -> Members {
+        let others = voters.iter().copied().filter(|id| Some(*id) != self.from);
+        others.chain(self.to).collect()
+    }
+
+    /// Returns a member's part after this move. It is stored in the same entry as the new voters,
+    /// so that the next leader knows whose seat is vacant.
+    pub fn part_after(self, id: MemberId, part: Part) -> Part {
+        match part {
+            Part::Manual if self.from == Some(id) && !faults::is(Fault::SeatForgotten) => {
+                Part::Voter
+            }
+            Part::Joining if self.to == Some(id) => Part::Voter,
+            _ => part,
+        }
+    }
+}
+
+/// What the leader does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Changes the voters.
+    Move(Move),
+    /// Removes a member without a vote that the operator has replaced.
+    Remove(MemberId),
+    /// Transfers leadership, because the next move takes this leader's vote.
+    Transfer,
+}
+
+/// The facts from which the next step follows.
+#[derive(Clone, Copy, Debug)]
+pub struct Seats<'a> {
+    /// The voters, and who is usable now.
+    pub survey: &'a Survey,
+    /// The intent for every member.
+    pub intents: &'a BTreeMap<MemberId, Intent>,
+    /// Members without a vote that must not get one, such as those with other ACLs.
+    pub barred: &'a Members,
+    /// For how long each member has been eligible, or has not.
+    pub spells: &'a Spells,
+    /// How long a voter is unusable before it loses its vote, and usable before it gets it back.
+    pub delay: DurationMs,
+}
+
+impl Seats<'_> {
+    /// Returns the next step, if one is due and safe.
+    pub fn next(&self) -> Option<Step> {
+        // The leader finishes a joint configuration before it begins another change.
+        if self.survey.voters.len() != 1 || !self.survey.can_commit() {
+            return None;
+        }
+        if let Some(replaced) = self.replaced().find(|old| !self.votes(*old)) {
+            return Some(Step::Remove(replaced));
+        }
+        let due = self
+            .seat_own_member()
+            .or_else(|| self.fill_vacancy())
+            .or_else(|| self.take_over())
+            .or_else(|| self.release_surplus())?;
+        if due.from != Some(self.survey.leader) {
+            return Some(Step::Move(due));
+        }
+        if self.survey.successor(None).is_some() {
+            return Some(Step::Transfer);
+        }
+        // The only voter has nobody to transfer to until its replacement votes too.
+        let first_half = Move { from: None, ..due };
+        (due.to.is_some() && self.is_safe(first_half)).then_some(Step::Move(first_half))
+    }
+
+    /// Gives a vote to a member that is entitled to one: a new voter, the replacement of a member
+    /// that votes, or a voter that is back. The previous holder loses it in the same change. With
+    /// two changes, the cluster would in between have two voters or four, and would not survive the
+    /// loss of a zone that it survives before and afterwards.
+    fn seat_own_member(&self) -> Option<Move> {
+        let entitled = |id: MemberId| {
+            let intent = self.intent(id);
+            let (from, reason) = match (intent.replaces, intent.part) {
+                (Some(old), _) if self.votes(old) => (Some(old), Reason::Join),
+                (old, Part::Joining) => {
+                    let inherits_seat = old.is_some_and(|old| self.has_seat(old));
+                    let seats = self.seats() + usize::from(!inherits_seat);
+                    (self.spare_to_relieve(seats), Reason::Join)
+                }
+                (_, Part::Voter) => {
+                    let spare = self.spare_to_relieve(self.seats());
+                    // The next leader measures the delay again, so a spare that leads hands over
+                    // at its start.
+                    let is_due = self.has_lasted(id) || spare == Some(self.survey.leader);
+                    (is_due.then_some(spare)?, Reason::Return)
+                }
+                (_, Part::Manual | Part::Spare) => return None,
+            };
+            let to = Some(id);
+            Some(Move { from, to, reason })
+        };
+        let mut moves = self.candidates().filter_map(entitled);
+        moves.find(|it| self.is_safe(*it))
+    }
+
+    /// Fills a vacant seat without delay, because the cluster is short of a voter.
+    fn fill_vacancy(&self) -> Option<Move> {
+        if self.voters().len() >= self.seats() {
+            return None;
+        }
+        self.substitution(None)
+    }
+
+    /// Takes the vote from a member that has been unusable for the delay, if another can have it.
+    /// Giving first would make four voters of three, one of them down, and the loss of the spare
+    /// would then stop the cluster.
+    fn take_over(&self) -> Option<Move> {
+        let mut voters = self.voters().into_iter();
+        let failed = voters.find(|id| !self.is_eligible(*id) && self.has_lasted(*id))?;
+        let whole = self.substitution(Some(failed))?;
+        if faults::is(Fault::SpareVotesFirst) && self.voters().len() <= self.seats() {
+            return Some(Move {
+                from: None,
+                ..whole
+            });
+        }
+        // A vote without a seat leaves no vacancy that `fill_vacancy` would see, so it moves whole.
+        if self.voters().len() > self.seats() {
+            return Some(whole);
+        }
+        Some(Move { to: None, ..whole })
+    }
+
+    /// Takes a vote that no seat needs. A spare keeps it if the number of voters is odd, because
+    /// the cluster would otherwise tolerate fewer failures, only because the operator has removed
+    /// a member that was down.
+    fn release_surplus(&self) -> Option<Move> {
+        let voters = self.voters().len();
+        let has_surplus = voters > self.seats() && voters.is_multiple_of(2);
+        let spare = self.voting_spare().filter(|_| has_surplus);
+        let mut holders = self.replaced().chain(spare);
+        let from = holders.find(|id| self.survey.check_removal(*id).is_ok())?;
+        Some(Move {
+            from: Some(from),
+            to: None,
+            reason: Reason::Surplus,
+        })
+    }
+
+    /// Returns a move to the substitute that has been usable for longest, if the other voters would
+    /// be a majority without it. A spare therefore never becomes the second of two voters.
+    fn substitution(&self, from: Option<MemberId>) -> Option<Move> {
+        let may_stand_in =
+            |id: &MemberId| matches!(self.intent(*id).part, Part::Spare | Part::Voter);
+        let substitutes = self.candidates().filter(may_stand_in);
+        // The last of equal elements wins, and the lowest ID should.
+        let substitute = substitutes.rev().max_by_key(|id| self.spells.length(*id))?;
+        let substitution = Move {
+            from,
+            to: Some(substitute),
+            reason: Reason::Takeover,
+        };
+        let mut others = self.survey.storing();
+        others.remove(&substitute);
+        is_majority(&others, &[substitution.applied_to(&self.voters())]).then_some(substitution)
+    }
+
+    /// Returns the members whose replacements have taken their places. They are the only members
+    /// that the leader removes.
+    fn replaced(&self) -> impl Iterator<Item = MemberId> {
+        self.intents.iter().filter_map(|(id, intent)| {
+            let old = intent
+                .replaces
+                .filter(|old| self.intents.contains_key(old))?;
+            let has_arrived = match intent.part {
+                _ if self.votes(*id) => true,
+                Part::Voter => !self.votes(old),
+                Part::Joining => false,
+                Part::Manual | Part::Spare => self.is_eligible(*id) && !self.votes(old),
+            };
+            has_arrived.then_some(old)
+        })
+    }
+
+    /// Returns the spare that gives up its vote to another member, unless one of this many seats is
+    /// vacant.
+    fn spare_to_relieve(&self, seats: usize) -> Option<MemberId> {
+        self.voting_spare().filter(|_| self.voters().len() >= seats)
+    }
+
+    /// Returns the spare whose vote is missed least: an unusable one, and the leader last.
+    fn voting_spare(&self) -> Option<MemberId> {
+        let voters = self.voters().into_iter();
+        let spares = voters.filter(|id| self.intent(*id).part == Part::Spare);
+        spares.min_by_key(|id| (self.is_eligible(*id), *id == self.survey.leader))
+    }
+
+    /// Returns the members without a vote that could get one now.
+    fn candidates(&self) -> impl DoubleEndedIterator<Item = MemberId> {
+        let members = self.intents.keys().copied();
+        members.filter(|id| !self.votes(*id) && self.is_eligible(*id))
+    }
+
+    fn is_safe(&self, change: Move) -> bool {
+        self.survey
+            .can_change_to(&change.applied_to(&self.voters()))
+    }
+
+    fn is_eligible(&self, id: MemberId) -> bool {
+        self.survey.check(id).is_ok()
+            && (!self.barred.contains(&id) || faults::is(Fault::BarIgnored))
+    }
+
+    /// Returns whether the member has been as eligible or ineligible as it is now for the delay.
+    fn has_lasted(&self, id: MemberId) -> bool {
+        self.spells.is_eligible(id) == self.is_eligible(id) && self.spells.length(id) >= self.delay
+    }
+
+    fn seats(&self) -> usize {
+        self.intents.keys().filter(|id| self.has_seat(**id)).count()
+    }
+
+    fn has_seat(&self, id: MemberId) -> bool {
+        match self.intent(id).part {
+            Part::Voter => true,
+            Part::Spare => false,
+            Part::Manual | Part::Joining => self.votes(id),
+        }
+    }
+
+    fn intent(&self, id: MemberId) -> Intent {
+        self.intents.get(&id).copied().unwrap_or_default()
+    }
+
+    fn voters(&self) -> Members {
+        self.survey.voters.last().cloned().unwrap_or_default()
+    }
+
+    fn votes(&self, id: MemberId) -> bool {
+        self.survey.voters.iter().any(|set| set.contains(&id))
+    }
+}

@@ -1,0 +1,204 @@
+//! Stores what the operator intends for a new member, and carries out the steps that
+//! `caprock_quorum::seats` derives from the intents: joins, replacements and the votes of spares.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::time::Duration;
+
+use caprock_model::{Millis, marks};
+use caprock_quorum::seats::{Intent, Part, Seats, Spells, Step};
+use caprock_quorum::{Members, Survey, revision};
+use openraft::ChangeMembers;
+
+use crate::health::replication::{TICK, duration_ms};
+use crate::node::Node;
+use crate::{MemberError, MemberId};
+
+/// The pause after a step has failed. A failed transfer interrupts the service, so it is not
+/// repeated with every tick.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(2);
+
+/// What a new member is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Enrollment {
+    /// It becomes an additional voter.
+    Voter,
+    /// It votes only in place of an unusable voter.
+    Spare,
+    /// It gets the part of this member, which is then removed.
+    Replace(MemberId),
+}
+
+/// The application's own conditions for a vote. It is asked often, so it must not block.
+pub trait VoteGate: Debug + Send + Sync {
+    /// Returns why this member must not get a vote now, as a phrase that follows its name.
+    fn objection(&self, member: MemberId) -> Option<String>;
+}
+
+impl Node {
+    /// Adds a member without a vote, together with its intent. Any leader does the rest.
+    pub(crate) async fn enroll(
+        &self,
+        member_id: MemberId,
+        address: String,
+        enrollment: Enrollment,
+    ) -> Result<(), MemberError> {
+        let _turn = self.begin_change().await?;
+        let refused = |reason| MemberError::Refused { member_id, reason };
+        let (current, needed) = (self.common_revision(), revision::INTENTS);
+        if current < needed {
+            return Err(refused(format!(
+                "spares and automatic joins need log revision {needed}, but the cluster has \
+                 {current}; upgrade all masters and remove --pin-revision"
+            )));
+        }
+        if self.is_added(member_id, &address)? {
+            return Ok(());
+        }
+        let (part, replaces) = match enrollment {
+            Enrollment::Voter => (Part::Joining, None),
+            Enrollment::Spare => (Part::Spare, None),
+            Enrollment::Replace(old) => (self.inherited_part(old).map_err(refused)?, Some(old)),
+        };
+        self.add(member_id, address, Intent { part, replaces })
+            .await
+    }
+
+    /// Returns the part of a member that replaces `old`, or why none can. Replacements are not
+    /// chained, because each one must find the member that it names.
+    fn inherited_part(&self, old: MemberId) -> Result<Part, String> {
+        let intents = self.intents();
+        let Some(intent) = intents.get(&old) else {
+            return Err(format!(
+                "member {old}, which it should replace, is not a member; see `caprock quorum \
+                 status`"
+            ));
+        };
+        let rival = intents.iter().find(|(_, it)| it.replaces == Some(old));
+        let is_unfinished = intent.replaces.is_some_and(|id| intents.contains_key(&id));
+        if let Some(id) = rival.map(|(id, _)| *id).or(is_unfinished.then_some(old)) {
+            return Err(format!(
+                "member {id} has not finished a replacement; wait for it, or remove it with \
+                 `caprock quorum remove {id}`"
+            ));
+        }
+        Ok(match intent.part {
+            Part::Spare => Part::Spare,
+            Part::Manual if !self.voters().contains(&old) => Part::Manual,
+            Part::Manual | Part::Joining | Part::Voter => Part::Joining,
+        })
+    }
+
+    fn intents(&self) -> BTreeMap<MemberId, Intent> {
+        let membership = self.metrics().membership_config;
+        let members = membership.nodes();
+        members.map(|(id, member)| (*id, member.intent)).collect()
+    }
+
+    /// Returns why the application denies a vote to a member whose vote the leader manages.
+    pub(crate) fn objection(&self, id: MemberId) -> Option<String> {
+        let is_managed = *self.intents().get(&id)? != Intent::default();
+        let gate = self.options.vote_gate.as_ref()?;
+        if !is_managed || self.voters().contains(&id) {
+            return None;
+        }
+        gate.objection(id)
+    }
+
+    /// Returns the members that must not get a vote although they may be usable.
+    pub(crate) fn barred(&self) -> Members {
+        // A member could otherwise return with an empty disk, and vote under the same ID.
+        let is_unbound = |id: &MemberId| !self.cluster.borrow().disks.contains_key(id);
+        let voters = self.voters();
+        let others = self.intents().into_keys().filter(|id| !voters.contains(id));
+        others
+            .filter(|id| is_unbound(id) || self.objection(*id).is_some())
+            .collect()
+    }
+
+    fn next_step(&self, survey: &Survey, spells: &Spells) -> Option<Step> {
+        let seats = Seats {
+            survey,
+            intents: &self.intents(),
+            barred: &self.barred(),
+            spells,
+            delay: duration_ms(Duration::from_millis(self.options.spare_delay_ms)),
+        };
+        seats.next()
+    }
+
+    /// Takes a step if it is still the next one after the members have stored a new entry.
+    async fn take_step(&self, step: Step, spells: &Spells) -> Result<(), MemberError> {
+        let _turn = self.begin_change().await?;
+        let confirms = |survey: &Survey| self.next_step(survey, spells) == Some(step);
+        let survey = self.probe(self.probe_timeout(), confirms).await;
+        if !survey.as_ref().is_some_and(confirms) {
+            return Ok(());
+        }
+        tracing::info!(?step, "moving towards the intended voters");
+        match step {
+            Step::Move(change) => {
+                let voters = change.applied_to(&self.voters());
+                let part = |id, part| change.part_after(id, part);
+                self.change_voters(voters, part).await?;
+            }
+            Step::Remove(id) => {
+                let removal = ChangeMembers::RemoveNodes(Members::from([id]));
+                self.change_members(removal).await?;
+            }
+            Step::Transfer => {
+                marks::reach("leader_hands_over_to_lose_its_vote");
+                let transferred = self.transfer_leadership(None).await;
+                transferred.map_err(|error| MemberError::Unknown {
+                    reason: error.to_string(),
+                })?;
+            }
+        }
+        // This fails only if nobody subscribes.
+        self.steps.send(step).ok();
+        Ok(())
+    }
+}
+
+/// Takes the steps that are due whenever this member leads.
+pub(crate) async fn run(node: Arc<Node>) {
+    let mut status = node.published.watch_status();
+    loop {
+        let has_work = status.wait_for(|status| {
+            let mut members = status.members.iter();
+            status.is_leader() && members.any(|it| it.intent != Intent::default())
+        });
+        let Ok(term) = has_work.await.map(|status| status.term) else {
+            return;
+        };
+        lead(&node, term).await;
+    }
+}
+
+/// Watches the members and takes steps until this term's leadership ends.
+async fn lead(node: &Node, term: u64) {
+    // This clock counts only the ticks in which the leader has had a majority. Without one it
+    // learns nothing about single members, because it may itself be cut off or paused.
+    let mut now = Millis(0);
+    let mut spells = Spells::default();
+    loop {
+        tokio::time::sleep(TICK).await;
+        let is_same_term = node.metrics().current_term == term;
+        let Some(survey) = node.survey().filter(|_| is_same_term) else {
+            return;
+        };
+        if !survey.can_commit() {
+            continue;
+        }
+        now = Millis(now.0 + duration_ms(TICK).0);
+        spells.note(now, &survey, &node.barred());
+        let Some(step) = node.next_step(&survey, &spells) else {
+            continue;
+        };
+        if let Err(error) = Box::pin(node.take_step(step, &spells)).await {
+            tracing::warn!(%error, ?step, "cannot change the voters yet; retrying");
+            tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+        }
+    }
+}
