@@ -202,6 +202,28 @@ where
     Q: Clone,
     F: Future<Output = Result<Response<T>, Status>>,
 {
+    ask_with(target, request, Password::ForVerifiedServers, call)
+}
+
+/// Which servers receive the user's password.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Password {
+    ForVerifiedServers,
+    /// As for `caprock quorum add`, which also works in a cluster without TLS.
+    ForAnyServer,
+}
+
+/// Does the same as [`ask`], with a choice about the password.
+pub fn ask_with<Q, T, F>(
+    target: &Target,
+    request: &Q,
+    password: Password,
+    call: impl Fn(IdentitiesClient<Channel>, Request<Q>) -> F,
+) -> anyhow::Result<T>
+where
+    Q: Clone,
+    F: Future<Output = Result<Response<T>, Status>>,
+{
     let login = of_login().context("cannot load your certificate")?;
     let is_master = login.is_none() && sends_certificate();
     let own = match login {
@@ -210,8 +232,8 @@ where
     };
     let tls = tls(own.as_ref())?;
     // Without a CA these calls accept any server, so a password would be sent to an unverified one.
-    let is_verified = !tls.material().authorities.is_empty();
-    let call = |client, request: Q| match is_verified {
+    let is_trusted = !tls.material().authorities.is_empty() || password == Password::ForAnyServer;
+    let call = |client, request: Q| match is_trusted {
         true => call(client, authenticated(Request::new(request))),
         false => call(client, Request::new(request)),
     };
@@ -230,7 +252,7 @@ where
         answer
     });
     match block_on(answer)? {
-        Err(error @ IdentityError::Refused(_)) if !is_verified => {
+        Err(error @ IdentityError::Refused(_)) if !is_trusted => {
             Err(error).context(connection::advice(AccessProblem::TlsRequired))
         }
         answer => Ok(answer?),

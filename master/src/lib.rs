@@ -24,7 +24,7 @@ pub mod node;
 mod raft_threads;
 pub mod watchdog;
 
-pub use caprock_master_keys::{offline, pki, rehearsal};
+pub use caprock_master_keys::{joining, offline, pki, rehearsal};
 pub use caprock_master_own_api::routes::{api_reference, openapi};
 pub use caprock_master_state::config::{FollowerMode, MasterConfig, MemberId};
 pub use caprock_master_state::{config, epochs, events};

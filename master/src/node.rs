@@ -15,7 +15,7 @@ use caprock_master_access::{Acls, Authenticator};
 use caprock_master_driver::{discovery, jobs};
 use caprock_master_keys::pki::Keystore;
 use caprock_master_keys::pki::grpc::CertificateService;
-use caprock_master_keys::secrets;
+use caprock_master_keys::{joining, secrets};
 use caprock_master_mesos_api::mesos_agents::MesosAgents;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events;
@@ -121,9 +121,9 @@ async fn run_until_disk_full(
     config: &mut MasterConfig,
     corrected: Option<Published>,
     hangups: &mut Signal,
-    shutdown: impl Future<Output = ()>,
+    mut shutdown: impl Future<Output = ()> + Unpin,
 ) -> anyhow::Result<()> {
-    let leader_config = leader_config(config).map_err(invalid_setting::mark)?;
+    let mut leader_config = leader_config(config).map_err(invalid_setting::mark)?;
     let authenticator = Authenticator::new(config)?;
     let acls = Acls::new(config.acls.as_deref())?;
     open_files::raise()?;
@@ -133,6 +133,14 @@ async fn run_until_disk_full(
     let dns = discovery::dns::Sockets::bind(&config.dns).await?;
     authenticator.warn_if_open(config);
     let tls = config.tls.start()?;
+    // This follows the checks of the settings and the port, so that a mistake adds no member.
+    if config.id == 0 {
+        tokio::select! {
+            () = &mut shutdown => return Ok(()),
+            joined = Box::pin(joining::join(config, &tls)) => joined?,
+        }
+        leader_config.member_id = config.id;
+    }
     let published = match corrected {
         Some(corrected) => corrected,
         None => member::own_address(config).published().await,

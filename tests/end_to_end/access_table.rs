@@ -29,6 +29,7 @@ const PUBLIC: &[&str] = &[
     "/api/v1/resource_provider",
     "/caprock.identity.Identities/Trust",
     "/caprock.identity.Identities/Join",
+    "/caprock.identity.Identities/JoinQuorum",
     "/caprock.identity.Identities/Renew",
     "AuthenticateMessage",
     "AuthenticationStartMessage",

@@ -66,13 +66,26 @@ pub struct UserFlags {
     pub user: String,
 }
 
+/// The flags that do not apply to a token for a place in the quorum.
+const NOT_FOR_QUORUM: [&str; 4] = ["role", "name", "uses", "new_cluster"];
+
 #[derive(Debug, Args)]
 pub struct CreateTokenFlags {
     #[command(flatten)]
     pub target: Target,
     /// Role that can join with the token: master, agent, gateway or operator
-    #[arg(long, required_unless_present = "new_cluster")]
+    #[arg(long, required_unless_present_any = ["new_cluster", "place"])]
     pub role: Option<Role>,
+    /// Let one new master join the quorum as a voter
+    #[arg(long, group = "place", conflicts_with_all = NOT_FOR_QUORUM)]
+    pub voter: bool,
+    /// Let one new master join as a spare, which gets the vote of a voter that has failed
+    #[arg(long, group = "place", conflicts_with_all = NOT_FOR_QUORUM)]
+    pub spare: bool,
+    /// Let one new master take the place of the member with this ID, address or host, which is then
+    /// removed permanently
+    #[arg(long, value_name = "MEMBER", group = "place", conflicts_with_all = NOT_FOR_QUORUM)]
+    pub replace: Option<String>,
     /// Bind the token to this operator name, agent id or member id. Without it, an operator can
     /// only choose a name that is unused and has no rights of its own
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]

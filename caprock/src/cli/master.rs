@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use caprock_master::config::MasterConfig;
+use caprock_master::joining;
 use clap::Args;
 
 use super::{AddressFlags, own_id};
@@ -26,20 +27,19 @@ pub struct MasterFlags {
 impl MasterFlags {
     /// Returns the master's settings, with the separate IP and port flags merged into addresses.
     pub fn to_config(&self) -> anyhow::Result<MasterConfig> {
-        let mut given = self.settings.clone();
-        let listen = self.address.listen(given.listen);
-        if given.id == 0 {
-            given.id = own_id::find(&given.quorum, listen.port())?;
-        }
-        given.validate().map_err(crate::permanent::Permanent)?;
-        Ok(MasterConfig {
-            listen,
+        let given = self.settings.clone();
+        let mut config = MasterConfig {
+            listen: self.address.listen(given.listen),
             advertise: self
                 .address
                 .advertise(given.advertise.as_ref(), given.listen),
             // This path refers to the running binary even after an upgrade has replaced the file.
             watchdog_program: Some("/proc/self/exe".into()),
             ..given
-        })
+        };
+        let own_entry = |it: &MasterConfig| own_id::find(&it.quorum, it.listen.port());
+        joining::find_place(&mut config, own_entry).map_err(crate::permanent::classify)?;
+        config.validate().map_err(crate::permanent::Permanent)?;
+        Ok(config)
     }
 }

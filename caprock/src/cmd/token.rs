@@ -4,14 +4,17 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use caprock_pki::client::{role_from_proto, role_to_proto};
+use caprock_pki::names::host_of;
 use caprock_pki::{AnyToken, NewCluster};
 use caprock_proto::caprock::admin::Member;
+use caprock_proto::caprock::identity::identities_client::IdentitiesClient;
 use caprock_proto::caprock::identity::{CreateTokenRequest, ListTokensRequest, RevokeTokenRequest};
-use caprock_proto::caprock::registry::JoinTokenRecord;
+use caprock_proto::caprock::registry::{JoinTokenRecord, QuorumPlace};
 use serde::Serialize;
 
-use crate::cli::{CreateTokenFlags, QueryFlags, TokenCommand, TokenFlags};
+use crate::cli::{CreateTokenFlags, QueryFlags, Target, TokenCommand, TokenFlags};
 use crate::cmd::quorum::members;
+use crate::operator::Password;
 use crate::output::{self, Format, Row};
 use crate::{bearer, block_on, operator};
 
@@ -27,18 +30,30 @@ struct TokenRow {
     uses: u32,
     created_ms: i64,
     ends_ms: i64,
+    /// What a new master becomes with this token: `voter`, `spare` or `replacement`.
+    place: Option<&'static str>,
+    /// The member that it replaces.
+    replaces: Option<u64>,
+    /// The ID of the master that has joined the quorum with it.
+    member_id: Option<u64>,
 }
 
 impl Row for TokenRow {
     const TITLES: &'static [&'static str] = &["ID", "ROLE", "USES LEFT", "EXPIRES", "NAME"];
 
     fn cells(&self) -> Vec<String> {
+        let role = match (self.replaces, self.place) {
+            (Some(old), _) => format!("{} (replaces {old})", self.role),
+            (None, Some(place)) => format!("{} ({place})", self.role),
+            (None, None) => self.role.to_owned(),
+        };
+        let member = self.member_id.map(|id| id.to_string());
         vec![
             self.id.clone(),
-            self.role.to_owned(),
+            role,
             self.uses.to_string(),
             output::utc(self.ends_ms),
-            self.name.clone().unwrap_or_default(),
+            self.name.clone().or(member).unwrap_or_default(),
         ]
     }
 }
@@ -53,6 +68,13 @@ impl From<JoinTokenRecord> for TokenRow {
             uses: record.uses,
             created_ms: record.created_ms,
             ends_ms: record.ends_ms,
+            place: record.place.map(|place| match place.replaces {
+                0 if place.spare => "spare",
+                0 => "voter",
+                _ => "replacement",
+            }),
+            replaces: record.place.map(|it| it.replaces).filter(|id| *id != 0),
+            member_id: Some(record.member_id).filter(|id| *id != 0),
         }
     }
 }
@@ -67,7 +89,10 @@ struct Created {
 pub fn run(flags: &TokenFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         TokenCommand::Create(flags) if flags.new_cluster => create_for_new_cluster(flags),
-        TokenCommand::Create(flags) => create(flags),
+        TokenCommand::Create(flags) => match flags.role {
+            Some(role) => create(flags, role),
+            None => create_for_quorum(flags),
+        },
         TokenCommand::List(query) => list(query),
         TokenCommand::Revoke { query, id } => revoke(query, id),
         TokenCommand::Print(query) => print_own(query.output),
@@ -115,15 +140,72 @@ fn create_for_new_cluster(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> 
     print(flags.output, &created, hint)
 }
 
-fn create(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
-    let Some(role) = flags.role else {
-        anyhow::bail!("--role is missing");
+/// Creates a token that adds a voter or a spare, or replaces a member.
+fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
+    let replaces = flags
+        .replace
+        .as_ref()
+        .map(|word| member_named(&flags.target, word));
+    let place = QuorumPlace {
+        spare: flags.spare,
+        replaces: replaces.transpose()?.unwrap_or(0),
     };
+    let request = CreateTokenRequest {
+        role: role_to_proto(caprock_tls::Role::Master).into(),
+        lifetime_ms: u64::try_from(flags.ttl.as_millis()).unwrap_or(u64::MAX),
+        uses: 1,
+        name: String::new(),
+        place: Some(place),
+    };
+    let target = &flags.target;
+    let create =
+        |mut client: IdentitiesClient<_>, ask| async move { client.create_token(ask).await };
+    let answer = operator::ask_with(target, &request, Password::ForAnyServer, create)?;
+    let record = answer.record.unwrap_or_default();
+    if record.place.is_none() {
+        let unwanted = RevokeTokenRequest { id: record.id };
+        operator::ask(target, &unwanted, |mut client, request| async move {
+            client.revoke_token(request).await
+        })?;
+        anyhow::bail!(
+            "the leader runs an older version without such tokens: upgrade all masters first, or \
+             use `caprock token create --role master`"
+        );
+    }
+    let created = Created {
+        token: answer.token,
+        row: Some(record.into()),
+    };
+    let hint = "The token is shown only here. Give the new master the ACLs, credentials and login \
+                settings of the others, and run one of these on it, with any running MASTER:\n  \
+                sudo caprock-setup master --join MASTER\n  \
+                caprock master --join MASTER:5050 --join-token-file FILE --listen 0.0.0.0:5050 \
+                --data-dir DIR --tls require";
+    print(flags.output, &created, hint)
+}
+
+/// Returns the ID of the member that an ID, an address or a host names.
+fn member_named(target: &Target, word: &str) -> anyhow::Result<u64> {
+    if let Ok(id @ 1..) = word.parse::<u64>() {
+        return Ok(id);
+    }
+    let leader = block_on(members::leader_status(target))??;
+    let is_named = |it: &&Member| it.address == word || host_of(&it.address) == word;
+    match leader.members.iter().filter(is_named).collect::<Vec<_>>()[..] {
+        [member] => Ok(member.member_id),
+        _ => anyhow::bail!(
+            "'{word}' does not name exactly one member: pass its ID from `caprock quorum status`"
+        ),
+    }
+}
+
+fn create(flags: &CreateTokenFlags, role: caprock_tls::Role) -> anyhow::Result<ExitCode> {
     let request = CreateTokenRequest {
         role: role_to_proto(role).into(),
         lifetime_ms: u64::try_from(flags.ttl.as_millis()).unwrap_or(u64::MAX),
         uses: flags.uses,
         name: flags.name.clone().unwrap_or_default(),
+        place: None,
     };
     let answer = operator::ask(&flags.target, &request, |mut client, request| async move {
         client.create_token(request).await

@@ -207,11 +207,14 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.admin.Admin/RemoveMember", OPERATORS, ReadWrite, Require(ManageMembers)),
     grpc("/caprock.admin.Admin/SaveSnapshot", OPERATORS, Query, Require(SaveSnapshots)),
 
-    // Join and Renew check the token, password or certificate that they exchange.
+    // Join, JoinQuorum and Renew check the token, password or certificate that they exchange.
     grpc("/caprock.identity.Identities/Trust", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/Join", ANYONE, Public, Open),
+    grpc("/caprock.identity.Identities/JoinQuorum", ANYONE, Public, Open),
+    grpc("/caprock.identity.Identities/CompareSettings", MASTERS, Public, Open),
     grpc("/caprock.identity.Identities/Renew", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/UnlockKey", MASTERS, Public, Open),
+    // A token for a place in the quorum also needs `manage_members`.
     grpc("/caprock.identity.Identities/CreateToken", OPERATORS, Identity, Require(ManageTokens)),
     // The holder of the key can issue any certificate, as can the holder of a master's join token.
     grpc("/caprock.identity.Identities/SnapshotKey", OPERATORS, Identity, Require(ManageTokens)),

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use caprock_proto::caprock::identity::identities_client::IdentitiesClient;
 use caprock_proto::caprock::identity::{
-    Issued, JoinRequest, RenewRequest, TrustBundle, TrustRequest,
+    Issued, JoinQuorumRequest, JoinQuorumResponse, JoinRequest, RenewRequest, TrustBundle,
+    TrustRequest,
 };
 use caprock_proto::caprock::registry::IdentityRole;
 use caprock_tls::{Identity, Material, Mode, Role, Serial, Tls};
@@ -165,6 +166,31 @@ impl Masters {
             |mut client, ask| async move { client.join(ask).await },
         );
         own(request, issued.await?)
+    }
+
+    /// Asks for a place in the quorum. A master that does not use the cluster's CA passes its own
+    /// `tls`; otherwise the token identifies the cluster.
+    ///
+    /// # Errors
+    /// Fails like `join`.
+    pub async fn join_quorum(
+        addresses: &[String],
+        token: &JoinToken,
+        tls: Option<&Tls>,
+        request: &JoinQuorumRequest,
+    ) -> Result<JoinQuorumResponse, IdentityError> {
+        let tls = match tls {
+            Some(tls) => tls.clone(),
+            None => trusting(vec![pinned(addresses, Proof::Token(token)).await?])?,
+        };
+        let masters = Self {
+            addresses: addresses.to_vec(),
+            tls,
+        };
+        let answer = masters.ask_leader(request, |mut client, request| async move {
+            client.join_quorum(request).await
+        });
+        answer.await
     }
 
     /// Joins like `join`, but retries until a master responds.

@@ -9,12 +9,16 @@ use hex::FromHex;
 use crate::{IdentityError, NewCluster, random, sha256};
 
 const JOIN: &str = "caprock-join";
+const MEMBER: &str = "caprock-member";
 const NEW: &str = "caprock-new";
 const PIN_BYTES: usize = 20;
 
-/// A token of the form `caprock-join-PIN-ID-SECRET`.
+/// A token of the form `caprock-join-PIN-ID-SECRET`, or `caprock-member-PIN-ID-SECRET` if it adds a
+/// master to the quorum.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
+    adds_member: bool,
+    /// Zeros if the cluster has no CA of its own.
     pin: [u8; PIN_BYTES],
     id: [u8; 4],
     secret: [u8; 16],
@@ -33,8 +37,8 @@ pub enum AnyToken {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
     #[error(
-        "invalid join token: a token starts with {JOIN}- or {NEW}-, and is printed by `caprock \
-         token create`"
+        "invalid join token: a token starts with {JOIN}-, {MEMBER}- or {NEW}-, and is printed by \
+         `caprock token create`"
     )]
     Form,
     #[error("the join token is incomplete or mistyped: copy the whole token")]
@@ -48,10 +52,34 @@ impl JoinToken {
     /// Fails if the system provides no random numbers.
     pub fn new(authority: &[u8]) -> Result<Self, IdentityError> {
         Ok(Self {
+            adds_member: false,
             pin: pin(authority),
             id: random()?,
             secret: random()?,
         })
+    }
+
+    /// Creates a token that adds a master to the quorum, which may have no CA.
+    ///
+    /// # Errors
+    /// Fails if the system provides no random numbers.
+    pub fn for_member(authority: Option<&[u8]>) -> Result<Self, IdentityError> {
+        Ok(Self {
+            adds_member: true,
+            pin: authority.map(pin).unwrap_or_default(),
+            id: random()?,
+            secret: random()?,
+        })
+    }
+
+    /// Returns whether the token adds a master to the quorum. The leader checks its own record.
+    pub fn adds_member(&self) -> bool {
+        self.adds_member
+    }
+
+    /// Returns whether the token pins a CA.
+    pub fn has_authority(&self) -> bool {
+        self.pin != [0; PIN_BYTES]
     }
 
     /// Returns the public ID that identifies the token in listings.
@@ -79,9 +107,9 @@ fn pin(authority: &[u8]) -> [u8; PIN_BYTES] {
 // This is the only place where the secret is printed.
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { pin, id, secret } = self;
-        let [pin, id, secret] = [&pin[..], id, secret].map(hex::encode);
-        write!(f, "{JOIN}-{pin}-{id}-{secret}")
+        let scheme = if self.adds_member { MEMBER } else { JOIN };
+        let [pin, id, secret] = [&self.pin[..], &self.id, &self.secret].map(hex::encode);
+        write!(f, "{scheme}-{pin}-{id}-{secret}")
     }
 }
 
@@ -102,12 +130,13 @@ impl FromStr for AnyToken {
             let rest = text.strip_prefix(scheme)?.strip_prefix('-')?;
             Some(rest.split('-').map(str::to_owned).collect::<Vec<_>>())
         };
-        if let Some(parts) = parts(JOIN) {
+        if let Some(parts) = parts(JOIN).or_else(|| parts(MEMBER)) {
             let [pin, id, secret] = &parts[..] else {
                 return Err(BadToken::Damaged);
             };
             let token = || {
                 Some(JoinToken {
+                    adds_member: text.starts_with(MEMBER),
                     pin: decode(pin)?,
                     id: decode(id)?,
                     secret: decode(secret)?,

@@ -75,6 +75,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::WriteJobs(write) => jobs::write(registry, write),
         Command::ReplaceAuthorities(replace) => pki::replace(registry, replace),
         Command::CreateJoinToken(create) => pki::create_token(registry, now, create),
+        Command::ClaimJoinToken(claim) => pki::claim_token(registry, now, claim),
         Command::RevokeJoinToken(revoke) => pki::revoke_token(registry, revoke),
         Command::IssueCertificate(issue) => pki::issue(registry, now, issue),
         Command::RevokeCertificates(revoke) => pki::revoke(registry, now, revoke),

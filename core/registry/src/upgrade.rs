@@ -3,7 +3,9 @@
 //! what the oldest member supports.
 
 use caprock_proto::caprock::registry::change_team::Change;
-use caprock_proto::caprock::registry::{AcceptStep, AttachAgent, ChangeTeam, Entry};
+use caprock_proto::caprock::registry::{
+    AcceptStep, AttachAgent, ChangeTeam, Entry, JoinTokenRecord,
+};
 use caprock_proto::caprock::registry::{accept_step::Step, entry::Command};
 
 use crate::{FORMAT, Feature, REVISION};
@@ -148,11 +150,19 @@ pub fn needed_revision(entry: &Entry) -> u32 {
         Some(Command::DrainAgent(it)) if it.force_after_ms.is_some() => Feature::Drains.revision(),
         Some(Command::ReactivateAgent(it)) if it.cancels_drain => Feature::Drains.revision(),
         Some(Command::RaiseRevision(_)) => Feature::CommittedRevision.revision(),
+        Some(Command::ClaimJoinToken(_)) => Feature::Spares.revision(),
+        Some(Command::CreateJoinToken(it)) if it.token.as_ref().is_some_and(is_for_quorum) => {
+            Feature::Spares.revision()
+        }
         Some(Command::DiscardHeld(_)) => Feature::Quarantine.revision(),
         Some(Command::Launch(it)) if it.borrows => Feature::Lending.revision(),
         Some(Command::Accept(it)) if it.steps.iter().any(borrows) => Feature::Lending.revision(),
         _ => 0,
     }
+}
+
+fn is_for_quorum(token: &JoinTokenRecord) -> bool {
+    token.place.is_some() || !token.claimant.is_empty() || token.member_id != 0
 }
 
 fn has_policy(call: &ChangeTeam) -> bool {

@@ -123,6 +123,15 @@ const ADDED: &[(Feature, &str)] = &[
     (Feature::Attempts, "DisconnectFramework.has_left = 3"),
     (Feature::Attempts, "FrameworkRecord.attempts = 101"),
     (Feature::Attempts, "FrameworkRecord.has_left = 102"),
+    (Feature::Spares, "Entry.claim_join_token = 200"),
+    (Feature::Spares, "ClaimJoinToken.id = 1"),
+    (Feature::Spares, "ClaimJoinToken.claimant = 2"),
+    (Feature::Spares, "ClaimJoinToken.lowest_member_id = 3"),
+    (Feature::Spares, "JoinTokenRecord.place = 200"),
+    (Feature::Spares, "JoinTokenRecord.claimant = 201"),
+    (Feature::Spares, "JoinTokenRecord.member_id = 202"),
+    (Feature::Spares, "QuorumPlace.spare = 1"),
+    (Feature::Spares, "QuorumPlace.replaces = 2"),
 ];
 
 /// A field of a message, or a value of an enum.

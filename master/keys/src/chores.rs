@@ -7,10 +7,10 @@ use caprock_process::supervise;
 use tokio::task::JoinSet;
 
 use crate::backups::{self, BackupTask};
-use crate::keyring;
 use crate::pki::{self, Pki};
 use crate::secrets::environments::InUse;
 use crate::secrets::{self, SecretStore};
+use crate::{joining, keyring};
 
 /// Adds the tasks to `chores`.
 pub fn start(
@@ -23,6 +23,7 @@ pub fn start(
     chores.spawn(restarting("scheduled snapshots", backup_task, backups::run));
     chores.spawn(restarting("keys", &pki.keys, keyring::keep));
     chores.spawn(restarting("certificates", pki, pki::keep));
+    chores.spawn(restarting("joining", secrets, joining::progress::run));
     let secrets = Arc::clone(secrets);
     let keep = move || secrets::keep(Arc::clone(&secrets), Arc::clone(&in_use));
     chores.spawn(supervise::restarting("keys of secrets", keep));

@@ -5,10 +5,12 @@
 //! certificates); [`secrets`] (secrets, and the keys that sign tokens); [`bearer`] (verifies a
 //! request's token); [`backups`] and [`snapshot_file`]; [`offline`] and [`rehearsal`] (restores and
 //! stopped members, for the CLI). [`chores`] starts the background tasks.
+//! [`joining`] adds a master that has a token to the quorum.
 
 pub mod backups;
 pub mod bearer;
 pub mod chores;
+pub mod joining;
 pub mod keyring;
 pub mod offline;
 pub mod pki;

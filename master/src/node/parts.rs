@@ -168,7 +168,7 @@ pub(super) async fn assemble(
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        refused_files = ArcSwap::default()
+        refused_files = ArcSwap::default(), comparisons = Arc::clone(&pki.keystore.comparisons)
     };
     let health_sources = part! {
         HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,
@@ -246,6 +246,7 @@ async fn open_store(
     let options = Options {
         new_cluster_id: keystore.new_cluster_id(),
         keys: Some(Arc::<Needs>::clone(needs)),
+        vote_gate: Some(keystore.comparisons.clone()),
         witnesses: Some(witness.clone()),
         ..store_options(config, tls)
     };

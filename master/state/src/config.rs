@@ -66,8 +66,8 @@ impl std::str::FromStr for FollowerMode {
 /// The settings of a master. The doc comment of each flag is its help text.
 #[derive(Debug, Clone, Args)]
 pub struct MasterConfig {
-    /// ID of this member in the quorum; never reuse an ID for another machine. 0 selects the member
-    /// of --quorum whose address belongs to this machine
+    /// ID of this member in the quorum; never reuse an ID for another machine. 0 selects the ID
+    /// in the data directory, or else the member of --quorum whose address belongs to this machine
     #[arg(long, default_value_t = 1)]
     pub id: u64,
     /// Address on which to serve HTTP and gRPC
@@ -90,6 +90,11 @@ pub struct MasterConfig {
     #[arg(long, value_name = "ID=HOST:PORT,...", value_parser = quorum_or_none)]
     #[arg(default_value = NO_QUORUM, hide_default_value = true)]
     pub quorum: Quorum,
+    /// Any masters of the cluster to join, instead of --id and --quorum. It needs a join token for
+    /// a voter, a spare or a replacement, and has no effect once this master has joined
+    #[arg(long = "join", value_name = "HOST:PORT,...", value_delimiter = ',')]
+    #[arg(value_parser = values::master_address)]
+    pub join_addresses: Vec<String>,
 
     /// Hostname reported to frameworks and used in redirects
     #[arg(long)]

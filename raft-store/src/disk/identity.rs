@@ -293,7 +293,7 @@ fn unusable(db: &Db, error: &anyhow::Error) -> OpenError {
     }
 }
 
-fn read(db: &Db) -> Result<Option<StoreIdentity>, OpenError> {
+pub(crate) fn read(db: &Db) -> Result<Option<StoreIdentity>, OpenError> {
     let path = db.path().to_owned();
     let unusable = |error| unusable(db, &error);
     let Some(bytes) = db.get(META, KEY).map_err(unusable)? else {

@@ -6,11 +6,13 @@
 //! members that the operator specifies.
 
 mod install;
+mod occupant;
 mod recover;
 mod replay;
 mod restore;
 mod survey;
 
+pub use occupant::{discard_unadmitted, member_of};
 pub use recover::{Recovered, recover, recover_dry};
 pub(crate) use restore::check_finished;
 pub use restore::{RestoreTarget, restore};

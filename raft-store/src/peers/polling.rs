@@ -212,8 +212,8 @@ async fn log_why_leaderless(node: &Node, peers: &Peers) {
     }
 }
 
-/// Logs a warning if `--quorum` names other members than the cluster has, since the flag cannot
-/// change them.
+/// Logs a warning if `--quorum` names a member that the cluster has never had, since the flag
+/// cannot add it. Members that have come or gone since the flag was written need no edit.
 pub(crate) fn compare_quorum(node: &Node) {
     let reported = &node.options.members;
     let membership = node.metrics().membership_config;
@@ -221,12 +221,14 @@ pub(crate) fn compare_quorum(node: &Node) {
     let members: BTreeMap<MemberId, String> = members
         .map(|(id, member)| (*id, member.addr.clone()))
         .collect();
-    if !reported.is_empty() && !reported.keys().eq(members.keys()) {
+    let used = node.cluster.borrow().used.clone();
+    let is_unknown = |id: &MemberId| !members.contains_key(id) && !used.contains(id);
+    if reported.keys().any(is_unknown) {
         tracing::warn!(
             reported = describe_members(reported),
             members = describe_members(&members),
-            "--quorum differs from the cluster's membership and does not change it; use \
-             `caprock quorum add` and `remove`, and correct the flag"
+            "--quorum differs from the cluster's membership and does not change it; add a master \
+             with `caprock token create --voter`"
         );
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use caprock_model::{AgentId, DurationMs, Millis};
 use caprock_proto::caprock::registry::{
-    AuthorityRecord, CertificateRecord, CreateJoinToken, IdentityRole, IssueCertificate,
-    JoinTokenRecord, ReplaceAuthorities, RevokeCertificates, RevokeJoinToken,
+    AuthorityRecord, CertificateRecord, ClaimJoinToken, CreateJoinToken, IdentityRole,
+    IssueCertificate, JoinTokenRecord, ReplaceAuthorities, RevokeCertificates, RevokeJoinToken,
 };
 
 use super::agent::check_not_gone;
@@ -50,6 +50,47 @@ pub(super) fn create_token(
     let pki = Arc::make_mut(&mut registry.pki);
     pki.forget_ended(now - REMEMBERED);
     pki.put_token(token);
+    Ok(Outcome::Applied)
+}
+
+/// Gives a token for the quorum to the first master that claims it, with an ID that no other new
+/// master has or expects.
+pub(super) fn claim_token(
+    registry: &mut Registry,
+    now: Millis,
+    claim: &ClaimJoinToken,
+) -> Result<Outcome, Rejection> {
+    if claim.claimant.is_empty() || claim.lowest_member_id == 0 {
+        return Err(Rejection::Malformed("incomplete claim".to_owned()));
+    }
+    let pki = registry.pki();
+    let token = pki.token(&claim.id).filter(|it| it.place.is_some());
+    let token = token.ok_or(Rejection::UnknownToken)?;
+    if token.claimant == claim.claimant {
+        return Ok(Outcome::Applied);
+    }
+    if token.ends_ms <= now.0 {
+        return Err(Rejection::TokenEnded);
+    }
+    if token.member_id != 0 {
+        return Err(Rejection::TokenUsed);
+    }
+    // An operator who adds a master by hand has chosen its ID before it is a member.
+    let is_free = |id: &u64| {
+        let name = id.to_string();
+        let mut tokens = pki.tokens().filter(|it| it.role() == IdentityRole::Master);
+        let mut certificates = pki.certificates_of(IdentityRole::Master, &name);
+        certificates.next().is_none() && !tokens.any(|it| it.member_id == *id || it.name == name)
+    };
+    let member_id = (claim.lowest_member_id..=u64::MAX).find(is_free);
+    let member_id = member_id.ok_or_else(|| Rejection::Malformed("no ID is left".to_owned()))?;
+    let token = JoinTokenRecord {
+        uses: 0,
+        claimant: claim.claimant.to_vec().into(),
+        member_id,
+        ..JoinTokenRecord::clone(token)
+    };
+    Arc::make_mut(&mut registry.pki).put_token(token);
     Ok(Outcome::Applied)
 }
 

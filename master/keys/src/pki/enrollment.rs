@@ -176,6 +176,10 @@ fn by_token(
     if token.role() != request.role() {
         return Err(denied("is for another role"));
     }
+    // The holder would get any member's ID, instead of one that the leader assigns.
+    if token.place.is_some() {
+        return Err(denied("is for a master that starts with --join"));
+    }
     if token.ends_ms <= clock::wall().0 {
         return Err(denied("has expired"));
     }

@@ -11,7 +11,8 @@ use caprock_process::clock;
 use caprock_proto::caprock::identity::identities_server;
 use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::identity::{
-    CreateTokenRequest, CreateTokenResponse, Issued, JoinRequest, ListCertificatesRequest,
+    CompareSettingsRequest, CompareSettingsResponse, CreateTokenRequest, CreateTokenResponse,
+    Issued, JoinQuorumRequest, JoinQuorumResponse, JoinRequest, ListCertificatesRequest,
     ListCertificatesResponse, ListTokensRequest, ListTokensResponse, RenewRequest,
     RevokeCertificatesRequest, RevokeCertificatesResponse, RevokeTokenRequest, RevokeTokenResponse,
     RotateAuthorityRequest, RotateAuthorityResponse, SnapshotKeyRequest, SnapshotKeyResponse,
@@ -29,6 +30,7 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+use crate::joining::{admission, comparisons};
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
 use crate::pki::{Pki, enrollment, names};
 use crate::secrets::{self, SecretError, SecretStore};
@@ -52,6 +54,28 @@ impl CertificateService {
     /// Adds this service to the master's routes.
     pub fn add_to(self, routes: Routes) -> Routes {
         routes.add_service(IdentitiesServer::new(self))
+    }
+
+    /// Generates a token that pins the CA. One for the quorum also works in a cluster without.
+    async fn new_token(&self, adds_member: bool) -> Result<JoinToken, Status> {
+        let keystore = &self.pki.keystore;
+        if adds_member && !keystore.are_managed() {
+            return JoinToken::for_member(None).map_err(refused);
+        }
+        let authority = keystore.signing(&self.pki).await.map_err(|error| {
+            // The client would retry, and report only the last master that it asked.
+            if self.pki.keys.needs.is_stuck() {
+                Status::invalid_argument(error.to_string())
+            } else {
+                refused(error)
+            }
+        })?;
+        let token = if adds_member {
+            JoinToken::for_member(Some(authority.certificate()))
+        } else {
+            JoinToken::new(authority.certificate())
+        };
+        token.map_err(refused)
     }
 }
 
@@ -161,6 +185,31 @@ impl identities_server::Identities for CertificateService {
         let issued = issue(&self.pki, wanted).await?;
         tracing::info!(from = %address, %role, id, "issued a certificate for a join request");
         Ok(Response::new(issued))
+    }
+
+    async fn join_quorum(
+        &self,
+        request: Request<JoinQuorumRequest>,
+    ) -> Result<Response<JoinQuorumResponse>, Status> {
+        let peer = peer(&request)?.clone();
+        let admitted = admission::admit(&self.pki, &peer, request.into_inner());
+        Box::pin(admitted).await.map(Response::new)
+    }
+
+    async fn compare_settings(
+        &self,
+        request: Request<CompareSettingsRequest>,
+    ) -> Result<Response<CompareSettingsResponse>, Status> {
+        check_leads(&self.pki)?;
+        let request = request.into_inner();
+        let (member, members) = (request.member_id, self.pki.store.status().members);
+        if !members.iter().any(|it| it.id == member) {
+            return Err(Status::not_found(format!("{member} is not a member")));
+        }
+        let ours = comparisons::fingerprints(&self.secrets.access);
+        let comparisons = &self.pki.keystore.comparisons;
+        let differing_flags = comparisons.compare(member, &ours, &request.fingerprints);
+        Ok(Response::new(CompareSettingsResponse { differing_flags }))
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<Issued>, Status> {
@@ -292,12 +341,26 @@ impl identities_server::Identities for CertificateService {
         &self,
         request: Request<CreateTokenRequest>,
     ) -> Result<Response<CreateTokenResponse>, Status> {
-        let principal = operator(&request)?;
         let CreateTokenRequest {
-            lifetime_ms, uses, ..
+            lifetime_ms,
+            uses,
+            place,
+            ..
         } = *request.get_ref();
+        // Without TLS, a token grants no more than the `quorum add` of the same caller.
+        let peer = peer(&request)?;
+        let principal = if place.is_some() && peer.mode == caprock_tls::Mode::Off {
+            let requester = caprock_master_state::audit::Requester::current();
+            requester.authenticated().unwrap_or_default().to_owned()
+        } else {
+            operator(&request)?
+        };
         let (role, name) = (request.get_ref().role(), request.get_ref().name.clone());
         check_leads(&self.pki)?;
+        if let Some(place) = place {
+            let (access, caller) = (&self.secrets.access, (peer, principal.as_str()));
+            admission::check_new_token(&self.pki, access, caller, request.get_ref(), place)?;
+        }
         if !name.is_empty() {
             let valid = Identity::of_any_cluster(Role::Operator, &name);
             valid.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -308,18 +371,12 @@ impl identities_server::Identities for CertificateService {
                 ));
             }
         }
-        let authority = self.pki.keystore.signing(&self.pki).await;
-        let authority = authority.map_err(|error| match self.pki.keys.needs.is_stuck() {
-            // The client would retry, and report only the last master that it asked.
-            true => Status::invalid_argument(error.to_string()),
-            false => refused(error),
-        })?;
+        let token = self.new_token(place.is_some()).await?;
         let lifetime = i64::try_from(lifetime_ms).map_or(TOKEN_LIFETIME_MAX, DurationMs);
         if lifetime > TOKEN_LIFETIME_MAX || lifetime <= DurationMs::ZERO || uses == 0 {
             let text = "a token needs at least one use and a lifetime between 1 ms and one year";
             return Err(Status::invalid_argument(text));
         }
-        let token = JoinToken::new(authority.certificate()).map_err(refused)?;
         let now = clock::wall();
         let record = JoinTokenRecord {
             id: token.id(),
@@ -329,6 +386,8 @@ impl identities_server::Identities for CertificateService {
             ends_ms: (now + lifetime).0,
             uses,
             name,
+            place,
+            ..JoinTokenRecord::default()
         };
         let create = CreateJoinToken {
             token: Some(record.clone()),
@@ -351,6 +410,7 @@ impl identities_server::Identities for CertificateService {
         let tokens = tokens.filter(|token| token.ends_ms > now);
         let tokens = tokens.map(|token| JoinTokenRecord {
             secret_hash: Bytes::new(),
+            claimant: Bytes::new(),
             ..JoinTokenRecord::clone(token)
         });
         let tokens = tokens.collect();

@@ -43,6 +43,7 @@ use caprock_tls::{Material, Mode, Role, Tls};
 use futures::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 
+use crate::joining::Comparisons;
 use crate::keyring::{Keyring, Keys};
 pub(crate) use keep::keep;
 
@@ -72,6 +73,7 @@ pub struct Keystore {
     /// Host names and addresses at which clients reach this master.
     names: BTreeSet<String>,
     pub keyring: Arc<Keyring>,
+    pub comparisons: Arc<Comparisons>,
     /// Present if this process started with a new-cluster token.
     forming: Option<NewCluster>,
     lifetime: Duration,
@@ -101,6 +103,11 @@ struct State {
     )>,
 }
 
+/// Returns whether a master with these flags gets its certificate from the cluster's own CA.
+pub(crate) fn is_managed(config: &MasterConfig) -> bool {
+    config.tls.tls != Mode::Off && config.tls.tls_cert.is_none()
+}
+
 impl Keystore {
     /// Loads the certificate of this master, or obtains one with its join token. `own` is the IP
     /// address that this master publishes.
@@ -116,7 +123,7 @@ impl Keystore {
     }
 
     async fn load(config: &MasterConfig, own: IpAddr, tls: Tls) -> anyhow::Result<Self> {
-        let managed = tls.mode() != Mode::Off && config.tls.tls_cert.is_none();
+        let managed = is_managed(config);
         let outside = config.unlock_key_file.as_deref();
         let outside = outside.map(UnlockKey::from_file).transpose();
         let previous = config.previous_unlock_key_file.as_deref();
@@ -136,6 +143,7 @@ impl Keystore {
             member: config.id,
             names: names::of_master(config, own).map_err(caprock_process::invalid_setting::mark)?,
             keyring: Arc::new(Keyring::load(&config.data_dir, given)?),
+            comparisons: Arc::default(),
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,
@@ -157,6 +165,8 @@ impl Keystore {
 
     async fn begin(&mut self, config: &MasterConfig) -> anyhow::Result<()> {
         let token = config.join.token().context("the join token")?;
+        // Such a token has done its work by now, or is meant for another master.
+        let token = token.filter(|it| !matches!(it, AnyToken::Join(it) if it.adds_member()));
         let own = match self.directory.load()? {
             Some(stored) => Some(Box::pin(self.rejoin(config, token, stored)).await),
             None => Box::pin(self.first_certificate(config, token)).await?,
@@ -244,7 +254,8 @@ impl Keystore {
         stored: Option<&LocalCertificate>,
     ) -> anyhow::Result<LocalCertificate> {
         let others = config.quorum.iter().filter(|(id, _)| **id != self.member);
-        let others: Vec<String> = others.map(|(_, address)| address.clone()).collect();
+        let others = others.map(|(_, address)| address);
+        let others = Vec::from_iter(config.join_addresses.iter().chain(others).cloned());
         ensure!(
             !others.is_empty(),
             "to join with a token, --quorum must name the existing members"

@@ -69,6 +69,7 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             format!("changed the authorities: {} trusted", it.authorities.len()),
         ),
         Command::CreateJoinToken(it) => join_token(it),
+        Command::ClaimJoinToken(it) => (Kind::Token, format!("a new master has used {}", it.id)),
         Command::RevokeJoinToken(revoke) => (Kind::Token, format!("revoked {}", revoke.id)),
         Command::IssueCertificate(it) => certificate(it),
         Command::RevokeCertificates(it) if it.id.is_empty() => {
@@ -130,6 +131,13 @@ fn join_token(create: &CreateJoinToken) -> Change {
     let mut text = format!("created {} for role {}", token.id, role(token.role()));
     if !token.name.is_empty() {
         text = format!("{text} and name {}", token.name);
+    }
+    if let Some(place) = token.place {
+        text = match place.replaces {
+            0 if place.spare => format!("{text}, to add a spare"),
+            0 => format!("{text}, to add a voter"),
+            old => format!("{text}, to replace member {old}"),
+        };
     }
     (Kind::Token, text)
 }

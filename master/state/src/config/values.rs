@@ -45,6 +45,15 @@ pub(super) fn quorum_or_none(text: &str) -> anyhow::Result<Quorum> {
     }
 }
 
+/// Parses the `host:port` of a master.
+pub(super) fn master_address(text: &str) -> anyhow::Result<String> {
+    let address = text.trim();
+    match address.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(address.into()),
+        _ => bail!("expected HOST:PORT, such as 10.0.0.1:5050"),
+    }
+}
+
 /// Parses the URL of an OpenID issuer, which has neither a query nor a fragment.
 pub(super) fn issuer(text: &str) -> anyhow::Result<String> {
     let url = text.parse::<http::Uri>().ok();

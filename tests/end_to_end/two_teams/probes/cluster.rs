@@ -74,7 +74,8 @@ fn expected(key: Key<'_>) -> Option<Stranger> {
         | Key::Grpc(
             "/caprock.admin.Admin/QuorumStatus" | "/caprock.admin.Admin/WatchLeader"
             | "/caprock.admin.Admin/Digest" | "/caprock.identity.Identities/Trust"
-            | "/caprock.identity.Identities/Join" | "/caprock.identity.Identities/Renew",
+            | "/caprock.identity.Identities/Join" | "/caprock.identity.Identities/Renew"
+            | "/caprock.identity.Identities/JoinQuorum",
         )
         | Key::Message(
             "AuthenticateMessage" | "AuthenticationStartMessage" | "AuthenticationStepMessage",

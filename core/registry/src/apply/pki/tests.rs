@@ -130,3 +130,36 @@ fn snapshot_keeps_identities_and_is_unchanged_without_them() {
     let differences = restored.diff(&Registry::new(crate::Limits::default()));
     assert_eq!(differences.len(), 3, "{differences:?}");
 }
+
+#[test]
+fn token_for_the_quorum_gives_one_master_an_id_that_no_other_has() {
+    const MASTER: IdentityRole = IdentityRole::Master;
+    let claim = |id: &str, claimant: &'static str| {
+        Command::ClaimJoinToken(ClaimJoinToken {
+            id: id.to_owned(),
+            claimant: claimant.into(),
+            lowest_member_id: 4,
+        })
+    };
+    let mut cluster = Cluster::new();
+    for id in ["first", "second"] {
+        let mut create = create_token(id, MASTER, 1);
+        if let Command::CreateJoinToken(CreateJoinToken { token: Some(token) }) = &mut create {
+            token.place.get_or_insert_default();
+        }
+        cluster.done(create);
+    }
+    cluster.done(create_token("plain", MASTER, 2));
+    cluster.done(join(MASTER, "5", b"key", "plain"));
+    assert_eq!(
+        cluster.rejected(claim("plain", "a")),
+        Rejection::UnknownToken
+    );
+
+    cluster.done(claim("first", "a"));
+    cluster.done(claim("second", "b"));
+    cluster.done(claim("first", "a"));
+    assert_eq!(cluster.rejected(claim("first", "b")), Rejection::TokenUsed);
+    let id_of = |token| cluster.registry.pki().token(token).unwrap().member_id;
+    assert_eq!(["first", "second"].map(id_of), [4, 6]);
+}

@@ -1,0 +1,225 @@
+//! The leader's side: which tokens for the quorum may be created, and what their holders get.
+
+use std::net::SocketAddr;
+
+use caprock_master_access::Access;
+use caprock_master_state::config::MemberId;
+use caprock_master_state::events::{self, MemberChange};
+use caprock_pki::names::host_of;
+use caprock_pki::sha256;
+use caprock_proto::caprock::identity::{CreateTokenRequest, JoinQuorumRequest, JoinQuorumResponse};
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{
+    ClaimJoinToken, IdentityRole, JoinTokenRecord, QuorumPlace,
+};
+use caprock_raft_store::{Enrollment, MemberError, MemberStatus};
+use caprock_registry::Feature;
+use caprock_tls::{Identity, Peer, Role};
+use tonic::Status;
+
+use crate::pki::Pki;
+use crate::pki::issue::{IssueRequest, check_leads, issue, propose};
+
+/// Checks a request for a token that changes the members.
+pub(crate) fn check_new_token(
+    pki: &Pki,
+    access: &Access,
+    (peer, principal): (&Peer, &str),
+    request: &CreateTokenRequest,
+    place: QuorumPlace,
+) -> Result<(), Status> {
+    // ACLs do not apply to masters.
+    let is_master = peer.identity().map(Identity::role) == Some(Role::Master);
+    let principal = Some(principal).filter(|it| !it.is_empty());
+    let action = caprock_auth::acl::Action::ManageMembers;
+    if !is_master && !access.acls.common().allows(action, principal, None) {
+        return Err(Status::permission_denied(format!(
+            "this token changes the members, and the masters' --acls deny {action} to {}",
+            principal.unwrap_or("an anonymous user")
+        )));
+    }
+    if !Feature::Spares.is_in(pki.store.common_revision()) {
+        return Err(Status::invalid_argument(
+            "the cluster is pinned or has older masters, which could not read this token: finish \
+             the upgrade that `caprock quorum status` shows, or add the master with `caprock \
+             token create --role master` and `caprock quorum add`",
+        ));
+    }
+    if request.role() != IdentityRole::Master || request.uses != 1 || !request.name.is_empty() {
+        return Err(Status::invalid_argument(
+            "a token for a place in the quorum has the role master, one use and no name",
+        ));
+    }
+    if place.spare && place.replaces != 0 {
+        return Err(Status::invalid_argument(
+            "a token either adds a spare or replaces a member",
+        ));
+    }
+    replaced(pki, place).map(drop)
+}
+
+/// Returns the member that a token replaces, if any.
+fn replaced(pki: &Pki, place: QuorumPlace) -> Result<Option<MemberStatus>, Status> {
+    let mut members = pki.store.status().members.into_iter();
+    let member = members.find(|it| it.id == place.replaces);
+    if member.is_none() && place.replaces != 0 {
+        return Err(Status::invalid_argument(format!(
+            "there is no member {} to replace: see `caprock quorum status`, or add a master with \
+             `caprock token create --voter`",
+            place.replaces
+        )));
+    }
+    Ok(member)
+}
+
+/// Gives the holder of a token its ID and its certificate, and adds it to the members.
+pub(crate) async fn admit(
+    pki: &Pki,
+    peer: &Peer,
+    request: JoinQuorumRequest,
+) -> Result<JoinQuorumResponse, Status> {
+    check_leads(pki)?;
+    let (token, place) = authenticate(pki, &request)?;
+    let members = pki.store.status().members;
+    let address = match members.iter().find(|it| it.id == token.member_id) {
+        Some(added) => added.address.clone(),
+        // This precedes the claim, so that a mistake does not use up the token.
+        None => choose_address(pki, peer, &request, place).await?,
+    };
+    let member_id = match token.member_id {
+        0 => claim(pki, &request).await?,
+        assigned => assigned,
+    };
+    let wanted = IssueRequest {
+        role: Role::Master,
+        id: &member_id.to_string(),
+        names: &request.names,
+        request: &request.request,
+        token: "",
+        renews: None,
+        principal: "",
+    };
+    let issued = if request.request.is_empty() {
+        None
+    } else {
+        Some(issue(pki, wanted).await?)
+    };
+    let enrollment = match place.replaces {
+        0 if place.spare => Enrollment::Spare,
+        0 => Enrollment::Voter,
+        old => Enrollment::Replace(old),
+    };
+    let enrolled = pki
+        .store
+        .enroll(member_id, address.clone(), enrollment)
+        .await;
+    enrolled.map_err(|error| status_of(&error))?;
+    if !members.iter().any(|it| it.id == member_id) {
+        let address = address.clone();
+        events::note_member(&pki.store, member_id, MemberChange::Added { address }).await;
+    }
+    let voters = members
+        .into_iter()
+        .filter(|it| it.voter && it.address != address);
+    Ok(JoinQuorumResponse {
+        member_id,
+        voters: voters.map(|it| (it.id, it.address)).collect(),
+        address,
+        issued,
+    })
+}
+
+/// Returns the token of a request. A used one is accepted only from the disk that has claimed it,
+/// and only until that disk has been admitted.
+fn authenticate(
+    pki: &Pki,
+    request: &JoinQuorumRequest,
+) -> Result<(JoinTokenRecord, QuorumPlace), Status> {
+    let denied = |problem: &str| {
+        Status::permission_denied(format!(
+            "the join token {problem}: create a new one with `caprock token create` and --voter, \
+             --spare or --replace"
+        ))
+    };
+    let registry = pki.published.registry_to_keep();
+    let token = registry.pki().token(&request.token_id);
+    let token = token.filter(|it| it.secret_hash == sha256(request.token_secret.as_bytes())[..]);
+    let token = token.ok_or_else(|| denied("is unknown, has expired or was revoked"))?;
+    let place = token.place;
+    let place = place.ok_or_else(|| denied("cannot change the members"))?;
+    let id = token.member_id;
+    if id == 0 && token.ends_ms <= caprock_process::clock::wall().0 {
+        return Err(denied("has expired"));
+    }
+    let is_spent = token.claimant != sha256(request.claim.as_bytes())[..]
+        || pki.store.has_joined(id)
+        || pki.store.removed_members().contains(&id);
+    if id != 0 && is_spent {
+        return Err(denied(&format!("was used by member {id}")));
+    }
+    Ok((JoinTokenRecord::clone(token), place))
+}
+
+/// Returns the address of a new member. One that takes the machine of the member that it replaces
+/// keeps that member's host name, under which clients know it.
+async fn choose_address(
+    pki: &Pki,
+    peer: &Peer,
+    request: &JoinQuorumRequest,
+    place: QuorumPlace,
+) -> Result<String, Status> {
+    let address = &request.address;
+    let port = address
+        .rsplit_once(':')
+        .map(|(_, port)| port.parse::<u16>());
+    if host_of(address).is_empty() || !matches!(port, Some(Ok(1..))) {
+        let text = format!("invalid address '{address}': set --advertise to HOST:PORT");
+        return Err(Status::invalid_argument(text));
+    }
+    let numeric = address.parse::<SocketAddr>().ok();
+    if numeric.is_some_and(|it| it.ip().is_loopback()) && !peer.is_local {
+        return Err(Status::invalid_argument(format!(
+            "other machines cannot reach this master at {address}: set --listen or --advertise"
+        )));
+    }
+    let old = replaced(pki, place)?;
+    let mut members = pki.store.status().members.into_iter();
+    if let Some(other) = members.find(|it| it.address == *address && it.id != place.replaces) {
+        return Err(Status::invalid_argument(format!(
+            "member {0} has the address {address}: to take its place, use a token from `caprock \
+             token create --replace {0}`",
+            other.id
+        )));
+    }
+    if let (Some(old), Some(numeric), true) = (old, numeric, request.is_address_derived)
+        && caprock_resolver::confirmed(&old.address)
+            .await
+            .contains(&numeric)
+    {
+        return Ok(old.address);
+    }
+    Ok(address.clone())
+}
+
+/// Uses up the token, and returns the ID that the registry has chosen for it.
+async fn claim(pki: &Pki, request: &JoinQuorumRequest) -> Result<MemberId, Status> {
+    let claim = ClaimJoinToken {
+        id: request.token_id.clone(),
+        claimant: sha256(request.claim.as_bytes()).to_vec().into(),
+        lowest_member_id: pki.store.next_member_id(),
+    };
+    propose(pki, "", Command::ClaimJoinToken(claim)).await?;
+    let registry = pki.published.registry_to_keep();
+    let token = registry.pki().token(&request.token_id);
+    let id = token.map(|it| it.member_id).filter(|id| *id != 0);
+    id.ok_or_else(|| Status::unavailable("the token has just changed: try again"))
+}
+
+fn status_of(error: &MemberError) -> Status {
+    match error {
+        MemberError::Refused { .. } | MemberError::TooOld { .. } => {
+            Status::invalid_argument(error.to_string())
+        }
+        _ => Status::unavailable(error.to_string()),
+    }
+}

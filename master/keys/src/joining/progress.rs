@@ -1,0 +1,142 @@
+//! Shows the leader the settings of a master that has no vote, and reports how far its join is: in
+//! the log, and in a file that `caprock-setup` follows.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use caprock_master_state::config::MemberId;
+use caprock_pki::Masters;
+use caprock_process::atomic_file::{self, Survives};
+use caprock_process::threads;
+use caprock_proto::caprock::identity::CompareSettingsRequest;
+use caprock_raft_store::{MemberStatus, Part, Status};
+
+use super::assignment::Attempt;
+use super::comparisons::{describe, fingerprints};
+use crate::secrets::SecretStore;
+
+const FILE: &str = "join-status";
+/// The interval between comparisons.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// How far a join is. Each variant has a sentence for the operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Progress {
+    Asking(String),
+    Waiting(String),
+    Blocked(String),
+    Done(String),
+}
+
+/// Reports each change of the progress once.
+#[derive(Debug)]
+pub(super) struct Reporter {
+    file: PathBuf,
+    last: Option<Progress>,
+}
+
+impl Reporter {
+    pub fn new(data_dir: &Path) -> Self {
+        Self {
+            file: data_dir.join(FILE),
+            last: None,
+        }
+    }
+
+    pub fn report(&mut self, progress: Progress) {
+        if self.last.as_ref() == Some(&progress) {
+            return;
+        }
+        let (state, detail) = match &progress {
+            Progress::Asking(detail) => ("asking", detail),
+            Progress::Waiting(detail) => ("waiting", detail),
+            Progress::Blocked(detail) => ("blocked", detail),
+            Progress::Done(detail) => ("done", detail),
+        };
+        match progress {
+            Progress::Asking(_) => tracing::warn!(cause = detail, "waiting for a leader to join"),
+            Progress::Waiting(_) => tracing::info!(detail, "joining the quorum"),
+            Progress::Blocked(_) => tracing::warn!(detail, "settings differ from the leader's"),
+            Progress::Done(_) => tracing::info!(detail, "this master has joined the quorum"),
+        }
+        let line = format!("{state}: {detail}\n");
+        let write = || atomic_file::replace(&self.file, line.as_bytes(), Survives::ProcessCrash);
+        if let Err(error) = threads::compute(true, write) {
+            tracing::warn!(%error, path = %self.file.display(), "cannot write the join's status");
+        }
+        self.last = Some(progress);
+    }
+}
+
+/// Runs until the process exits.
+pub(crate) async fn run(parts: Arc<SecretStore>) {
+    let (config, store) = (&parts.config, &parts.store);
+    // The start of the master has reported a file that cannot be read.
+    let attempt = Attempt::load(&config.data_dir).ok().flatten();
+    let assignment = attempt.and_then(|it| it.assignment);
+    let has_used_token = assignment.is_some_and(|it| it.id == config.id);
+    let mut reporter = Reporter::new(&config.data_dir);
+    loop {
+        let status = store.status();
+        let own = status.members.iter().find(|it| it.id == config.id);
+        let differing = if own.is_some_and(|it| it.voter) {
+            Some(Vec::new())
+        } else {
+            compare(&parts, &status).await
+        };
+        // A voter that a spare stands in for is held back too, but a plain learner is not.
+        let is_held = own.is_some_and(|it| it.intent.part != Part::Manual);
+        let is_unfinished = match &reporter.last {
+            Some(last) => !matches!(last, Progress::Done(_)),
+            None => has_used_token,
+        };
+        if let Some(flags) = differing.as_ref().filter(|it| is_held && !it.is_empty()) {
+            let detail = format!("member {} {}", config.id, describe(flags));
+            reporter.report(Progress::Blocked(detail));
+        } else if is_unfinished {
+            let is_usable = differing.is_some() && store.readiness().is_ok();
+            reporter.report(progress(config.id, own.filter(|_| is_usable)));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Returns the flags in which this master differs from the leader, if the leader answers.
+async fn compare(parts: &SecretStore, status: &Status) -> Option<Vec<String>> {
+    // The fingerprints depend on the cluster's ID, which is at the start of the log.
+    if !parts.store.has_applied_its_admission() {
+        return None;
+    }
+    let leader = Masters {
+        addresses: vec![status.leader.as_ref()?.address.clone()],
+        tls: parts.tls.clone(),
+    };
+    let request = CompareSettingsRequest {
+        member_id: parts.config.id,
+        fingerprints: fingerprints(&parts.access),
+    };
+    let answer = leader.ask_leader(&request, |mut client, request| async move {
+        client.compare_settings(request).await
+    });
+    let answer = answer.await;
+    let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot compare the settings"));
+    Some(answer.ok()?.differing_flags)
+}
+
+/// Describes a member, which is `None` until it is usable.
+fn progress(id: MemberId, member: Option<&MemberStatus>) -> Progress {
+    let waiting = |what: &str| Progress::Waiting(format!("member {id} is {what}"));
+    let Some(member) = member else {
+        return waiting("copying the log and the keys");
+    };
+    if let Some(old) = member.intent.replaces {
+        return waiting(&format!("replacing member {old}"));
+    }
+    match member.intent.part {
+        Part::Spare => Progress::Done(format!("member {id} is a spare")),
+        Part::Manual if !member.voter => Progress::Done(format!("member {id} is a learner")),
+        _ if member.voter => Progress::Done(format!("member {id} has a vote")),
+        _ => waiting("waiting for its vote"),
+    }
+}
