@@ -37,6 +37,7 @@ pub(super) fn store_options(config: &MasterConfig, tls: &Tls) -> Options {
         adaptive_timeout: timers.is_adaptive,
         revision: caprock_registry::REVISION,
         pinned_revision: config.pin_revision,
+        spare_delay_ms: config.spare_delay_ms,
         tls: Some(tls.clone()),
         ..Options::default()
     }

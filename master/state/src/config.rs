@@ -153,6 +153,11 @@ pub struct MasterConfig {
     #[arg(long = "leader-min-tenure", default_value = "30secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub leader_min_tenure_ms: u64,
+    /// Time for which a voter is unusable before a spare gets its vote, and usable again before the
+    /// vote returns
+    #[arg(long = "spare-delay", default_value = "3mins", value_parser = milliseconds)]
+    #[arg(value_name = "DURATION", help_heading = "Tuning")]
+    pub spare_delay_ms: u64,
     /// Interval at which the leader compares the state of all members, for each 16MB of that state;
     /// 0 disables the comparison
     #[arg(long = "digest-check-interval", default_value = "1mins", value_parser = milliseconds)]
