@@ -20,7 +20,7 @@ use super::{Explainer, Jobs, Refusal, Submission, runs_of};
 use crate::cluster::Host;
 use crate::job::{Phase, Run};
 use crate::runner::view::reason::Reader;
-use crate::task::task_ids;
+use crate::task::{LaunchNeeds, task_ids};
 
 /// Limits the cost of a dry run, measured as the number of simulated rollout steps multiplied by
 /// the number of agents and tasks.
@@ -139,6 +139,7 @@ impl Simulation {
                         .push("the update waits for instances that are not healthy".to_owned());
                 }
             }
+            self.count_failing_launches(&job.spec, dry_run);
             let borrowers = job.live().filter(|task| task.borrows()).count();
             if borrowers > 0 {
                 dry_run.notes.push(format!(
@@ -159,6 +160,21 @@ impl Simulation {
                 .extend(self.runner.secrets.notes(job, &self.runner.clock));
         }
         Ok(dry_runs)
+    }
+
+    /// Counts the tasks on agents that lack a feature for them as unplaced.
+    fn count_failing_launches(&self, spec: &Spec, dry_run: &mut DryRun) {
+        let needs = LaunchNeeds::of(spec);
+        dry_run.starts.retain(|start| {
+            let host = self.runner.hosts.get(&start.agent_id);
+            let Some(missing) = host.and_then(|it| needs.missing_on(it.stock)) else {
+                return true;
+            };
+            let (hostname, reason) = (&start.hostname, &missing.reason);
+            dry_run.unplaced += start.tasks;
+            dry_run.reason = format!("the launch would fail on {hostname}: {reason}");
+            false
+        });
     }
 
     /// Counts the runs that were evicted for each job.

@@ -2,6 +2,7 @@
 //! decide that here.
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -110,6 +111,9 @@ pub(crate) struct Need<'a> {
     awaits_volumes: bool,
     pub constraints: Constraints,
     pub launch: task::LaunchNeeds,
+    hosts: &'a Hosts,
+    /// Whether an agent that could take it has the features for its launch.
+    has_equipped_agent: OnceCell<bool>,
     pub siblings: Siblings<'a>,
     /// The agents on which earlier attempts have failed, the oldest first.
     avoided: Vec<&'a str>,
@@ -165,6 +169,8 @@ impl<'a> Need<'a> {
             awaits_volumes: false,
             constraints: Constraints::of(&spec.constraints),
             launch: task::LaunchNeeds::of(spec),
+            hosts: &jobs.hosts,
+            has_equipped_agent: OnceCell::new(),
             siblings: Siblings::default(),
             avoided: Vec::new(),
             excluded: jobs.excluded_agents(job),
@@ -324,7 +330,28 @@ impl<'a> Need<'a> {
 
     /// Returns false if a launch on this agent is expected to fail.
     pub fn can_start_on(&self, host: Host<'_>) -> bool {
-        !self.excluded.contains(host.id.as_str()) && self.launch.problem_on(host.stock).is_none()
+        !self.excluded.contains(host.id.as_str()) && self.why_not_on(host).is_none()
+    }
+
+    /// Returns what an agent reports that keeps the launch away from it. A missing feature does so
+    /// only if another agent has it, because waiting would otherwise never end.
+    pub fn why_not_on<'h>(&self, host: Host<'h>) -> Option<&'h str> {
+        if let Some(problem) = self.launch.problem_on(host.stock) {
+            return Some(&problem.message);
+        }
+        let missing = self.launch.missing_on(host.stock)?;
+        let is_equipped = |other: Host<'_>| {
+            let fits = |form: &Form| {
+                let room = self.room(&other.empty(), *form);
+                room.counts().contains(&task::demand(self.spec))
+            };
+            self.launch.missing_on(other.stock).is_none()
+                && self.constraints.matches(&other.stock.info)
+                && self.job.forms().iter().any(fits)
+        };
+        let find = || self.hosts.iter().any(is_equipped);
+        let has_choice = self.only.is_none() && *self.has_equipped_agent.get_or_init(find);
+        has_choice.then_some(missing.reason.as_str())
     }
 
     /// Returns whether the job's constraints and volumes allow an agent.

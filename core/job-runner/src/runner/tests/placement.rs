@@ -4,11 +4,12 @@ use caprock_jobs::spec::{Port, Span, Spec};
 use caprock_jobs::view::{RolloutState, State};
 use caprock_leader::AgentState;
 use caprock_model::{Quantities, Resources, Scalar};
-use caprock_proto::caprock::session::LaunchProblem;
+use caprock_proto::caprock::session::missing_feature::Kind;
+use caprock_proto::caprock::session::{LaunchProblem, MissingFeature};
 
 use super::rollouts::{deploy, web};
 use super::service;
-use super::world::{World, host};
+use super::world::{World, host, spec};
 
 fn racks(world: &mut World, racks: &[&str]) {
     for (host, rack) in world.agents.values_mut().zip(racks) {
@@ -385,4 +386,71 @@ fn broken_bridge_keeps_away_a_job_in_the_default_network() {
     world.run(5);
     assert_eq!(world.starts("web"), 0);
     assert!(world.reason(id).contains("a1: it is broken"));
+}
+
+fn without(world: &mut World, agent: &str, kind: Kind) {
+    world.agent(agent).missing_features.push(MissingFeature {
+        kind: kind.into(),
+        reason: "it is not set up".into(),
+    });
+    world.run(1);
+}
+
+fn with_image(spec: &mut Spec) {
+    spec.image = Some("app".into());
+}
+
+#[test]
+fn job_waits_for_the_agent_that_has_its_features() {
+    let with_bridge: fn(&mut Spec) = |spec| spec.network = Some("bridge".into());
+    let with_image_user: fn(&mut Spec) = |spec| {
+        with_image(spec);
+        spec.image_user = true;
+    };
+    for (kind, change, is_avoided) in [
+        (Kind::Runtime, with_image as fn(&mut Spec), true),
+        (Kind::Runtime, with_bridge, true),
+        (Kind::Runtime, with_image_user, false),
+        (Kind::Runtime, |_| {}, false),
+        (Kind::Docker, with_image_user, true),
+        (Kind::Docker, with_image, false),
+        (Kind::Bridge, with_bridge, true),
+        (Kind::Bridge, with_image, false),
+        (Kind::Unknown, with_image, false),
+    ] {
+        let mut world = World::new(&[1, 1]);
+        without(&mut world, "a1", kind);
+        let id = world.submit("app", "ok 900", |spec| {
+            (spec.count, spec.cpus) = (2, 1.0);
+            change(spec);
+        });
+        world.run(5);
+        if is_avoided {
+            assert_eq!(world.places("app"), ["a2"], "{kind:?}");
+            let reason = world.reason(id);
+            assert!(reason.contains("not enough free cpus"), "{reason}");
+        } else {
+            assert_eq!(world.starts("app"), 2, "{kind:?}");
+        }
+    }
+}
+
+#[test]
+fn job_that_no_agent_can_run_is_launched_to_fail_and_its_plan_says_so() {
+    // The second agent has the feature, but can never take the task.
+    for (cpus, constraints) in [(2.0, vec![]), (1.0, vec!["rack == r1".to_owned()])] {
+        let mut world = World::new(&[2, 1]);
+        racks(&mut world, &["r1", "r2"]);
+        without(&mut world, "a1", Kind::Runtime);
+        let mut job = spec("app", "ok 900");
+        with_image(&mut job);
+        (job.cpus, job.constraints) = (cpus, constraints);
+        let plans = world.jobs.clone().dry_run(world.now, vec![job.clone()]);
+        let plan = plans.unwrap().remove(0);
+        assert_eq!((plan.starts.len(), plan.unplaced), (0, 1));
+        assert_eq!(plan.reason, "the launch would fail on a1: it is not set up");
+        world.submit_all(vec![job]).unwrap();
+        world.run(5);
+        assert_eq!(world.places("app"), ["a1"]);
+    }
 }

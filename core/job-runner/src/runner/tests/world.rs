@@ -16,7 +16,7 @@ use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::job_task::JobTaskId;
 use caprock_model::task::is_terminal;
 use caprock_model::{DurationMs, Millis, Name, Quantities, Resources, Scalar};
-use caprock_proto::caprock::session::LaunchProblem;
+use caprock_proto::caprock::session::{LaunchProblem, MissingFeature};
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -52,6 +52,7 @@ pub struct Host {
     pub state: AgentState,
     pub conditions: Vec<String>,
     pub launch_problems: Vec<LaunchProblem>,
+    pub missing_features: Vec<MissingFeature>,
     pub silent_since: Option<Millis>,
     pub maintenance: Option<Window>,
     pub fails_launches: bool,
@@ -302,6 +303,7 @@ impl World {
             maintenance: host.maintenance,
             conditions: host.conditions.clone(),
             launch_problems: host.launch_problems.clone(),
+            missing_features: host.missing_features.clone(),
             is_shared: !host.foreign.is_empty(),
             is_offerable: !self.lost.contains(id)
                 && host.state == AgentState::Active

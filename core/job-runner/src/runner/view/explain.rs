@@ -399,9 +399,9 @@ impl<'a> Explainer<'a> {
         }
         let broken = OnceCell::new();
         if leaves_none(&|host| {
-            let problem = need.launch.problem_on(host.stock);
+            let problem = need.why_not_on(host);
             if let Some(problem) = problem {
-                broken.get_or_init(|| format!("{}: {}", host.hostname(), problem.message));
+                broken.get_or_init(|| format!("{}: {problem}", host.hostname()));
             }
             problem.is_none()
         }) {

@@ -69,8 +69,9 @@ fn kinds(jobs: &Jobs) -> Vec<(Host<'_>, usize)> {
     hosts.collect()
 }
 
-/// Returns the total and the free amounts of an agent, unless more than these can matter.
-fn amounts(host: Host<'_>) -> Option<[Quantities; 2]> {
+/// Returns the total and the free amounts of an agent and the kinds of its missing features, unless
+/// more than these can matter.
+fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<i32>)> {
     let stock = host.stock;
     let is_plain = |it: &Resource| it.is_unreserved() && !it.is_indivisible() && !it.is_revocable();
     let is_ordinary = host.is_usable()
@@ -78,5 +79,9 @@ fn amounts(host: Host<'_>) -> Option<[Quantities; 2]> {
         && stock.offers.is_empty()
         && stock.vacancy.lending == Default::default()
         && stock.total.iter().all(is_plain);
-    is_ordinary.then(|| [stock.total.counts(), stock.vacancy.unused.counts()])
+    is_ordinary.then(|| {
+        let amounts = [stock.total.counts(), stock.vacancy.unused.counts()];
+        let missing = stock.missing_features.iter().map(|it| it.kind);
+        (amounts, missing.collect())
+    })
 }
