@@ -5,8 +5,8 @@
 //!
 //! 1. It starts, on vacant resources or on offers that yield to its role (`search`).
 //! 2. It is *promised* the room of tasks that are exiting, or that are evicted for it (`victims`).
-//! 3. It *books* the earliest room that it gets when tasks end (`booking`, `limited`, `profile`,
-//!    `ends`).
+//! 3. It *books* the earliest room that it gets when tasks end (`booking`, `choice`, `limited`,
+//!    `profile`, `ends`).
 //!
 //! Later runs of all roles respect this plan (`backfill`), and so do frameworks (`frameworks`,
 //! `guarantees`). It is not stored: each round derives it again, so a booking ends with its cause.
@@ -17,6 +17,7 @@
 mod amounts;
 mod backfill;
 mod booking;
+mod choice;
 mod effort;
 mod ends;
 mod exclusive;

@@ -8,7 +8,8 @@ use caprock_model::Quantities;
 
 use super::Round;
 use super::amounts::Amounts;
-use super::booking::{Choice, Shape};
+use super::booking::Shape;
+use super::choice::Choice;
 use super::profile::Ask;
 use super::search::{Reach, Search};
 use crate::cluster::Host;
