@@ -12,6 +12,7 @@
 mod live;
 mod record;
 pub mod services;
+mod tasks;
 pub(crate) mod timeline;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Millis};
 
 pub use live::{Killed, Live, StopWait};
+pub use tasks::RunTasks;
 use timeline::Attempts;
 
 /// The lifecycle phase of a job.
@@ -437,13 +439,8 @@ pub struct Run {
     /// The number of a task that was given more time after its launch, and its new limit.
     pub extension: Option<(u32, DurationMs)>,
 
-    /// The run's main task. It is absent while the run waits to start a task.
-    pub live: Option<Live>,
-    /// The instances that keep running beside `live`, or until it starts.
-    pub previous: Vec<Live>,
+    pub tasks: RunTasks,
     pub cover: Cover,
-    /// Tasks that were killed and are not terminal yet.
-    pub stopping: Vec<Live>,
 }
 
 /// A set of task numbers. It has gaps, because an instance can outlive its successors.
@@ -474,7 +471,17 @@ pub struct Cover {
 impl Run {
     /// Returns the tasks that are not known to be terminal.
     pub fn tasks(&self) -> impl Iterator<Item = &Live> {
-        self.live.iter().chain(&self.previous).chain(&self.stopping)
+        self.tasks.iter()
+    }
+
+    /// Returns the run's main task. It is absent while the run waits to start a task.
+    pub fn live(&self) -> Option<&Live> {
+        self.tasks.live()
+    }
+
+    /// Returns the instances that keep running beside the main task, or until it starts.
+    pub fn previous(&self) -> &[Live] {
+        self.tasks.previous()
     }
 
     /// Returns the tasks that have not been killed.
@@ -483,8 +490,7 @@ impl Run {
     }
 
     pub(crate) fn tasks_mut(&mut self) -> impl Iterator<Item = &mut Live> {
-        let serving = self.live.iter_mut().chain(&mut self.previous);
-        serving.chain(&mut self.stopping)
+        self.tasks.iter_mut()
     }
 
     /// Returns why a task of this run is evicted, if it is.
@@ -500,8 +506,11 @@ impl Run {
 
     /// Returns whether the run is on this version and has been healthy for the minimum time.
     pub fn is_ready(&self, version: u32) -> bool {
-        let staying = (self.previous.iter()).filter(|task| !task.draining && !task.misplaced);
-        let mut tasks = self.live.iter().chain(staying);
+        let staying = self
+            .previous()
+            .iter()
+            .filter(|task| !task.draining && !task.misplaced);
+        let mut tasks = self.live().into_iter().chain(staying);
         tasks.any(|task| task.stable && task.version == version)
     }
 }

@@ -370,7 +370,7 @@ impl Jobs {
         };
         let mut ready = Vec::new();
         for (index, run) in Index::all().zip(&job.runs) {
-            if run.outcome.is_some() || run.live.is_some() || job.is_surplus(index) {
+            if run.outcome.is_some() || run.live().is_some() || job.is_surplus(index) {
                 continue;
             }
             match run.not_before {

@@ -85,7 +85,7 @@ impl Job {
             return None;
         }
         let stop = attempt.is_deliberate_stop().then(|| attempt.cause.clone());
-        let waits = run.live.is_none() && run.attempts.last().is_some_and(Ended::is_crash);
+        let waits = run.live().is_none() && run.attempts.last().is_some_and(Ended::is_crash);
         let position = run.attempts.len() - usize::from(waits);
         run.attempts.insert(position, attempt, runs);
         stop

@@ -24,10 +24,10 @@ impl Jobs {
         for job in self.jobs.values() {
             for (index, run) in Index::all().zip(&job.runs) {
                 let (key, id) = ((job.id, index), job.id);
-                live.extend(run.live.as_ref().map(|_| key));
+                live.extend(run.live().map(|_| key));
                 let is_queued = queue.ready.contains(&key) || delayed.contains(&key);
                 queued += usize::from(is_queued);
-                let is_open = run.outcome.is_none() && run.live.is_none();
+                let is_open = run.outcome.is_none() && run.live().is_none();
                 let text = || format!("run {index} of job {id} is queued but not open");
                 expect(!is_queued || (is_open && !job.phase.is_finished()), &text);
                 let must_wait = is_open && job.phase == Phase::Active && !job.is_service();

@@ -2,12 +2,14 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
-//! | `tenancy` | what an instance holds, and when it gives that up |
+//! | `rule` | what an instance holds, and when it gives that up |
+//! | `tenancy` | gathers the facts for that rule, and applies it |
 //! | `successor` | finds room for the next task of an instance, and starts it there |
 //!
 //! The unused part of a place is taken out of the supply, here and by the leader, so no other code
 //! has to know about it. A place has a record only while it has such a part.
 
+mod rule;
 mod successor;
 mod tenancy;
 
@@ -22,9 +24,9 @@ use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1;
 use caprock_registry::{Feature, Map};
 
-use super::{Jobs, runs_of};
+use super::Jobs;
 use crate::faults::{self, Fault};
-use crate::job::{Job, Live, Phase};
+use crate::job::{Job, Live};
 use tenancy::Tenancy;
 
 type RunId = (JobId, Index);
@@ -38,6 +40,10 @@ pub(crate) struct Places {
     unused: BTreeSet<(AgentId, RunId)>,
     stored: BTreeMap<(AgentId, RunId), Resources>,
     is_resumed: bool,
+    /// The services whose places have to be reviewed in this step.
+    outdated: BTreeSet<JobId>,
+    /// The resources of the tasks that have ended since then, if their instance depended on them.
+    ended: BTreeMap<RunId, rule::ByAgent>,
     /// The agents whose places the leader has to be told.
     unsent: BTreeSet<AgentId>,
     has_announced: bool,
@@ -56,7 +62,14 @@ fn union(one: &Resources, other: &Resources) -> Resources {
 
 impl Places {
     pub fn has_any(&self, run: RunId) -> bool {
-        self.tenancies.contains_key(&run)
+        self.tenancies.contains_key(&run) || self.ended.contains_key(&run)
+    }
+
+    /// Has the places of a service reviewed in this step.
+    pub fn note_change(&mut self, job: &Job) {
+        if job.is_service() {
+            self.outdated.insert(job.id);
+        }
     }
 
     pub fn is_waiting(&self, id: JobId, index: Index) -> bool {
@@ -188,43 +201,27 @@ impl Jobs {
     pub(crate) fn resume_places(&mut self) {
         // The last call may not have reached the leader.
         self.places.is_in_doubt = self.places.has_announced;
-        if std::mem::replace(&mut self.places.is_resumed, true) {
-            // The end of a task must be written together with the place that it leaves.
-            let changed = self.changed.iter().filter_map(|key| match key {
-                Key::Run(id, _) => self.services.ids().get(id).copied(),
-                _ => None,
-            });
-            let changed = BTreeSet::from_iter(changed);
-            return changed.into_iter().for_each(|id| self.review_places(id));
+        if !std::mem::replace(&mut self.places.is_resumed, true) {
+            self.places.outdated.extend(self.services.ids());
+            for ((agent, run), resources) in self.places.stored.clone() {
+                self.places.outdated.insert(run.0);
+                self.change_tenancy(run, |it| it.holding.resume(&[(agent, resources)].into()));
+            }
         }
-        let mut ids = self.services.ids().clone();
-        for ((agent, run), resources) in self.places.stored.clone() {
-            ids.insert(run.0);
-            self.change_tenancy(run, |it| it.resume(agent, &resources));
-        }
-        ids.into_iter().for_each(|id| self.review_places(id));
+        self.review_outdated_places();
     }
 
-    /// Gives up the places of the services that were cancelled in this step.
-    pub(crate) fn release_cancelled_places(&mut self) {
-        let changed = (self.changed).range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
-        let cancelled = changed.filter_map(|key| {
-            let Key::Job(id) = key else { return None };
-            self.places.tenancies.range(runs_of(*id)).next()?;
-            let is_active = self
-                .jobs
-                .get(id)
-                .is_some_and(|it| it.phase == Phase::Active);
-            (!is_active).then_some(*id)
-        });
-        for id in Vec::from_iter(cancelled) {
+    /// Reviews the services that have changed since their evaluation. That precedes each round and
+    /// each write, so the end of a task is stored together with the place that it leaves.
+    fn review_outdated_places(&mut self) {
+        for id in std::mem::take(&mut self.places.outdated) {
             self.review_places(id);
         }
     }
 
     /// Tells the leader of changed places, before the claims that rely on them.
     pub(crate) fn announce_places(&mut self) {
-        self.release_cancelled_places();
+        self.review_outdated_places();
         if !std::mem::take(&mut self.places.unsent).is_empty() || self.places.is_in_doubt {
             (self.places.has_announced, self.places.is_in_doubt) = (true, false);
             let call = JobCall::Keep(self.places.by_agent.clone());

@@ -313,7 +313,7 @@ impl Jobs {
         if self
             .jobs
             .run(id, index)
-            .is_some_and(|run| run.live.is_none())
+            .is_some_and(|run| run.live().is_none())
             && !self.quarantine.blocks(&self.jobs[&id])
         {
             self.queue.insert(&self.jobs[&id], index);

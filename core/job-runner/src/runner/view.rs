@@ -333,7 +333,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     }
     let waits_for_agent = |live: &Live| live.has_volumes && live.lost_since().is_some();
     let mut runs = job.used_runs();
-    if let Some((index, _)) = runs.find(|(_, run)| run.live.as_ref().is_some_and(waits_for_agent)) {
+    if let Some((index, _)) = runs.find(|(_, run)| run.live().is_some_and(waits_for_agent)) {
         parts.push(format!(
             "instance {index} has its volumes on an agent without contact and waits for it; if \
              its data is lost, 'caprock job detach {} {index}' starts it elsewhere with empty \
@@ -370,7 +370,7 @@ fn eviction_reason(job: &Job, explainer: &Explainer<'_>) -> Option<String> {
 }
 
 fn retry_reason(job: &Job) -> Option<String> {
-    let is_delayed = |run: &&Run| run.not_before.is_some() && run.live.is_none();
+    let is_delayed = |run: &&Run| run.not_before.is_some() && run.live().is_none();
     let last = job.runs.iter().rfind(is_delayed)?.attempts.last()?;
     Some(match last.message.is_empty() {
         true => format!("retrying after {}", last.text()),
@@ -517,16 +517,10 @@ fn tasks(job: &Job, explainer: &Explainer<'_>) -> Vec<Task> {
         let index = Index(job.spec.task_index(index));
         tasks.push(task(index, run, explainer));
         // The entry of a run has room for its live task and for one other.
-        tasks.extend(run.previous.iter().skip(1).map(|other| {
-            let live = Some(other.clone());
-            task(
-                index,
-                &Run {
-                    live,
-                    ..Run::default()
-                },
-                explainer,
-            )
+        tasks.extend(run.previous().iter().skip(1).map(|other| {
+            let mut alone = Run::default();
+            alone.tasks.start(other.clone());
+            task(index, &alone, explainer)
         }));
     }
     tasks

@@ -79,7 +79,7 @@ pub enum Fate {
 
 /// Returns the number of a run's task that is not being stopped, or has succeeded.
 fn progress(run: &Run) -> Option<u32> {
-    match &run.live {
+    match run.live() {
         Some(live) if live.killed.is_none() && run.eviction_of(live).is_none() => Some(live.number),
         Some(_) => None,
         None => (run.outcome == Some(Outcome::Succeeded)).then_some(run.ended),

@@ -8,9 +8,7 @@ use caprock_jobs::spec::COUNT_MAX;
 use caprock_jobs::spec::constraint::Constraints;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::AgentState;
-use caprock_model::exit::Consumption;
 use caprock_model::{DurationMs, Millis};
-use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::Feature;
 
 use super::end::End;
@@ -117,7 +115,7 @@ impl Jobs {
         let is_kept = self.quarantine.awaits_operator(id);
         let job = &self.jobs[&id];
         let run = job.runs.get(index.position()).filter(|_| job.spec.gang);
-        let timeout = match run.and_then(|run| run.eviction_of(run.live.as_ref()?)) {
+        let timeout = match run.and_then(|run| run.eviction_of(run.live()?)) {
             Some(_) => lost_after(job).min(STOPPED_LOST_AFTER),
             None => lost_after(job),
         };
@@ -137,37 +135,25 @@ impl Jobs {
         }
         self.stop_for_maintenance(id, index);
         self.forget_lost_kills(now, id, index);
-        let run = &mut self.jobs[(id, index)];
-        let lost = run
-            .live
-            .as_ref()
-            .filter(|live| !(waits_for_agent && live.has_volumes));
-        let Some(is_killed) = lost.filter(|it| it.overdue).map(|it| it.killed.is_some()) else {
-            return;
-        };
+        let lost = self.jobs[(id, index)]
+            .live()
+            .filter(|live| live.overdue && !(waits_for_agent && live.has_volumes));
         // The rollout replaces a lost instance, and keeps it in case its agent returns first.
-        if let Some(live) = run.live.take_if(|_| is_killed || !keeps_lost) {
-            self.live.remove(&(id, index));
-            self.outbox.kill(&live.task, &live.agent.id);
+        if lost.is_some_and(|live| live.killed.is_some() || !keeps_lost) {
             let message = format!("its agent was unreachable for {timeout}");
-            let end = End::unreported(TaskState::TaskUnreachable, message);
-            self.task_ended(now, id, index, &live, &end);
+            self.abandon_live(now, (id, index), message);
         }
     }
 
     /// Stops waiting for killed tasks on lost agents. They are killed again if the agent returns.
     fn forget_lost_kills(&mut self, now: Millis, id: JobId, index: Index) {
-        while let Some(run) = self.jobs.run_mut(id, index)
-            && let Some(at) = run.stopping.iter().position(|it| it.lost_since().is_some())
-        {
-            let task = run.stopping.remove(at);
-            run.ended = run.ended.max(task.number);
-            self.changed.insert(Key::Run(id, index));
-            let until = self.downtime.charged_until(now, &task, None);
-            self.count_attempt(until, (id, index), &task, Consumption::default());
-            self.note_lost_kill(now, (id, index), &task);
-            // The agent may only be looking for a new leader.
-            self.keep_place_of((id, index), &task);
+        let stopping = self.jobs[(id, index)].tasks.stopping().iter();
+        let lost: Vec<(String, End)> = stopping
+            .filter(|it| it.lost_since().is_some())
+            .map(|it| (it.task.clone(), End::of_lost_kill(it)))
+            .collect();
+        for (task, end) in lost {
+            self.end_task(now, (id, index), &task, &end);
         }
     }
 
@@ -196,8 +182,7 @@ impl Jobs {
         for ((agent, run), index) in pins.iter_mut().zip(&job.runs).zip(Index::all()) {
             let keeps = self.hosts.get(agent.as_str()).is_some_and(|host| {
                 let keeps_task = run
-                    .live
-                    .as_ref()
+                    .live()
                     .is_some_and(|live| !host.is_draining() || is_needed(live, host));
                 let has_place =
                     self.places.has_any((id, index)) && host.stock.state == AgentState::Active;
@@ -206,7 +191,7 @@ impl Jobs {
                 // An agent is also silent until it has found a new leader.
                 let since = host
                     .silent_since
-                    .filter(|_| has_place && run.live.is_none());
+                    .filter(|_| has_place && run.live().is_none());
                 let deadline = since.map(|since| since + lost_after(job) + self.clock.paused());
                 let deadline = deadline.filter(|at| *at > self.clock.now());
                 deadlines.extend(deadline);

@@ -1,4 +1,4 @@
-//! Decides what follows when the task of a run is terminal: success, a retry, or failure.
+//! The one path on which every task ends, and what follows: success, a retry, or failure.
 
 use std::sync::Arc;
 
@@ -85,6 +85,20 @@ impl End {
         Self::reported(state, cause, message, exit, None)
     }
 
+    /// Creates the end of a killed task whose agent will not report it.
+    pub fn of_lost_kill(task: &Live) -> Self {
+        let cause = task.stop.as_deref().cloned();
+        let cause = cause.unwrap_or_else(|| EndReason::LostAgent.into());
+        let exit = ExitReport::default();
+        Self::reported(
+            TaskState::TaskUnreachable,
+            cause,
+            LOST.to_owned(),
+            exit,
+            None,
+        )
+    }
+
     /// Describes the end as the reason for which a gang is stopped.
     pub fn cause(&self, index: Index) -> String {
         match self.message.is_empty() {
@@ -154,7 +168,7 @@ impl Job {
 
 impl Jobs {
     /// Enters a task into the timeline whose end has no consequences for its run.
-    pub(crate) fn note_other_end(
+    pub(super) fn note_other_end(
         &mut self,
         now: Millis,
         (id, index): (JobId, Index),
@@ -164,16 +178,6 @@ impl Jobs {
         let explained = self.jobs[&id].explain_end(index, task, end);
         let attempt = explained.as_ref().unwrap_or(end).attempt(now, task);
         let stop = self.jobs[&id].record_other_attempt(index, attempt);
-        self.changes.task_ended(id, stop);
-    }
-
-    /// Does the same for a killed task whose agent will not report its end.
-    pub(crate) fn note_lost_kill(&mut self, now: Millis, (id, index): (JobId, Index), task: &Live) {
-        let cause = task.stop.as_deref().cloned();
-        let cause = cause.unwrap_or_else(|| EndReason::LostAgent.into());
-        let (state, exit) = (TaskState::TaskUnreachable, ExitReport::default());
-        let end = End::reported(state, cause, LOST.to_owned(), exit, None);
-        let stop = self.jobs[&id].record_other_attempt(index, end.attempt(now, task));
         self.changes.task_ended(id, stop);
     }
 }
@@ -226,23 +230,84 @@ fn failures_of_peers(job: &Job, index: Index) -> u32 {
 }
 
 impl Jobs {
-    /// Handles the termination of a run's live task.
-    pub(crate) fn task_ended(
+    /// Ends any task of a run. Statuses, timeouts and reconciliation only build the [`End`], so
+    /// that none of them can forget the accounting, the timeline or the place of an instance.
+    pub(crate) fn end_task(&mut self, now: Millis, run: (JobId, Index), task: &str, end: &End) {
+        self.queue.wake();
+        let Some(tasks) = self.jobs.run_mut(run.0, run.1).map(|it| &mut it.tasks) else {
+            return;
+        };
+        let was_live = tasks.live().is_some_and(|it| it.task == task);
+        let Some(task) = tasks.remove(task) else {
+            return;
+        };
+        if was_live {
+            self.live.remove(&run);
+        }
+        // The instances of `every_agent` services wait for the other tasks of a draining agent.
+        self.hosts.have_changed |= task.draining;
+        self.apply_end(now, run, &task, was_live, end);
+    }
+
+    /// Ends the live task of a run without waiting for its unreachable agent.
+    pub(crate) fn abandon_live(&mut self, now: Millis, run: (JobId, Index), message: String) {
+        if let Some(live) = self.jobs[run].live() {
+            let task = live.task.clone();
+            self.outbox.kill(&task, &live.agent.id);
+            let end = End::unreported(TaskState::TaskUnreachable, message);
+            self.end_task(now, run, &task, &end);
+        }
+    }
+
+    /// Draws the consequences from the end of a task that its run does not have any more, or that
+    /// has ended before this leader could adopt it.
+    pub(super) fn apply_end(
         &mut self,
         now: Millis,
-        id: JobId,
-        index: Index,
+        (id, index): (JobId, Index),
+        task: &Live,
+        was_live: bool,
+        end: &End,
+    ) {
+        let exited_at = end.exited_at(now, task);
+        let until = self.downtime.charged_until(now, task, exited_at);
+        self.release_resources(until, (id, index), task, end);
+        if !was_live {
+            self.note_other_end(now, (id, index), task, end);
+        }
+        let job = &self.jobs[&id];
+        // A new instance may only have made way for the launch of its cover.
+        let is_new =
+            task.killed.is_none() && job.has_joined(index) && !job.is_obsolete(index, task);
+        if was_live || is_new {
+            if self.common.rules.order == Order::Fair {
+                self.fairness
+                    .charge(now, job, task, until, &mut self.changed);
+            }
+            self.end_attempt(now, id, index, task, end);
+        } else {
+            let run = &mut self.jobs[(id, index)];
+            run.ended = run.ended.max(task.number);
+            self.changed.insert(Key::Run(id, index));
+            self.settle(now, id);
+        }
+        self.instance_ended(now, id, index, task);
+    }
+
+    /// Charges the resources of a terminal task up to a time, and returns them to its instance.
+    pub(super) fn release_resources(
+        &mut self,
+        until: Millis,
+        run: (JobId, Index),
         task: &Live,
         end: &End,
     ) {
-        let until = self
-            .downtime
-            .charged_until(now, task, end.exited_at(now, task));
-        if self.common.rules.order == Order::Fair {
-            self.fairness
-                .charge(now, &self.jobs[&id], task, until, &mut self.changed);
-        }
-        self.count_attempt(until, (id, index), task, end.exit.used);
+        self.count_attempt(until, run, task, end.exit.used);
+        self.note_end_for_place(run, task);
+    }
+
+    /// Handles the termination of the task that a run depends on.
+    fn end_attempt(&mut self, now: Millis, id: JobId, index: Index, task: &Live, end: &End) {
         let explained = self.jobs[&id].explain_end(index, task, end);
         let end = explained.as_ref().unwrap_or(end);
         let excused = self.jobs.end_by_eviction(id, index, task, end);
@@ -345,7 +410,7 @@ impl Jobs {
         let job = self.jobs.get(&id);
         let is_batch = job.is_some_and(|job| !job.is_service() && !job.spec.gang);
         let is_waiting = self.jobs.run(id, index).is_some_and(|run| {
-            run.ended == place.number && run.live.is_none() && run.outcome.is_none()
+            run.ended == place.number && run.live().is_none() && run.outcome.is_none()
         });
         if !(is_batch && is_waiting && end.state == TaskState::TaskFinished) {
             return;
@@ -371,7 +436,7 @@ impl Jobs {
         if let Some(earlier) = std::mem::replace(&mut run.not_before, (at > now).then_some(at)) {
             self.queue.delayed.remove(&(earlier, id, index));
         }
-        if at > now && run.live.is_none() {
+        if at > now && run.live().is_none() {
             self.queue.delayed.insert((at, id, index));
         }
         if at <= now || self.jobs.get(&id).is_some_and(|job| job.spec.gang) {

@@ -171,7 +171,7 @@ impl Jobs {
         let live = self
             .jobs
             .run_mut(place.job, place.index)
-            .and_then(|run| run.live.as_mut());
+            .and_then(|run| run.tasks.live_mut());
         let Some(live) = live.filter(|live| live.number == place.number) else {
             return;
         };
@@ -188,7 +188,7 @@ impl Jobs {
 
     fn kill_evicted(&mut self, id: JobId, index: Index) {
         let is_due = self.jobs.run(id, index).is_some_and(|run| {
-            let live = run.live.as_ref().filter(|live| live.killed.is_none());
+            let live = run.live().filter(|live| live.killed.is_none());
             live.is_some_and(|live| run.eviction_of(live).is_some())
         });
         if is_due {

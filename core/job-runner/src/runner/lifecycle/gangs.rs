@@ -72,7 +72,7 @@ impl Job {
 
 /// Returns whether a run has neither a task nor a success, so that its attempt cannot succeed.
 fn is_broken(run: &Run) -> bool {
-    run.live.is_none() && run.outcome != Some(Outcome::Succeeded)
+    run.live().is_none() && run.outcome != Some(Outcome::Succeeded)
 }
 
 impl Queue {
@@ -120,7 +120,7 @@ impl Jobs {
             .jobs
             .place(id)
             .and_then(|place| self.jobs.run_mut(place.job, place.index));
-        if let Some(live) = run.and_then(|run| run.live.as_mut().filter(|it| it.task == id)) {
+        if let Some(live) = run.and_then(|run| run.tasks.live_mut().filter(|it| it.task == id)) {
             live.killed.get_or_insert(Killed::Replaced);
         }
     }
@@ -154,7 +154,7 @@ impl Jobs {
         for index in self.jobs.indexes(id) {
             self.evict(id, index, eviction);
             let run = &mut self.jobs[(id, index)];
-            if run.live.is_some() {
+            if run.live().is_some() {
                 continue;
             }
             match (run.outcome, has_failed) {
@@ -172,8 +172,8 @@ impl Jobs {
 
     /// Stops the gangs of which only some tasks were launched.
     pub(crate) fn stop_partial_gangs(&mut self, now: Millis, ids: &[JobId]) {
-        let is_missing = |run: &Run| run.live.is_none() && run.outcome.is_none();
-        let has_started = |run: &Run| match &run.live {
+        let is_missing = |run: &Run| run.live().is_none() && run.outcome.is_none();
+        let has_started = |run: &Run| match run.live() {
             Some(live) => run.eviction_of(live).is_none(),
             None => run.outcome == Some(Outcome::Succeeded),
         };

@@ -37,7 +37,7 @@ impl JobTable {
     /// Returns the live task of a run, unless it belongs to a service.
     pub fn batch_task(&self, (id, index): (JobId, Index)) -> Option<(&Job, Index, &Live)> {
         let job = self.get(&id).filter(|job| !job.is_service())?;
-        Some((job, index, job.runs.get(index.position())?.live.as_ref()?))
+        Some((job, index, job.runs.get(index.position())?.live()?))
     }
 }
 

@@ -28,16 +28,16 @@ impl Job {
     /// Returns task 0, if the result of the current attempt depends on it.
     pub(crate) fn deciding_task(&self) -> Option<&Live> {
         let run = self.runs.first().filter(|_| self.spec.ends_with_rank_0)?;
-        run.live.as_ref().filter(|it| run.eviction_of(it).is_none())
+        run.live().filter(|it| run.eviction_of(it).is_none())
     }
 
     /// Returns the first failure that is not counted yet. Any other end without success would have
     /// stopped the attempt.
     pub(crate) fn uncounted_failure(&self) -> Option<(Index, &Ended)> {
         let number = self.deciding_task()?.number;
-        let ended = Index::all()
-            .zip(&self.runs)
-            .filter(|(_, run)| run.live.is_none() && run.outcome.is_none() && run.ended == number);
+        let ended = Index::all().zip(&self.runs).filter(|(_, run)| {
+            run.live().is_none() && run.outcome.is_none() && run.ended == number
+        });
         let ended = ended.filter_map(|(index, run)| Some((index, run.attempts.last()?)));
         ended.min_by_key(|(_, last)| last.ended_at)
     }
@@ -51,7 +51,7 @@ impl Jobs {
             if run.outcome.is_some() {
                 continue;
             }
-            if let Some(number) = run.live.as_ref().map(|it| it.number) {
+            if let Some(number) = run.live().map(|it| it.number) {
                 self.evict(id, index, &gangs::stopped(number, "task 0 has succeeded"));
             } else {
                 self.close_run(id, index, Outcome::Cancelled);

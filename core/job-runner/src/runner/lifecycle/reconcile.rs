@@ -254,15 +254,14 @@ impl Jobs {
                     "the master no longer knows the task".to_owned(),
                 ),
             };
-            self.record_end(now, id, index, &task, &end);
+            self.end_task(now, (id, index), &task, &end);
         }
         for (run, live, task) in missed {
             let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
             let ended_at = self.downtime.charged_until(now, &live, ended_at).min(now);
-            self.count_attempt(ended_at, run, &live, task.exit.used);
-            self.note_other_end(ended_at, run, &live, &task.end());
             // After a rollback, the last task of an instance is not its newest one.
-            self.keep_place_of(run, &live);
+            self.release_resources(ended_at, run, &live, &task.end());
+            self.note_other_end(ended_at, run, &live, &task.end());
         }
         for (place, task) in terminal.into_values() {
             self.record_missed_end(now, &place, &task);
@@ -337,18 +336,24 @@ impl Jobs {
             || (is_detached && !self.quarantine.is_contested(task_id))
             || (live.killed.is_some() && !stops_first)
         {
-            self.stop(id, index, live);
-        } else if run.live.is_none() {
-            run.live = Some(live);
+            self.adopt_to_stop(id, index, live);
+        } else if run.live().is_none() {
+            run.tasks.start(live);
             self.dequeue(id, index);
             self.live.insert((id, index));
         } else if is_service && live.killed.is_none() {
-            run.previous.push(live);
+            run.tasks.adopt(live);
         } else if is_service {
-            self.stop(id, index, live);
+            self.adopt_to_stop(id, index, live);
         } else {
             self.outbox.kill(task_id, &live.agent.id);
         }
+    }
+
+    fn adopt_to_stop(&mut self, id: JobId, index: Index, live: Live) {
+        let task = live.task.clone();
+        self.jobs[(id, index)].tasks.adopt(live);
+        self.stop(id, index, &task);
     }
 
     /// Records a terminal status that needed no acknowledgement and is therefore not sent again.
@@ -360,7 +365,7 @@ impl Jobs {
         if place.number <= run.ended {
             return self.accept_late_success(now, place, &task.end());
         }
-        if run.live.is_some() || run.outcome.is_some() {
+        if run.live().is_some() || run.outcome.is_some() {
             // Record the task number so that it is not reused. Even a run with an outcome starts
             // again, after a retry or on a new agent.
             run.ended = place.number;
@@ -370,8 +375,7 @@ impl Jobs {
         }
         let live = task.live(place, &Resources::new(), running);
         self.dequeue(id, index);
-        self.task_ended(now, id, index, &live, &task.end());
-        self.instance_ended(now, id, index, &live);
+        self.apply_end(now, (id, index), &live, true, &task.end());
     }
 
     /// Repeats the kills that have had no effect yet, because the calls may have been lost.

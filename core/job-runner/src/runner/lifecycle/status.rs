@@ -91,7 +91,7 @@ impl Jobs {
             self.evicted_by_agent(now, &place, &timeline::describe(status));
         }
         if has_ended {
-            self.record_end(now, job, index, id, &End::of_status(status));
+            self.end_task(now, (job, index), id, &End::of_status(status));
         }
     }
 
@@ -111,46 +111,12 @@ impl Jobs {
         }
     }
 
-    /// Handles the termination of any task of a run.
-    pub(crate) fn record_end(
-        &mut self,
-        now: Millis,
-        job: JobId,
-        index: Index,
-        task: &str,
-        end: &End,
-    ) {
-        self.queue.wake();
-        // The instances of `every_agent` services wait for the other tasks of a draining agent.
-        let is_draining = |run: &Run| run.tasks().any(|it| it.task == task && it.draining);
-        self.hosts.have_changed |= self.jobs.run(job, index).is_some_and(is_draining);
-        let Some(run) = self.jobs.run_mut(job, index) else {
-            return;
-        };
-        let is_this = |other: &mut Live| other.task == task;
-        if let Some(live) = run.live.take_if(is_this) {
-            self.live.remove(&(job, index));
-            self.task_ended(now, job, index, &live, end);
-            return self.instance_ended(now, job, index, &live);
-        }
-        let previous = run.previous.extract_if(.., is_this).next();
-        let replaced = previous.or_else(|| run.stopping.extract_if(.., is_this).next());
-        if let Some(replaced) = replaced {
-            let until = self
-                .downtime
-                .charged_until(now, &replaced, end.exited_at(now, &replaced));
-            self.count_attempt(until, (job, index), &replaced, end.exit.used);
-            self.note_other_end(now, (job, index), &replaced, end);
-            self.other_task_ended(now, (job, index), &replaced, end);
-        }
-    }
-
     /// Kills the live task of a run. The run continues only when that task is terminal.
     pub(crate) fn kill_live(&mut self, id: JobId, index: Index, why: Killed) {
-        let live = self.jobs.run(id, index).and_then(|run| run.live.as_ref());
+        let live = self.jobs.run(id, index).and_then(|run| run.live());
         let stop = live.and_then(|live| self.jobs[&id].cause_of_kill(index, live));
         let run = self.jobs.run_mut(id, index);
-        if let Some(live) = run.and_then(|run| run.live.as_mut()) {
+        if let Some(live) = run.and_then(|run| run.tasks.live_mut()) {
             (live.killed, live.stop, live.stable) = (Some(why), stop, false);
             let (task, agent) = (live.task.clone(), live.agent.id.clone());
             self.outbox.kill(&task, &agent);
@@ -159,24 +125,30 @@ impl Jobs {
 
     /// Kills the live task of a run, and allows its successor to start immediately.
     pub(crate) fn stop_live(&mut self, id: JobId, index: Index) {
-        if let Some(live) = self.jobs.run_mut(id, index).and_then(|run| run.live.take()) {
+        let live = self.jobs.run(id, index).and_then(Run::live);
+        if let Some(task) = live.map(|it| it.task.clone()) {
             self.live.remove(&(id, index));
-            self.stop(id, index, live);
+            self.stop(id, index, &task);
         }
     }
 
     pub(crate) fn stop_previous(&mut self, id: JobId, index: Index) {
-        let run = self.jobs.run_mut(id, index);
-        for previous in run.map_or_else(Vec::new, |run| std::mem::take(&mut run.previous)) {
-            self.stop(id, index, previous);
+        let previous = self.jobs.run(id, index).into_iter().flat_map(Run::previous);
+        for task in Vec::from_iter(previous.map(|it| it.task.clone())) {
+            self.stop(id, index, &task);
         }
     }
 
-    pub(crate) fn stop(&mut self, id: JobId, index: Index, mut task: Live) {
-        self.outbox.kill(&task.task, &task.agent.id);
-        self.hosts.have_changed |= task.lost_since().is_some();
-        task.stop = self.jobs[&id].cause_of_kill(index, &task);
-        (task.killed, task.stable) = (Some(Killed::Replaced), false);
-        self.jobs[(id, index)].stopping.push(task);
+    /// Kills a task of a run. Its successor does not wait for the exit.
+    pub(crate) fn stop(&mut self, id: JobId, index: Index, task: &str) {
+        let found = self.jobs[(id, index)].tasks().find(|it| it.task == task);
+        let cause = found.and_then(|it| self.jobs[&id].cause_of_kill(index, it));
+        if let Some(task) = self.jobs[(id, index)].tasks.stop(task) {
+            self.outbox.kill(&task.task, &task.agent.id);
+            self.hosts.have_changed |= task.lost_since().is_some();
+            task.stop = cause;
+            task.killed = Some(Killed::Replaced);
+            task.stable = false;
+        }
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Extensions(BTreeMap<(JobId, Index), Option<(Millis, TaskState)
 
 impl Run {
     fn extended_task(&self) -> Option<(&Live, DurationMs)> {
-        let ((number, limit), task) = self.extension.zip(self.live.as_ref())?;
+        let ((number, limit), task) = self.extension.zip(self.live())?;
         (task.number == number).then_some((task, limit))
     }
 }
@@ -39,7 +39,7 @@ impl Jobs {
         let job = &mut self.jobs[&id];
         let (limit, mut warning) = (job.spec.time_limit?.0, None);
         for (index, run) in Index::all().zip(&mut job.runs) {
-            let Some(task) = run.live.as_mut() else {
+            let Some(task) = run.tasks.live_mut() else {
                 continue;
             };
             let Some(own) = task.time_limit.filter(|own| *own < limit) else {
@@ -68,7 +68,7 @@ impl Jobs {
             if let Some((task, limit)) = extended {
                 limits.push((TaskId::from(task.task.as_str()), limit));
                 self.extensions.0.entry(*run).or_default();
-                if let Some(task) = &mut self.jobs[*run].live {
+                if let Some(task) = self.jobs[*run].tasks.live_mut() {
                     task.time_limit = Some(limit);
                 }
             }

@@ -13,7 +13,8 @@ use caprock_leader::quota_allows;
 use caprock_model::{AgentId, Millis, Quantities, Resources, Role};
 
 use super::RunId;
-use super::tenancy::{Next, keepable, resources_of};
+use super::rule::keepable;
+use super::tenancy::{Next, resources_of};
 use crate::cluster::Host;
 use crate::job::Eviction;
 use crate::runner::queue::need::{Need, Penalty, used_by_batch};
@@ -285,7 +286,7 @@ impl Jobs {
     /// Starts the queued instances that have a place. Returns what they have taken from the
     /// supply, which does not show their claims yet.
     pub(crate) fn return_to_places(&mut self, now: Millis) -> Vec<(AgentId, Resources)> {
-        self.release_cancelled_places();
+        self.review_outdated_places();
         self.places.waiting.clear();
         let mut taken = Vec::new();
         for run in self.returning() {

@@ -1,17 +1,13 @@
-//! Decides what an instance holds.
-//!
-//! It holds the resources of its tasks, and keeps them until its next task has started. If an
-//! update could not leave its old task running, it keeps them until the update is complete, so that
-//! a rollback finds them.
+//! Gathers the facts about the instances of a service, and applies the `rule` to them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{AgentState, InstancePlace};
 use caprock_model::{AgentId, Amount, Resources};
 
+use super::rule::{ByAgent, Facts, Holding, Standing, next_holding};
 use super::{RunId, union};
-use crate::faults::{self, Fault};
 use crate::job::{Job, Live, Phase, Run};
 use crate::runner::{Jobs, runs_of};
 use crate::task;
@@ -19,19 +15,14 @@ use crate::task;
 /// After this many failures in a row, an instance no longer keeps its place during its backoff.
 const FAILURES_MAX: u32 = 8;
 
-/// Resources in allocated form, by agent.
-type ByAgent = BTreeMap<AgentId, Resources>;
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tenancy {
-    pub held: ByAgent,
+    pub holding: Holding,
     /// What its tasks use, including those that are exiting.
     pub used: ByAgent,
     pub next: Option<Next>,
     /// Whether its claim may still be lost, so that its records have to stay.
     pub is_launching: bool,
-    /// Whether it has lost its last task, or its cover, since it last held nothing but its tasks.
-    was_down: bool,
     /// The number of its only task, if it holds nothing else.
     pub settled: Option<u32>,
 }
@@ -49,12 +40,13 @@ pub(super) struct Next {
 
 impl Tenancy {
     pub fn agents(&self) -> impl Iterator<Item = &AgentId> {
-        (self.held.keys()).chain(self.next.as_ref().map(|next| &next.agent))
+        let next = self.next.as_ref().map(|next| &next.agent);
+        self.holding.held.keys().chain(next)
     }
 
     pub fn place_on(&self, agent: &AgentId) -> Option<InstancePlace> {
         let mut place = InstancePlace::default();
-        place.held += self.held.get(agent).cloned().unwrap_or_default();
+        place.held += self.holding.held.get(agent).cloned().unwrap_or_default();
         match self.next.as_ref().filter(|next| next.agent == *agent) {
             Some(next) if next.is_secured => place.held = union(&place.held, &next.resources),
             Some(next) => place.wanted = next.resources.clone(),
@@ -62,22 +54,6 @@ impl Tenancy {
         }
         (place != InstancePlace::default()).then_some(place)
     }
-
-    /// Adds resources that the instance has had before.
-    pub fn resume(&mut self, agent: AgentId, resources: &Resources) {
-        self.keep(agent, resources);
-        self.was_down = true;
-    }
-
-    fn keep(&mut self, agent: AgentId, resources: &Resources) {
-        let held = self.held.entry(agent).or_default();
-        *held = union(held, &keepable(resources));
-    }
-}
-
-/// Leaves out volumes, which belong to their instance anyway, and what is only borrowed.
-pub(super) fn keepable(resources: &Resources) -> Resources {
-    resources.filter(|it| !it.is_persistent_volume() && !it.is_revocable())
 }
 
 /// Returns what these tasks have needed to start.
@@ -114,6 +90,7 @@ impl Jobs {
         if !self.places.is_resumed && !self.is_dry_run {
             return;
         }
+        self.places.outdated.remove(&id);
         let tenancies = &self.places.tenancies;
         let mut gone: BTreeSet<Index> = tenancies.range(runs_of(id)).map(|it| it.0.1).collect();
         let mut changes = Vec::new();
@@ -123,12 +100,17 @@ impl Jobs {
                 gone.remove(&index);
                 let before = tenancies.get(&(id, index));
                 let settled = before.and_then(|it| it.settled);
-                if settled.is_none() || settled != only_task(run) {
+                let has_ended = self.places.ended.contains_key(&(id, index));
+                if has_ended || settled.is_none() || settled != only_task(run) {
                     let before = before.cloned().unwrap_or_default();
                     changes.push((index, self.review_tenancy((job, index), before, homeless)));
                 }
             }
         }
+        self.places
+            .ended
+            .extract_if(runs_of(id), |_, _| true)
+            .for_each(drop);
         changes.extend(gone.into_iter().map(|index| (index, Tenancy::default())));
         let agents = changes.into_iter();
         let agents = agents.flat_map(|(index, it)| self.set_tenancy((id, index), it));
@@ -163,10 +145,23 @@ impl Jobs {
     pub(super) fn has_place(&self, id: RunId) -> bool {
         self.places.tenancies.get(&id).is_some_and(|tenancy| {
             let staying = resources_of(&self.jobs[&id.0], self.jobs[id].kept());
-            let mut held = tenancy.held.iter();
+            let mut held = tenancy.holding.held.iter();
             tenancy.next.is_some()
                 || held.any(|(agent, it)| staying.get(agent).is_none_or(|used| !used.contains(it)))
         })
+    }
+
+    fn standing(job: &Job, index: Index, homeless: Homeless) -> Standing {
+        let run = &job.runs[index.position()];
+        let may_roll_back = job.has_joined(index) && !homeless.new && !homeless.proven;
+        let yields = homeless.proven && job.target(index).1 != job.proven().1;
+        match run.live() {
+            Some(task) if task.killed.is_some() => Standing::Leaving,
+            Some(task) if may_roll_back || job.is_obsolete(index, task) => Standing::OnTrial,
+            Some(_) => Standing::Running,
+            None if keeps_crashing(run) || yields => Standing::GivenUp,
+            None => Standing::Down,
+        }
     }
 
     fn review_tenancy(
@@ -176,22 +171,13 @@ impl Jobs {
         homeless: Homeless,
     ) -> Tenancy {
         let run = &job.runs[index.position()];
-        let running = run.live.as_ref().filter(|it| it.killed.is_none());
-        let yields = homeless.proven && job.target(index).1 != job.proven().1;
-        tenancy.was_down |= run.kept().next().is_none();
-        let retains = match (running, &run.live) {
-            (Some(task), _) => {
-                let may_roll_back = job.has_joined(index) && !homeless.new && !homeless.proven;
-                tenancy.was_down && (may_roll_back || job.is_obsolete(index, task))
-            }
-            (None, Some(_)) => true,
-            (None, None) => !keeps_crashing(run) && !yields,
-        };
-        if retains && run.live.is_none() && run.previous.is_empty() {
-            for (agent, resources) in resources_of(job, &run.stopping) {
-                tenancy.keep(agent, &resources);
-            }
-        }
+        let standing = Self::standing(job, index, homeless);
+        let ended = self.places.ended.get(&(job.id, index));
+        let ended = ended.cloned().unwrap_or_default();
+        let serving = || run.live().into_iter().chain(run.previous());
+        let exiting = run.tasks.stopping().iter();
+        let exiting = resources_of(job, exiting.filter(|_| serving().next().is_none()));
+        tenancy.used = resources_of(job, run.tasks());
         // An instance that is tied to its agent also waits for the end of a drain.
         let pin = self.pin(job, index);
         let is_possible = |agent: &AgentId| {
@@ -200,51 +186,57 @@ impl Jobs {
                 None => host.stock.state == AgentState::Active,
             })
         };
-        tenancy.used = resources_of(job, run.tasks());
         // One that leaves a draining agent may find room only for a smaller version. If that
         // version is broken, it stops or crashes before it has another place.
-        let has_moved = tenancy.agents().chain(tenancy.used.keys()).any(is_possible);
+        let agents = tenancy.agents().chain(ended.keys());
+        let has_moved = agents.chain(tenancy.used.keys()).any(is_possible);
         let is_on_trial = job.stops_first() && job.has_joined(index);
         let may_return = pin.is_none() && (has_moved || is_on_trial);
-        let stays = |it: &AgentId| is_possible(it) || (may_return && self.hosts.get(it).is_some());
-        tenancy.held.retain(|it, _| retains && stays(it));
-        tenancy.was_down &= retains;
-        // The leader tells the place of a task by its ID, and an inherited one names another job.
-        let serving = run.live.iter().chain(&run.previous);
-        let serving = serving.filter(|it| !self.jobs.is_inherited(&it.task));
-        for (agent, resources) in resources_of(job, serving) {
-            tenancy.keep(agent, &resources);
-        }
+        let facts = Facts {
+            standing,
+            is_unserved: run.kept().next().is_none(),
+            // The leader tells the place of a task by its ID, and an inherited one names another
+            // job.
+            serving: resources_of(
+                job,
+                serving().filter(|it| !self.jobs.is_inherited(&it.task)),
+            ),
+            ended,
+            exiting,
+            may_return_to: &|it| is_possible(it) || (may_return && self.hosts.get(it).is_some()),
+        };
+        tenancy.holding = next_holding(tenancy.holding, &facts);
         let is_queued = self.queue.ready.contains(&(job.id, index));
+        let awaits_task = matches!(standing, Standing::Leaving | Standing::Down);
         tenancy.next.take_if(|next| {
-            let is_due = retains && running.is_none() && (next.is_secured || is_queued);
+            let is_due = awaits_task && (next.is_secured || is_queued);
             !(std::mem::take(&mut next.is_requested) || is_due) || !is_possible(&next.agent)
         });
         tenancy.is_launching = false;
-        tenancy.settled = only_task(run).filter(|_| !retains && tenancy.next.is_none());
+        let holds_more = tenancy.holding.was_down || tenancy.next.is_some();
+        tenancy.settled = only_task(run).filter(|_| !holds_more);
         tenancy
     }
 
-    /// Keeps the resources of an instance's last task, or of its last one in the proven version.
-    /// The task may have ended before any review.
-    pub(crate) fn keep_place_of(&mut self, run: RunId, task: &Live) {
-        let job = self.jobs.get(&run.0);
-        let job = job.filter(|job| job.is_service() && job.phase == Phase::Active);
-        // A predecessor that is still exiting does not count, because its agent may be leaving.
-        let is_down = (self.jobs.run(run.0, run.1)).is_some_and(|it| it.kept().next().is_none());
-        // The new version beside it may be smaller, and may still be rolled back.
-        let was_cover = |job: &Job| {
-            task.killed.is_none() && job.has_joined(run.1) && task.version == job.proven().1
+    /// Notes the end of a task for the next review, which may be the first to see that task.
+    pub(crate) fn note_end_for_place(&mut self, (id, index): RunId, task: &Live) {
+        let job = self.jobs.get(&id);
+        let Some(job) = job.filter(|job| job.is_service() && job.phase == Phase::Active) else {
+            return;
         };
-        let job = job.filter(|job| is_down || was_cover(job));
-        if let Some(job) = job.filter(|_| !faults::is(Fault::ForgetPlaces)) {
-            let mut tenancy = self.places.tenancies.get(&run).cloned().unwrap_or_default();
+        self.places.outdated.insert(id);
+        // A predecessor that is still exiting does not count, because its agent may be leaving.
+        let run = job.runs.get(index.position());
+        let was_last = run.is_some_and(|it| it.kept().next().is_none());
+        // The new version beside it may be smaller, and may still be rolled back.
+        let was_cover =
+            task.killed.is_none() && job.has_joined(index) && task.version == job.proven().1;
+        if was_last || was_cover {
+            let ended = self.places.ended.entry((id, index)).or_default();
             for (agent, resources) in resources_of(job, [task]) {
-                tenancy.resume(agent, &resources);
+                let sum = ended.entry(agent).or_default();
+                *sum = union(sum, &resources);
             }
-            // The review that follows passes it on.
-            tenancy.settled = None;
-            self.places.tenancies.insert_mut(run, tenancy);
         }
     }
 }
@@ -268,6 +260,6 @@ fn keeps_crashing(run: &Run) -> bool {
 
 /// Returns the number of a run's live task, if it has no other and that one is not being killed.
 fn only_task(run: &Run) -> Option<u32> {
-    let task = run.live.as_ref().filter(|it| it.killed.is_none())?;
+    let task = run.live().filter(|it| it.killed.is_none())?;
     (run.tasks().count() == 1).then_some(task.number)
 }

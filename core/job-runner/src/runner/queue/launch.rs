@@ -293,7 +293,8 @@ impl Jobs {
         self.live.insert((id, index));
         self.evictions.note_task(id, &live);
         let run = &mut self.jobs[(id, index)];
-        (run.live, run.not_before) = (Some(live), None);
+        run.tasks.start(live);
+        run.not_before = None;
         // The next step knows whether the claim was granted, and gives an instance its place.
         self.wake_service(id);
     }
@@ -313,8 +314,9 @@ impl Jobs {
             let Some(run) = self.jobs.run_mut(job, index) else {
                 continue;
             };
-            run.previous.retain(|it| it.task != *id);
-            if run.live.take_if(|it| it.task == *id).is_some() {
+            let was_live = run.live().is_some_and(|it| it.task == *id);
+            run.tasks.remove(id);
+            if was_live {
                 self.live.remove(&(job, index));
                 self.make_ready(job, index);
             }

@@ -184,7 +184,7 @@ impl<'a> Need<'a> {
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
             for (index, run) in job.used_runs() {
                 let agent = match (
-                    &run.live,
+                    run.live(),
                     jobs.services.volumes.binding(&jobs.hosts, spec, index),
                 ) {
                     (Some(live), _) => &live.agent.id,
@@ -318,7 +318,7 @@ impl<'a> Need<'a> {
         let others = runs.filter(|(index, _)| *index != self.index);
         let others = others.flat_map(|(_, run)| run.tasks());
         self.siblings.occupied = others.map(|it| it.agent.id.as_str()).collect();
-        if let Some(live) = &self.job.runs[self.index.position()].live {
+        if let Some(live) = self.job.runs[self.index.position()].live() {
             let value = hosts.get(&live.agent.id).and_then(|it| self.value_of(it));
             let by_value = value.and_then(|it| self.siblings.by_value.get_mut(&it));
             let by_agent = self.siblings.by_agent.get_mut(live.agent.id.as_str());

@@ -206,7 +206,7 @@ impl Jobs {
                 continue;
             };
             self.downtime.note_adopted(&task.live);
-            self.jobs[(id, index)].live = Some(*task.live);
+            self.jobs[(id, index)].tasks.start(*task.live);
             self.queue.remove(&self.jobs, id, index);
             self.live.insert_sized((id, index), amounts);
             plain.push(id);

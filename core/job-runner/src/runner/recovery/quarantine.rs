@@ -306,7 +306,7 @@ impl Jobs {
             self.skip_dependencies(now, id);
             for index in self.jobs.indexes(id) {
                 let run = &self.jobs[(id, index)];
-                if run.outcome.is_none() && run.live.is_none() {
+                if run.outcome.is_none() && run.live().is_none() {
                     self.close_run(id, index, Outcome::Succeeded);
                 }
             }

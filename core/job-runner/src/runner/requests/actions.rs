@@ -242,6 +242,7 @@ impl Jobs {
                 continue;
             }
             job.phase = Phase::Cancelling;
+            self.places.note_change(job);
             self.changed.insert(Key::Job(id));
             self.schedules.update_next_start(job);
             self.quarantine.note_cancellation(id, &mut self.changed);

@@ -77,7 +77,7 @@ impl Jobs {
         self.kill_live(id, index, Killed::Cancelled);
         self.stop_previous(id, index);
         let run = self.jobs.run(id, index);
-        if run.is_some_and(|run| run.outcome.is_none() && run.live.is_none()) {
+        if run.is_some_and(|run| run.outcome.is_none() && run.live().is_none()) {
             self.close_run(id, index, Outcome::Cancelled);
         }
     }

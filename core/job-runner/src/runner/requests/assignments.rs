@@ -49,7 +49,7 @@ impl Services {
         });
         // An instance that has never started may be unable to use its agent.
         let started =
-            instances.filter(|(_, run, _)| !run.attempts.is_empty() || run.live.is_some());
+            instances.filter(|(_, run, _)| !run.attempts.is_empty() || run.live().is_some());
         started.map(|(agent, _, id)| (agent, id)).collect()
     }
 }

@@ -388,7 +388,7 @@ impl Run {
     }
 
     fn keeps_failing(&self) -> bool {
-        self.failures >= FAILURES_MAX && !self.live.as_ref().is_some_and(Live::is_healthy)
+        self.failures >= FAILURES_MAX && !self.live().is_some_and(Live::is_healthy)
     }
 }
 

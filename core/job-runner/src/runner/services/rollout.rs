@@ -25,7 +25,7 @@ use caprock_model::Millis;
 use super::every_agent::lack_of_agents;
 use crate::faults::{self, Fault};
 use crate::job::{Live, Phase};
-use crate::runner::lifecycle::end::{End, STEADY, service_backoff};
+use crate::runner::lifecycle::end::{STEADY, service_backoff};
 use crate::runner::view::reason::Reader;
 use crate::runner::{Explainer, Jobs};
 
@@ -150,30 +150,9 @@ impl Jobs {
         }
     }
 
-    /// Handles the termination of a task that is not the live task of its run.
-    pub(crate) fn other_task_ended(
-        &mut self,
-        now: Millis,
-        (id, index): (JobId, Index),
-        task: &Live,
-        end: &End,
-    ) {
-        let job = &self.jobs[&id];
-        if task.killed.is_none() && job.has_joined(index) && !job.is_obsolete(index, task) {
-            // The new instance had only made way for the launch of its cover.
-            self.task_ended(now, id, index, task, end);
-        } else if let Some(run) = self.jobs.run_mut(id, index) {
-            run.ended = run.ended.max(task.number);
-            self.changed.insert(Key::Run(id, index));
-            self.settle(now, id);
-        }
-        self.instance_ended(now, id, index, task);
-    }
-
     /// Delays a cover that keeps failing, and rolls an update back if its new instance does.
     pub(crate) fn instance_ended(&mut self, now: Millis, id: JobId, index: Index, task: &Live) {
         self.wake_service(id);
-        self.keep_place_of((id, index), task);
         let job = self.jobs.get(&id).filter(|job| job.version == task.version);
         if job.is_some_and(|job| self.services.has_starting_peer(&self.jobs, job))
             && let Some(run) = self.jobs.run_mut(id, index)

@@ -24,12 +24,12 @@ impl Services {
         if job.live().any(|task| task.draining) {
             job.progress.spread_before_move.clear();
         }
-        let is_moving = |run: &&mut Run| run.previous.iter().any(|it| it.misplaced);
+        let is_moving = |run: &&mut Run| run.previous().iter().any(|it| it.misplaced);
         let Some(run) = job
             .runs
             .iter_mut()
             .find(is_moving)
-            .filter(|it| it.live.is_none())
+            .filter(|it| it.live().is_none())
         else {
             return;
         };
@@ -37,7 +37,7 @@ impl Services {
         if now < deadline && run.not_before.is_none() {
             self.wake_at(job, deadline);
         } else {
-            run.previous.iter_mut().for_each(|it| it.misplaced = false);
+            run.tasks_mut().for_each(|it| it.misplaced = false);
             // A single crash does not justify an uneven spread.
             if run.not_before.is_some() && run.failures <= 1 {
                 job.progress.spread_before_move.clear();
@@ -52,7 +52,7 @@ impl Job {
         let name = self.spec.spread.as_ref()?;
         let mut by_value: BTreeMap<Cow<'_, str>, Vec<Index>> = BTreeMap::new();
         for (index, run) in self.used_runs() {
-            let host = jobs.hosts.get(&run.live.as_ref()?.agent.id)?;
+            let host = jobs.hosts.get(&run.live()?.agent.id)?;
             if let Some(value) = attribute(&host.stock.info, name) {
                 by_value.entry(value).or_default().push(index);
             }
@@ -74,7 +74,7 @@ impl Job {
     /// Returns whether a service has a spread and movable instances, and no change in progress.
     pub(crate) fn may_respread(&self) -> bool {
         let is_ready = |(index, run): (Index, &Run)| {
-            let live = run.live.as_ref().filter(|_| run.previous.is_empty());
+            let live = run.live().filter(|_| run.previous().is_empty());
             live.is_some_and(|live| live.stable && !self.is_obsolete(index, live))
         };
         self.spec.spread.is_some()
@@ -102,7 +102,7 @@ impl Jobs {
             && let Some(live) = job
                 .runs
                 .get_mut(index.position())
-                .and_then(|it| it.live.as_mut())
+                .and_then(|it| it.tasks.live_mut())
         {
             (live.misplaced, job.progress.spread_before_move) = (true, counts);
         }

@@ -72,7 +72,7 @@ impl Jobs {
         for index in runs.collect::<Vec<_>>() {
             self.stop_previous(id, index);
             let run = self.jobs.run(id, index);
-            let live = run.and_then(|run| run.live.as_ref());
+            let live = run.and_then(|run| run.live());
             let is_exclusive = self.jobs.get(&id).is_some_and(Job::stops_first)
                 || live.is_some_and(|live| live.has_volumes);
             match is_exclusive && live.is_some_and(|live| !live.overdue) {

@@ -11,12 +11,10 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::view::VolumeSummary;
 use caprock_jobs::{Index, JobId};
 use caprock_model::{Millis, Quantities, Resource, Scalar};
-use caprock_proto::mesos::v1::TaskState;
 
 use crate::cluster::{Host, Hosts};
 use crate::faults::{self, Fault};
-use crate::job::Killed;
-use crate::runner::lifecycle::end::End;
+use crate::job::{Killed, Live, Run};
 use crate::runner::requests::submit::invalid;
 use crate::runner::{Changed, Jobs, Refusal};
 use crate::task::{self, volumes};
@@ -321,16 +319,12 @@ impl Jobs {
         }
         (self.services.volumes).set((name, index), None, &mut self.changed);
         self.queue.wake();
-        let run = self.jobs.run_mut(id, index);
-        match run.and_then(|run| run.live.take_if(|live| live.lost_since().is_some())) {
-            Some(live) => {
-                self.live.remove(&(id, index));
-                self.outbox.kill(&live.task, &live.agent.id);
-                let message = "it was detached from its volumes".to_owned();
-                let end = End::unreported(TaskState::TaskUnreachable, message);
-                self.task_ended(now, id, index, &live, &end);
-            }
-            None => self.kill_live(id, index, Killed::Replaced),
+        let run = self.jobs.run(id, index);
+        if run.and_then(Run::live).and_then(Live::lost_since).is_some() {
+            let message = "it was detached from its volumes".to_owned();
+            self.abandon_live(now, (id, index), message);
+        } else {
+            self.kill_live(id, index, Killed::Replaced);
         }
         Ok(())
     }

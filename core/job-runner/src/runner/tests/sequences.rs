@@ -1,6 +1,8 @@
 //! Checks the rules of a service after every second of random sequences of changes and faults. The
 //! expectations follow from the requests and from the tasks on the agents.
 
+mod full_queue;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::JobId;

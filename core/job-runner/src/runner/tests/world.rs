@@ -58,6 +58,7 @@ pub struct Host {
     pub fails_launches: bool,
 }
 
+#[derive(Clone)]
 pub struct World {
     pub now: Millis,
     pub jobs: Jobs,

@@ -13,7 +13,7 @@ const RANKS: usize = 5;
 fn rank(run: &Run) -> usize {
     match run.outcome {
         Some(Outcome::Failed) => 0,
-        _ if run.live.is_some() => 1,
+        _ if run.live().is_some() => 1,
         _ if run.failures > 0 => 2,
         None => 3,
         Some(Outcome::Succeeded | Outcome::Cancelled) => 4,

@@ -15,7 +15,7 @@ pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
     let empty = waiting(index, run);
     let attempts = |all: &[Ended]| all.iter().map(|it| attempt_of(it, explainer)).collect();
     if let Some(live) = run.tasks().next() {
-        let replaced = run.previous.first().filter(|_| run.live.is_some());
+        let replaced = run.previous().first().filter(|_| run.live().is_some());
         return Task {
             message: last_message(run, live),
             replaces: replaced.map(|previous| Box::new(live_task(previous, &empty))),
@@ -71,7 +71,7 @@ fn waiting(index: Index, run: &Run) -> Task {
         unready_reason: None,
         unready_message: None,
         failures: run.failures,
-        next_try: run.not_before.filter(|_| run.live.is_none()),
+        next_try: run.not_before.filter(|_| run.live().is_none()),
         message: String::new(),
         reason: None,
         end: EndDetails::default(),

@@ -373,7 +373,7 @@ impl<'a> Line<'a> {
     fn may_book(&self, round: &mut Round<'a>, run: (&'a Job, Index, Key)) -> bool {
         let (job, index, _) = run;
         // An instance that is being replaced still runs, and the update can stop it to make room.
-        if (job.runs.get(index.position())).is_some_and(|it| !it.previous.is_empty()) {
+        if (job.runs.get(index.position())).is_some_and(|it| !it.previous().is_empty()) {
             return false;
         }
         let (shape, kind) = (round.shape(job, index), usize::from(job.is_service()));

@@ -99,7 +99,7 @@ impl Jobs {
         }
         for index in self.jobs.indexes(id) {
             let run = &self.jobs[(id, index)];
-            if run.live.is_none() {
+            if run.live().is_none() {
                 let mut kept = Vec::from_iter(run.kept().map(|it| it.number));
                 kept.sort_by_key(|number| Reverse(*number));
                 self.arrange(id, index, &kept, false);

@@ -146,7 +146,7 @@ impl Jobs {
         ONLY_FOUND_TASKS.clone_into(&mut job.reason);
         for (index, mut run) in Index::all().zip(runs.into_values()) {
             self.live.remove(&(id, index));
-            if let Some(task) = &mut run.live {
+            if let Some(task) = run.tasks.live_mut() {
                 task.index = index;
                 self.live.insert((id, index));
             }
@@ -188,7 +188,10 @@ impl Jobs {
         let peers = self.jobs.indexes(id).filter(|_| is_gang);
         for index in peers.chain([place.index]) {
             let run = &mut self.jobs[(id, index)];
-            if let Some(old) = run.live.take_if(|live| live.number < place.number) {
+            // The lost part of the log has recorded its end, so nothing follows from it again.
+            let old = run.live().filter(|live| live.number < place.number);
+            let old = old.map(|live| live.task.clone());
+            if let Some(old) = old.and_then(|id| run.tasks.remove(&id)) {
                 run.ended = run.ended.max(old.number);
                 self.changed.insert(Key::Run(id, index));
                 self.live.remove(&(id, index));

@@ -72,7 +72,7 @@ impl Recovery<'_> {
         let has_started_since =
             run.next_number() > self.quarantine.lowest_task_number(job.id).max(1);
         has_started_since
-            || (!is_found_in_use && (run.live.is_some() || self.quarantine.is_confirmed(job.id)))
+            || (!is_found_in_use && (run.live().is_some() || self.quarantine.is_confirmed(job.id)))
     }
 
     /// Returns whether the volume gets a binding.

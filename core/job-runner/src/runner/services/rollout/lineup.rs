@@ -118,7 +118,7 @@ impl<'a> Lineup<'a> {
                 goal.stable || (self.waits_to_join() && goal.is_healthy() && leaving.is_none())
             }
             (None, Some(task)) => {
-                let is_running = self.run.live.as_ref().is_some_and(|it| it.killed.is_none());
+                let is_running = self.run.live().is_some_and(|it| it.killed.is_none());
                 is_running && task.is_healthy() && !self.has_turn()
             }
             (None, None) => false,

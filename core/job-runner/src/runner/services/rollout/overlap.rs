@@ -44,7 +44,8 @@ impl<'a> Overlap<'a> {
             let ids: BTreeSet<&str> = hosts.map(|host| host.id.as_str()).collect();
             let is_elsewhere = |run: &Run| run.kept().any(|it| !ids.contains(it.agent.id.as_str()));
             let inside = job.used_runs().filter(|(_, run)| !is_elsewhere(run));
-            let staying = (job.runs.iter()).flat_map(|run| run.live.iter().chain(&run.previous));
+            let staying =
+                (job.runs.iter()).flat_map(|run| run.live().into_iter().chain(run.previous()));
             let taken: BTreeSet<&str> = staying.map(|it| it.agent.id.as_str()).collect();
             let spare = ids.len().saturating_sub(inside.count());
             let has_free = !ids.is_subset(&taken);

@@ -78,21 +78,15 @@ impl Jobs {
     /// task, unless the run `starts` a new one.
     pub(crate) fn arrange(&mut self, id: JobId, index: Index, kept: &[u32], starts: bool) {
         let run = &mut self.jobs[(id, index)];
-        let mut others = std::mem::take(&mut run.previous);
-        others.extend(run.live.take());
-        for number in kept {
-            let found = others.extract_if(.., |it| it.number == *number);
-            run.previous.extend(found);
-        }
-        if starts || run.previous.is_empty() {
-            self.live.remove(&(id, index));
-        } else {
-            run.live = Some(run.previous.remove(0));
+        let others = run.tasks.arrange(kept, starts);
+        if run.live().is_some() {
             self.dequeue(id, index);
             self.live.insert((id, index));
+        } else {
+            self.live.remove(&(id, index));
         }
         for task in others {
-            self.stop(id, index, task);
+            self.stop(id, index, &task);
         }
     }
 
@@ -162,7 +156,7 @@ impl Jobs {
 /// Returns whether a service has nothing to replace. Its runs without a task are queued already.
 fn is_steady(job: &Job) -> bool {
     let is_current = |(index, run): (Index, &Run)| {
-        run.previous.is_empty() && !run.live.iter().any(|it| job.is_obsolete(index, it))
+        run.previous().is_empty() && !run.live().is_some_and(|it| job.is_obsolete(index, it))
     };
     job.fallback.is_none() && job.used_runs().all(is_current)
 }
@@ -201,7 +195,7 @@ fn steps(now: Millis, jobs: &Jobs, job: &Job, parallel: usize) -> (Vec<Step>, Tu
         let (index, run) = (lineup.index, lineup.run);
         // Nothing could start in the place of an instance that serves its draining agent.
         let is_exiting = |it: &Live| it.killed.is_some() || (job.spec.every_agent && it.draining);
-        if run.live.as_ref().is_some_and(is_exiting) {
+        if run.live().is_some_and(is_exiting) {
             continue;
         }
         let obstacle = lineup.tasks().find(|it| overlap.must_stop_first(index, it));
@@ -211,7 +205,7 @@ fn steps(now: Millis, jobs: &Jobs, job: &Job, parallel: usize) -> (Vec<Step>, Tu
             Some(_) => it.may_serve() || it.lost_since().is_some(),
             None => it.may_serve() && !it.draining,
         };
-        let has_begun = run.live.is_none() || lineup.has_turn();
+        let has_begun = run.live().is_none() || lineup.has_turn();
         let needs_turn = !has_begun && lineup.tasks().any(is_useful);
         let obstacle = obstacle.filter(|_| lineup.needs_goal());
         let mut starts_goal = lineup.needs_goal() && obstacle.is_none();

@@ -132,14 +132,15 @@ impl Jobs {
         if !run.tasks().any(|it| it.draining && is_due(it)) {
             return;
         }
-        let (job, live) = (&self.jobs[&id], run.live.as_ref().filter(|it| is_due(it)));
+        let (job, live) = (&self.jobs[&id], run.live().filter(|it| is_due(it)));
         let awaits_exit = live.map(|it| !job.is_service() || job.never_overlaps(index, it));
         let run = &mut self.jobs[(id, index)];
         for task in run.tasks_mut().filter(|it| is_due(it)) {
             task.stop.get_or_insert(Box::new(EndReason::Drain.into()));
         }
-        for task in Vec::from_iter(run.previous.extract_if(.., |it| is_due(it))) {
-            self.stop(id, index, task);
+        let due = run.previous().iter().filter(|it| is_due(it));
+        for task in Vec::from_iter(due.map(|it| it.task.clone())) {
+            self.stop(id, index, &task);
         }
         match awaits_exit {
             Some(true) => self.kill_live(id, index, Killed::Replaced),

@@ -1,0 +1,86 @@
+//! The tasks of one run that are not known to be terminal.
+
+use super::Live;
+
+/// A task enters with [`RunTasks::start`] or [`RunTasks::adopt`], and leaves only with
+/// [`RunTasks::remove`], so no other step can lose one.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RunTasks {
+    live: Option<Live>,
+    previous: Vec<Live>,
+    stopping: Vec<Live>,
+}
+
+impl RunTasks {
+    /// Returns the main task. It is absent while the run waits to start one.
+    pub fn live(&self) -> Option<&Live> {
+        self.live.as_ref()
+    }
+
+    /// Returns the instances that keep running beside the main task, or until it starts.
+    pub fn previous(&self) -> &[Live] {
+        &self.previous
+    }
+
+    /// Returns the tasks that were killed, and that the next task does not wait for.
+    pub fn stopping(&self) -> &[Live] {
+        &self.stopping
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Live> {
+        self.live.iter().chain(&self.previous).chain(&self.stopping)
+    }
+
+    pub(crate) fn live_mut(&mut self) -> Option<&mut Live> {
+        self.live.as_mut()
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Live> {
+        let serving = self.live.iter_mut().chain(&mut self.previous);
+        serving.chain(&mut self.stopping)
+    }
+
+    /// Sets the main task of a run that has none.
+    pub(crate) fn start(&mut self, task: Live) {
+        debug_assert!(self.live.is_none(), "{} would hide a task", task.task);
+        self.live = Some(task);
+    }
+
+    /// Adds a task beside the main one.
+    pub(crate) fn adopt(&mut self, task: Live) {
+        self.previous.push(task);
+    }
+
+    /// Puts the tasks with these numbers first. The first of them becomes the main task, unless the
+    /// run `starts` a new one. Returns the IDs of the other tasks, which the caller has to stop.
+    pub(crate) fn arrange(&mut self, kept: &[u32], starts: bool) -> Vec<String> {
+        let mut others = std::mem::take(&mut self.previous);
+        others.extend(self.live.take());
+        for number in kept {
+            let found = others.extract_if(.., |it| it.number == *number);
+            self.previous.extend(found);
+        }
+        if !starts && !self.previous.is_empty() {
+            self.live = Some(self.previous.remove(0));
+        }
+        let ids = others.iter().map(|it| it.task.clone()).collect();
+        self.previous.extend(others);
+        ids
+    }
+
+    /// Moves a task to those that are stopping.
+    pub(crate) fn stop(&mut self, id: &str) -> Option<&mut Live> {
+        let task = self.remove(id)?;
+        self.stopping.push(task);
+        self.stopping.last_mut()
+    }
+
+    /// Removes a task. If it has run, only `Jobs::end_task` may do that.
+    pub(crate) fn remove(&mut self, id: &str) -> Option<Live> {
+        let is_this = |it: &mut Live| it.task == id;
+        self.live
+            .take_if(is_this)
+            .or_else(|| self.previous.extract_if(.., is_this).next())
+            .or_else(|| self.stopping.extract_if(.., is_this).next())
+    }
+}
