@@ -178,7 +178,7 @@ async fn watch_once(
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
     let mut client = AdminClient::new(masters.connector.clone().channel(endpoint).await?);
-    let changes = client.watch_leader(WatchLeaderRequest {}).await?;
+    let changes = client.watch_leader(WatchLeaderRequest::default()).await?;
     let mut changes = changes.into_inner();
     let (mut is_identified, mut is_leader) = (false, false);
     loop {

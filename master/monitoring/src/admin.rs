@@ -96,6 +96,7 @@ impl AdminService {
             refused_files: Vec::clone(&self.refused_files.load()),
             doubtful_files: caprock_process::doubtful_files::flags(),
             issuer_failures: self.secrets.access.authenticator.logins.failures(),
+            file_certificate: None,
             log_revision: Some(LogRevision {
                 current: revision,
                 committed: revision > LAST_UNCOMMITTED,

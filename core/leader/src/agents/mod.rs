@@ -616,6 +616,7 @@ impl LeaderState {
             | Message::Fenced(_)
             | Message::HasUpdates(_)
             | Message::InSync(_)
+            | Message::FileCertificate(_)
             | Message::Health(_) => {}
         }
     }
