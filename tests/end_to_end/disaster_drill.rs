@@ -1,5 +1,6 @@
 //! All master disks of a `--tls require` cluster are lost while a service runs. The tests execute
-//! the commands in docs/operating/backup.md, so the page cannot drift from the product.
+//! the commands in docs/operating/backup.md and docs/reference/recovery.md, so the pages cannot
+//! drift from the product. tests/site follows the runbooks for the package.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -10,7 +11,10 @@ use serde_json::Value;
 
 use crate::site::Site;
 
-const MANUAL: &str = include_str!("../../docs/operating/backup.md");
+const MANUAL: &str = concat!(
+    include_str!("../../docs/operating/backup.md"),
+    include_str!("../../docs/reference/recovery.md")
+);
 const RESTORE: &str = "m4$ caprock snapshot restore /backup/nightly --data-dir \
                        /var/lib/caprock/master";
 
@@ -47,6 +51,11 @@ async fn prepare(site: &mut Site, masters: usize) -> Result<Value> {
     .await?;
     let task = running_task(site, 1).await;
     eventually("the service's pid", async || site.path("pids").metadata()).await;
+    follow(site, "Save a snapshot").await?;
+    let rename = "m1$ cd /backup && mv *.snapshot nightly && mv *.snapshot.key nightly.key";
+    site.attempt(rename).await?;
+    // The example has to work every night, beside the files of the previous ones.
+    follow(site, "Save a snapshot").await?;
     follow(site, "Save a snapshot").await?;
     for file in ["backup/nightly", "backup/nightly.key"] {
         let mode = site.path(file).metadata()?.permissions().mode();
@@ -94,7 +103,7 @@ async fn a_secure_cluster_is_restored_on_new_addresses_and_keeps_its_processes()
     site.active_agents(1, 2).await;
     lose_masters(&mut site, 3)?;
 
-    follow(&mut site, "Restore after losing all masters").await?;
+    follow(&mut site, "Restore without the package").await?;
     site.start_agent(2, 4).await?;
     site.active_agents(4, 2).await;
     check_service_survived(&mut site, &task).await?;
