@@ -2,6 +2,9 @@
 //!
 //! A round counts its steps, because this crate has no clock. After a costly one, the next waits
 //! for a multiple of that cost. New jobs need not wait for it: see `round::express`.
+//!
+//! Without the pauses, a submission and the start of a small job cost eight times the CPU time.
+//! `round` describes the measurement.
 
 use std::collections::BTreeSet;
 

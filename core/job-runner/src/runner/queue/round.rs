@@ -13,6 +13,10 @@
 //!
 //! A round stops when no further run can start (`remainder`). Its bookings have a budget
 //! (`effort`), and the runs that get none are protected more coarsely (`unplanned`).
+//!
+//! The modules that exist to save time state their gain. Each was switched off in turn, with the
+//! batch jobs of `caprock bench scale --queued` on a `BareQueue`: 2,000 agents, 100 roles and 4,000
+//! waiting jobs, in a build for tests. One that gains less than a fifth is not worth its code.
 
 mod amounts;
 mod backfill;

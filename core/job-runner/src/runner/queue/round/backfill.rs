@@ -137,8 +137,6 @@ pub(super) struct Barrier {
     window: Option<Millis>,
     /// The latest time from which runs without a booking may need the room.
     unplanned: Option<Millis>,
-    /// Whether an equal run of a role with a higher share might pass.
-    pub depends_on_role: bool,
     pub first: Option<Obstacle>,
 }
 
@@ -333,7 +331,6 @@ impl<'a> Round<'a> {
         };
         let mut barrier = search.barrier.borrow_mut();
         barrier.unplanned = barrier.unplanned.max(Some(from));
-        barrier.depends_on_role |= from >= UNKNOWN;
         barrier.first.get_or_insert(Obstacle::Ahead(job));
         false
     }
@@ -369,7 +366,6 @@ impl<'a> Round<'a> {
         let mut barrier = barrier.borrow_mut();
         barrier.bookings.insert(booking);
         let booking = &self.backfill.bookings[booking];
-        barrier.depends_on_role |= booking.from >= UNKNOWN || booking.binds_only_own_role;
         barrier
             .first
             .get_or_insert(Obstacle::Ahead(booking.party.job.id));
@@ -412,7 +408,6 @@ impl<'a> Round<'a> {
                     && !self.passes(run, entry.booking)
                     && !faults::is(Fault::IgnoreBookings)
                 {
-                    search.barrier.borrow_mut().depends_on_role = true;
                     self.note_barrier(&search.barrier, entry.booking);
                     short.extend((entry.margin.positive() + total - drawn).short_of(total));
                 }

@@ -1,4 +1,7 @@
 //! The cost of a round, in steps of about a microsecond of an optimized build.
+//!
+//! The budget bounds the work of one step. Without it, a forecast costs four times the CPU time.
+//! `round` describes the measurement.
 
 use std::cell::Cell;
 use std::rc::Rc;

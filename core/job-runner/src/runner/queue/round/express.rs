@@ -1,5 +1,8 @@
 //! Starts new jobs without a round, in room that no waiting job could ever use: on other agents, or
 //! in remainders that are too small for them. That delays nobody, so it needs no plan.
+//!
+//! Without it, a submission and the start of a small job cost seven times the CPU time, and it
+//! waits 170 ms for a round. `round` describes the measurement.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

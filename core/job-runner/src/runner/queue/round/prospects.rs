@@ -2,6 +2,9 @@
 //!
 //! Starts and bookings only make an agent's openings later. What was found earlier in the round is
 //! therefore a lower bound, and only the agents with the best bounds are examined again.
+//!
+//! Without it, exits cost nearly twice the CPU time, and the budget suffices for a seventh of
+//! the bookings. `round` describes the measurement.
 
 use std::cell::OnceCell;
 use std::cmp::Reverse;
@@ -46,7 +49,7 @@ pub(super) struct Prospects<'a>(BTreeMap<Viewpoint<'a>, Survey<'a>>);
 
 impl<'a> Round<'a> {
     /// Returns whether the room that a run finds on an agent is independent of its role.
-    pub(super) fn treats_roles_alike(&self) -> bool {
+    fn treats_roles_alike(&self) -> bool {
         let evictions = &self.jobs.evictions;
         let may_reclaim = evictions.lowest_priority().is_some()
             && (evictions.has_borrowers() || self.has_guarantees);

@@ -1,4 +1,8 @@
 //! Remembers the runs that could not start, to reject larger and longer ones without a search.
+//!
+//! It gains nothing while each role has a short queue. If one role has 10,000 waiting jobs, it
+//! saves a quarter of the CPU time for exits, and more than half for a forecast. `round` describes
+//! the measurement.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +11,6 @@ use caprock_model::{Quantities, Role};
 use super::Round;
 use super::amounts::Amounts;
 use super::backfill::Barrier;
-use super::effort::BUDGET;
 use super::search::Search;
 use crate::job::Job;
 use crate::runner::queue::classes::Class;
@@ -33,9 +36,9 @@ struct Kind {
     launch: task::LaunchNeeds,
 }
 
-/// The rejected runs by role and constraints. Those without a role stand for all roles.
+/// The rejected runs by role and constraints.
 #[derive(Default)]
-pub(super) struct Rejections<'a>(BTreeMap<(Option<&'a Role>, &'a [String]), Vec<Rejected>>);
+pub(super) struct Rejections<'a>(BTreeMap<(&'a Role, &'a [String]), Vec<Rejected>>);
 
 impl<'a> Round<'a> {
     fn kind(&self, role: &Role, job: &Job, demand: &Quantities) -> Kind {
@@ -56,8 +59,7 @@ impl<'a> Round<'a> {
         let (spec, demand) = (&job.spec, task::demand(&job.spec));
         let (kind, demand) = (self.kind(role, job, &demand), Amounts::of(&demand));
         let length = self.jobs.queue.estimates.length(job);
-        let keys = [Some(role), None].map(|it| [(it, &spec.constraints[..]), (it, &[][..])]);
-        let lists = keys.into_iter().flatten();
+        let lists = [(role, &spec.constraints[..]), (role, &[][..])].into_iter();
         let all = lists.filter_map(|it| self.rejections.0.get(&it)).flatten();
         let easier = all.filter(|it| {
             it.kind == kind && it.priority >= spec.priority && demand.covers(it.demand)
@@ -71,12 +73,6 @@ impl<'a> Round<'a> {
         if job.is_service() || Class::is_special(job) {
             return;
         }
-        // A costly round does not repeat the search for each role. The later roles have higher
-        // shares, so this errs on the side of the jobs that wait.
-        let is_general = self.effort.steps() > BUDGET
-            && !barrier.depends_on_role
-            && self.treats_roles_alike()
-            && !self.lacks_quota(role, &search.need.demand);
         let demand = task::demand(&job.spec);
         let rejected = Rejected {
             demand: Amounts::of(&demand),
@@ -84,7 +80,7 @@ impl<'a> Round<'a> {
             kind: self.kind(role, job, &demand),
             barrier: barrier.clone(),
         };
-        let key = ((!is_general).then_some(role), &job.spec.constraints[..]);
+        let key = (role, &job.spec.constraints[..]);
         let list = self.rejections.0.entry(key).or_default();
         if list.len() == REJECTED_MAX {
             list.remove(0);

@@ -1,5 +1,8 @@
 //! Finds out when no further run can start. The rest of the plan then decides nothing, and is only
 //! derived for a reader.
+//!
+//! Without it, exits cost twice the CPU time, and an idle second twenty times. `round`
+//! describes the measurement.
 
 use std::collections::BTreeSet;
 

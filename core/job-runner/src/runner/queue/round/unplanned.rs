@@ -3,6 +3,9 @@
 //! It is not known where they will start, so the round assumes the worst for later runs: that on
 //! every agent they take as much as they can, as soon as they can. A later run still starts if it
 //! ends before that, or uses what they have to leave, such as the CPUs beside the last GPU.
+//!
+//! This saves no time by itself. It lets the bookings have a budget without starving the runs that
+//! get none.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
