@@ -41,6 +41,7 @@ jobs:
           - script/suites/matrix
           - script/suites/frameworks
           - script/suites/site
+          - script/suites/site --upgrade f00affba
           - script/suites/examples
           - script/suites/packages cargo
     steps:

@@ -55,15 +55,14 @@ def test_machine_with_an_empty_disk_is_replaced_and_leads_again(package: Path) -
         old_agents = site.active_agents()
 
         def replace(machine: Machine) -> None:
-            """Follows docs/operating/members.md."""
-            first, second, third = (full_name(it.name) for it in site.servers)
+            """Follows docs/operating/lost-master.md."""
+            member = full_name(site.servers[1].name)
             site.laptop.run(["caprock", "agent", "gone", "--yes", old_agents[machine.name]])
             machine.power_on()
             site.install(machine)
-            token = site.laptop.run("caprock token create --role master")
-            machine.run(f"caprock-setup master 4={first} 2={second} 3={third}", stdin=token)
-            site.laptop.run(f"caprock quorum replace 1 --yes --with {first}:5050")
-            machine.run(["caprock-setup", "agent", first, second, third])
+            token = site.laptop.run("caprock token create --replace 1")
+            machine.run(["caprock-setup", "master", "--join", member], stdin=token)
+            machine.run(["caprock-setup", "agent", member])
 
         work = Workload(site)
         fail_leader(site, work, site.servers[0], Machine.empty_disk, replace)

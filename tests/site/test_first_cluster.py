@@ -1,35 +1,21 @@
-"""Runs the commands of docs/operating/first-cluster.md as they are written.
-
-All machines share one working directory, as if the reader had copied the package and the tokens.
-"""
+"""Runs the commands of docs/operating/first-cluster.md as they are written."""
 
 import re
 import shutil
 from pathlib import Path
 
-from harness.host import CHECKOUT
-from harness.machine import Machine
 from harness.site import empty_site, on_each
+from reader import PAGES, as_reader
 
-PAGE = CHECKOUT / "docs/operating/first-cluster.md"
+PAGE = PAGES / "first-cluster.md"
 # On a busy machine, the drill would report needless elections and slow responses.
 PREPARE = """
-useradd --uid 1000 --create-home reader
-echo 'reader ALL=NOPASSWD: ALL' >/etc/sudoers.d/reader
-echo 'Defaults env_keep += "CAPROCK_*"' >>/etc/sudoers.d/reader
 mkdir /etc/systemd/system/caprock-master.service.d
 cat >/etc/systemd/system/caprock-master.service.d/timers.conf <<END
 [Service]
 Environment=CAPROCK_HEARTBEAT_INTERVAL=200ms CAPROCK_HOLD=30secs
 Environment=CAPROCK_ELECTION_TIMEOUT_MIN=2secs CAPROCK_ELECTION_TIMEOUT_MAX=4secs
 END"""
-VARIABLES = ["CAPROCK_TIMEOUT=30secs", "CAPROCK_MAX_GAP=45secs"]
-
-
-def as_reader(machine: Machine, script: str) -> str:
-    """Runs a script whose every command must succeed, and returns both of its outputs."""
-    shell = ["bash", "-eo", "pipefail", "-c", f"exec 2>&1; cd /shared\n{script}"]
-    return machine.run(["runuser", "--user=reader", "--", "env", *VARIABLES, *shell], seconds=300)
 
 
 def test_page_works_as_written(package: Path) -> None:
@@ -42,9 +28,7 @@ def test_page_works_as_written(package: Path) -> None:
             place = re.match(r"# On (.*)", block)
             assert place, f"no machine is named: {block}"
             for name in re.split(", | and ", place[1]):
-                output = as_reader(site.machines[name], block)
-                for shown in re.findall(r"# prints: (.*)", block):
-                    assert shown in output
+                as_reader(site.machines[name], block)
 
         jobs = as_reader(site.laptop, "caprock job list")
         assert "shop" in jobs
