@@ -85,6 +85,7 @@ pub struct CreateTokenFlags {
     /// Let one new master take the place of the member with this ID, address or host, which is then
     /// removed permanently
     #[arg(long, value_name = "MEMBER", group = "place", conflicts_with_all = NOT_FOR_QUORUM)]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub replace: Option<String>,
     /// Bind the token to this operator name, agent id or member id. Without it, an operator can
     /// only choose a name that is unused and has no rights of its own

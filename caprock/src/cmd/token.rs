@@ -4,7 +4,6 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use caprock_pki::client::{role_from_proto, role_to_proto};
-use caprock_pki::names::host_of;
 use caprock_pki::{AnyToken, NewCluster};
 use caprock_proto::caprock::admin::Member;
 use caprock_proto::caprock::identity::identities_client::IdentitiesClient;
@@ -12,7 +11,7 @@ use caprock_proto::caprock::identity::{CreateTokenRequest, ListTokensRequest, Re
 use caprock_proto::caprock::registry::{JoinTokenRecord, QuorumPlace};
 use serde::Serialize;
 
-use crate::cli::{CreateTokenFlags, QueryFlags, Target, TokenCommand, TokenFlags};
+use crate::cli::{CreateTokenFlags, QueryFlags, TokenCommand, TokenFlags};
 use crate::cmd::quorum::members;
 use crate::operator::Password;
 use crate::output::{self, Format, Row};
@@ -142,13 +141,9 @@ fn create_for_new_cluster(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> 
 
 /// Creates a token that adds a voter or a spare, or replaces a member.
 fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
-    let replaces = flags
-        .replace
-        .as_ref()
-        .map(|word| member_named(&flags.target, word));
     let place = QuorumPlace {
         spare: flags.spare,
-        replaces: replaces.transpose()?.unwrap_or(0),
+        replaces: 0,
     };
     let request = CreateTokenRequest {
         role: role_to_proto(caprock_tls::Role::Master).into(),
@@ -156,6 +151,7 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
         uses: 1,
         name: String::new(),
         place: Some(place),
+        replaces: flags.replace.clone().unwrap_or_default(),
     };
     let target = &flags.target;
     let create =
@@ -184,28 +180,13 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
     print(flags.output, &created, hint)
 }
 
-/// Returns the ID of the member that an ID, an address or a host names.
-fn member_named(target: &Target, word: &str) -> anyhow::Result<u64> {
-    if let Ok(id @ 1..) = word.parse::<u64>() {
-        return Ok(id);
-    }
-    let leader = block_on(members::leader_status(target))??;
-    let is_named = |it: &&Member| it.address == word || host_of(&it.address) == word;
-    match leader.members.iter().filter(is_named).collect::<Vec<_>>()[..] {
-        [member] => Ok(member.member_id),
-        _ => anyhow::bail!(
-            "'{word}' does not name exactly one member: pass its ID from `caprock quorum status`"
-        ),
-    }
-}
-
 fn create(flags: &CreateTokenFlags, role: caprock_tls::Role) -> anyhow::Result<ExitCode> {
     let request = CreateTokenRequest {
         role: role_to_proto(role).into(),
         lifetime_ms: u64::try_from(flags.ttl.as_millis()).unwrap_or(u64::MAX),
         uses: flags.uses,
         name: flags.name.clone().unwrap_or_default(),
-        place: None,
+        ..CreateTokenRequest::default()
     };
     let answer = operator::ask(&flags.target, &request, |mut client, request| async move {
         client.create_token(request).await

@@ -20,14 +20,14 @@ use tonic::Status;
 use crate::pki::Pki;
 use crate::pki::issue::{IssueRequest, check_leads, issue, propose};
 
-/// Checks a request for a token that changes the members.
+/// Checks a request for a token that changes the members, and returns the place that it gives.
 pub(crate) fn check_new_token(
     pki: &Pki,
     access: &Access,
     (peer, principal): (&Peer, &str),
     request: &CreateTokenRequest,
-    place: QuorumPlace,
-) -> Result<(), Status> {
+    mut place: QuorumPlace,
+) -> Result<QuorumPlace, Status> {
     // ACLs do not apply to masters.
     let is_master = peer.identity().map(Identity::role) == Some(Role::Master);
     let principal = Some(principal).filter(|it| !it.is_empty());
@@ -50,12 +50,39 @@ pub(crate) fn check_new_token(
             "a token for a place in the quorum has the role master, one use and no name",
         ));
     }
+    if !request.replaces.is_empty() {
+        let members = pki.store.status().members;
+        let members = members.iter().map(|it| (it.id, it.address.as_str()));
+        place.replaces = member_named(members, &request.replaces).ok_or_else(|| {
+            Status::invalid_argument(format!(
+                "'{}' does not name exactly one member: pass its ID from `caprock quorum status`",
+                request.replaces
+            ))
+        })?;
+    }
     if place.spare && place.replaces != 0 {
         return Err(Status::invalid_argument(
             "a token either adds a spare or replaces a member",
         ));
     }
-    replaced(pki, place).map(drop)
+    replaced(pki, place)?;
+    Ok(place)
+}
+
+/// Returns the ID that a word is, or that of the one member whose address or host it names.
+fn member_named<'a>(
+    members: impl Iterator<Item = (MemberId, &'a str)>,
+    word: &str,
+) -> Option<MemberId> {
+    if let Ok(id) = word.parse::<MemberId>() {
+        return Some(id).filter(|id| *id != 0);
+    }
+    let mut named = members.filter(|(_, address)| {
+        let host = host_of(address).trim_matches(['[', ']']);
+        [Some(*address), Some(host), host.split('.').next()].contains(&Some(word))
+    });
+    let (id, _) = named.next()?;
+    named.next().is_none().then_some(id)
 }
 
 /// Returns the member that a token replaces, if any.
@@ -221,5 +248,35 @@ fn status_of(error: &MemberError) -> Status {
             Status::invalid_argument(error.to_string())
         }
         _ => Status::unavailable(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn word_must_name_exactly_one_member() {
+        let members = [
+            (1, "m1.a.test:5050"),
+            (2, "m1.b.test:5050"),
+            (3, "m3.a.test:5050"),
+            (4, "10.0.0.4:5050"),
+            (5, "10.0.0.4:5150"),
+            (6, "[fd00::6]:5050"),
+        ];
+        for (word, expected) in [
+            ("10", Some(10)),
+            ("0", None),
+            ("m1", None),
+            ("m1.b.test", Some(2)),
+            ("m3", Some(3)),
+            ("m3.b.test", None),
+            ("10.0.0.4", None),
+            ("10.0.0.4:5150", Some(5)),
+            ("fd00::6", Some(6)),
+        ] {
+            assert_eq!(member_named(members.into_iter(), word), expected, "{word}");
+        }
     }
 }

@@ -357,10 +357,10 @@ impl identities_server::Identities for CertificateService {
         };
         let (role, name) = (request.get_ref().role(), request.get_ref().name.clone());
         check_leads(&self.pki)?;
-        if let Some(place) = place {
-            let (access, caller) = (&self.secrets.access, (peer, principal.as_str()));
-            admission::check_new_token(&self.pki, access, caller, request.get_ref(), place)?;
-        }
+        let (access, caller) = (&self.secrets.access, (peer, principal.as_str()));
+        let check =
+            |it| admission::check_new_token(&self.pki, access, caller, request.get_ref(), it);
+        let place = place.map(check).transpose()?;
         if !name.is_empty() {
             let valid = Identity::of_any_cluster(Role::Operator, &name);
             valid.map_err(|error| Status::invalid_argument(error.to_string()))?;
