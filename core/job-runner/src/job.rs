@@ -173,6 +173,8 @@ pub struct Job {
     pub fallback: Option<Fallback>,
     /// Whether the update in progress is waiting for promotion, and may replace only its canaries.
     pub unpromoted: bool,
+    /// Whether the last submission was forced. See [`Job::forces_update`].
+    pub is_forced: bool,
     /// An update that waits for the jobs in `after`.
     pub pending: Option<Arc<Spec>>,
     /// The definition before the last update, if that changed the routes but created no version.
@@ -232,6 +234,7 @@ impl Job {
             versions: 1,
             fallback: None,
             unpromoted: false,
+            is_forced: false,
             pending: None,
             before_routes: None,
             update_failed: String::new(),
@@ -392,6 +395,11 @@ impl Job {
         self.spec.service.as_ref().is_some_and(|it| it.stop_first)
     }
 
+    /// Returns whether the update in progress stops instances before their successors have room.
+    pub fn forces_update(&self) -> bool {
+        self.is_forced && self.fallback.is_some() && self.pending.is_none()
+    }
+
     /// Returns every specification from which the job may still start tasks.
     pub fn specs(&self) -> impl Iterator<Item = &Arc<Spec>> {
         let fallback = self.fallback.iter().map(|fallback| &fallback.spec);
@@ -434,6 +442,8 @@ pub struct Run {
     pub eviction: Option<Eviction>,
     /// The version of the last update whose new set this run has joined, or 0.
     pub joined: u32,
+    /// Whether its instance has been ready. It is set only until a version is deployed completely.
+    pub has_worked: bool,
     /// The tasks that are in the usage totals. It is absent until the first one is entered.
     pub counted: Option<Counted>,
     /// The number of a task that was given more time after its launch, and its new limit.

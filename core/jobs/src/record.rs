@@ -264,6 +264,9 @@ pub struct JobRecord {
     /// Added in log revision 9.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unneeded: bool,
+    /// Added in log revision 10.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub forced: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -372,6 +375,9 @@ pub struct RunRecord {
     /// Added in log revision 9: the number of a task, and its extended time limit in milliseconds.
     #[serde(skip_serializing_if = "is_default")]
     pub extension: Option<(u32, i64)>,
+    /// Added in log revision 10.
+    #[serde(skip_serializing_if = "is_default")]
+    pub worked: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -158,6 +158,8 @@ features! {
         TaskRoutes,
     }
     10 => {
+        /// An update can be forced, and a run records that its instance has worked.
+        LastingPlaces,
         /// Spares, and masters that join with a token instead of an ID.
         Spares,
     }

@@ -72,6 +72,7 @@ impl Stored for Job {
             number_floor: self.number_floor,
             pins: self.pins.clone(),
             unpromoted: self.unpromoted,
+            forced: self.is_forced,
             on_hold: self.is_on_hold,
             held_by: self.held_by.clone(),
             timeline: self.timeline.to_record(),
@@ -90,6 +91,7 @@ impl Stored for Job {
             record.unneeded = false;
             record.schedule.skipped_in_a_row = 0;
         }
+        record.forced &= Feature::LastingPlaces.is_in(revision);
         for deployment in &mut record.deployments {
             Entry::withhold(deployment, revision);
         }
@@ -147,6 +149,7 @@ impl Stored for Job {
             number_floor: record.number_floor,
             pins: record.pins,
             unpromoted: record.unpromoted,
+            is_forced: record.forced,
             is_on_hold: record.on_hold,
             held_by: record.held_by,
             timeline: Timeline::from_record(record.timeline),
@@ -235,6 +238,7 @@ impl Stored for Run {
             earlier: attempts.collect(),
             failed_on: self.failed_on.clone(),
             joined: self.joined,
+            worked: self.has_worked,
             cancelled: self.is_cancelled,
             cancelled_by: self.cancelled_by.clone(),
             extension: self.extension.map(|(number, limit)| (number, limit.0)),
@@ -251,6 +255,7 @@ impl Stored for Run {
     }
 
     fn withhold(record: &mut RunRecord, revision: u32) {
+        record.worked &= Feature::LastingPlaces.is_in(revision);
         let attempts = record.earlier.iter_mut().chain(&mut record.last);
         attempts.for_each(|it| Ended::withhold(it, revision));
     }
@@ -271,6 +276,7 @@ impl Stored for Run {
             extension: (record.extension).map(|(number, limit)| (number, DurationMs(limit))),
             failed_on: record.failed_on,
             joined: record.joined,
+            has_worked: record.worked,
             is_cancelled: record.cancelled,
             counted: record.counted.map(|up_to| Counted {
                 up_to,
