@@ -147,7 +147,13 @@ impl Allocation {
         agents: &mut Agents,
         places: InstancePlaces,
     ) -> Vec<AgentId> {
-        let changed = self.policy.keeping.replace(places);
+        let mut changed = self.policy.keeping.replace(places);
+        // The places of a removed agent may have been kept on the one that has its volumes now.
+        if changed.iter().any(|id| cx.registry.agent(id).is_none()) {
+            changed.extend(self.supply().kept.keys().cloned());
+            changed.sort();
+            changed.dedup();
+        }
         for agent in &changed {
             // A new leader learns all places at once, and tasks fill nearly all of them.
             let keeps_more = cx.registry.agent(agent).is_none_or(|it| {

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use caprock_allocator::Booked;
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Resources, Role};
+use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Resource, Resources, Role};
 use caprock_registry::{Agent, Registry};
 
-use super::places::{Instance, InstancePlaces, Kept, divide, instance_of};
+use super::places::{Instance, InstancePlace, InstancePlaces, Kept, divide, instance_of};
 use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::input::ProposalId;
@@ -38,7 +38,7 @@ impl Keeping {
         agent: &Agent,
         free: impl FnOnce() -> Resources,
     ) -> Vec<Kept> {
-        let Some(places) = self.places.get(&agent.id).filter(|_| agent.is_reachable()) else {
+        let Some(places) = self.places_on(agent).filter(|_| agent.is_reachable()) else {
             return Vec::new();
         };
         let placed = |framework: &FrameworkId, id: &str| {
@@ -62,6 +62,25 @@ impl Keeping {
         }
         let used_by = |instance| used.get(&instance).cloned().unwrap_or_default();
         divide(places, used_by, free())
+    }
+
+    /// Returns the places on an agent. After maintenance it has a new ID, and could be offered
+    /// before the runner has moved the places there.
+    fn places_on(&self, agent: &Agent) -> Option<&BTreeMap<Instance, InstancePlace>> {
+        let is_awaited = |(hostname, volume): &(String, String)| {
+            let mut entries = agent.total.iter();
+            *hostname == agent.info.hostname
+                && entries.any(|it| it.persistence_id() == Some(volume.as_str()))
+        };
+        let brought_back = || {
+            has_job_volumes(agent).then_some(())?;
+            self.places.values().find(|places| {
+                let mut awaited = places.values().filter_map(|it| it.awaited_volume.as_ref());
+                awaited.any(is_awaited)
+            })
+        };
+        let places = self.places.get(&agent.id).or_else(brought_back)?;
+        Some(places)
     }
 
     /// Records that the latest proposal on an agent launches an instance with these resources.
@@ -102,6 +121,10 @@ impl Keeping {
     }
 }
 
+fn has_job_volumes(agent: &Agent) -> bool {
+    agent.total.iter().any(Resource::is_job_volume)
+}
+
 fn has_records(registry: &Registry, prefix: &str) -> bool {
     registry.job_records_under(prefix).next().is_some()
 }
@@ -116,7 +139,12 @@ pub(crate) fn precaution(registry: &Registry, agent: &Agent) -> Option<Vec<Booke
             && instance_of(id)
                 .is_some_and(|it| has_records(registry, &format!("version/{}/", it.0)))
     });
-    (has_ended_instance || has_records(registry, &format!("place/{}/", agent.id))).then(|| {
+    // After maintenance, the record may still have the agent's previous ID.
+    let prefix = match agent.tasks.is_empty() && has_job_volumes(agent) {
+        true => "place/".to_owned(),
+        false => format!("place/{}/", agent.id),
+    };
+    (has_ended_instance || has_records(registry, &prefix)).then(|| {
         let roles = agent.total.reserved_quantities().into_keys();
         let everything = |role| Booked {
             role,

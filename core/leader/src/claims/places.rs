@@ -25,6 +25,9 @@ pub type InstancePlaces = Map<AgentId, Arc<BTreeMap<Instance, InstancePlace>>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InstancePlace {
     pub held: Resources,
+    /// Set if the agent was removed with the instance's volumes: its host name, and the persistence
+    /// ID of one of them. The place then belongs on the agent that brings them back.
+    pub awaited_volume: Option<(String, String)>,
     /// What its next task needs. It is collected as it becomes free, after all that is `held`.
     pub wanted: Resources,
 }
@@ -128,10 +131,12 @@ impl Supply {
         used_by: impl Fn(Instance) -> Resources,
     ) {
         self.release(agent, |_| true);
-        let Some((stock, places)) = self.agents.get(agent).zip(places.get(agent)) else {
+        let Some(places) = places.get(agent) else {
             return;
         };
-        let kept = divide(places, used_by, stock.vacancy.unused.clone());
+        // A place on an agent that is away for maintenance still counts against quota.
+        let free = self.agents.get(agent).map(|it| it.vacancy.unused.clone());
+        let kept = divide(places, used_by, free.unwrap_or_default());
         kept.iter().for_each(|it| self.count_kept(agent, it, true));
         self.set_kept(agent, kept);
     }
