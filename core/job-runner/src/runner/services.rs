@@ -9,6 +9,7 @@
 //! | `every_agent` | constraints that match no agent |
 //! | `volume_bindings` | the agents that hold the instances' volumes |
 //! | `successors` | why the next task of an instance cannot start |
+//! | `port_swaps` | updates that exchange their fixed ports |
 //! | `drains` | why instances are still on a draining agent |
 //! | `moving` | moving a service and its volumes to another team |
 //! | `routing` | the routes that proxies serve |
@@ -19,6 +20,7 @@ mod deployments;
 mod drains;
 mod every_agent;
 mod moving;
+mod port_swaps;
 mod rollbacks;
 mod rollout;
 mod routing;

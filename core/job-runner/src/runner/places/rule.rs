@@ -2,13 +2,15 @@
 //!
 //! An instance holds the resources of its tasks, and keeps them until its next task has started. If
 //! it was down during an update, it keeps them until the update is complete, so that a rollback
-//! finds them.
+//! finds them. For example, a database with 3 CPUs is updated to a version with 1. It holds 3 while
+//! it is down, while the new version is on trial, and through a drain, and 1 afterwards.
 
 use std::collections::BTreeMap;
 
-use caprock_model::{AgentId, Resources};
+use caprock_model::{AgentId, Ranges, Resources};
 
 use super::union;
+use crate::task::without_ports;
 
 /// Resources in allocated form, by agent.
 pub(crate) type ByAgent = BTreeMap<AgentId, Resources>;
@@ -45,8 +47,12 @@ pub(super) struct Facts<'a> {
     pub ended: ByAgent,
     /// The resources of its other tasks, if those are all that it has.
     pub exiting: ByAgent,
-    /// Returns whether it may run on an agent again.
-    pub may_return_to: &'a dyn Fn(&AgentId) -> bool,
+    /// The fixed ports that it will not need again.
+    pub spare_ports: Ranges,
+    /// Returns whether an agent is part of the cluster, in whichever state.
+    pub exists: &'a dyn Fn(&AgentId) -> bool,
+    /// The agent that has its volumes. It may be away, and then returns with another ID.
+    pub home: Option<AgentId>,
 }
 
 impl Holding {
@@ -78,14 +84,18 @@ pub(super) fn next_holding(mut holding: Holding, facts: &Facts<'_>) -> Holding {
         Standing::OnTrial => holding.was_down,
         Standing::Running | Standing::GivenUp => false,
     };
+    let mut next = Holding::default();
     if retains {
         holding.add(&facts.exiting);
-        holding.held.retain(|agent, _| (facts.may_return_to)(agent));
-    } else {
-        holding = Holding::default();
+        next.was_down = holding.was_down;
+        for (agent, held) in holding.held {
+            if let Some(agent) = Some(agent).filter(facts.exists).or(facts.home.clone()) {
+                next.add(&[(agent, without_ports(held, &facts.spare_ports))].into());
+            }
+        }
     }
-    holding.add(&facts.serving);
-    holding
+    next.add(&facts.serving);
+    next
 }
 
 #[cfg(test)]
@@ -109,7 +119,9 @@ mod tests {
             serving: cpus(serving),
             ended: ByAgent::new(),
             exiting: ByAgent::new(),
-            may_return_to: &|agent| agent.as_str() != "gone",
+            spare_ports: Ranges::default(),
+            exists: &|agent| agent.as_str() != "gone",
+            home: None,
         }
     }
 
@@ -176,6 +188,20 @@ mod tests {
         ] {
             let next = next_holding(holding(held, was_down), &facts(standing, serving));
             assert_eq!(next, holding(expected, stays_down), "{case}");
+        }
+    }
+
+    #[test]
+    fn place_follows_the_volumes_through_maintenance() {
+        for (home, expected) in [("gone", "gone:2"), ("back", "back:2")] {
+            let facts = Facts {
+                home: Some(home.into()),
+                ..facts(Down, "")
+            };
+            assert_eq!(
+                next_holding(holding("gone:2", true), &facts).held,
+                cpus(expected)
+            );
         }
     }
 

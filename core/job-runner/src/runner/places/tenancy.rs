@@ -2,17 +2,22 @@
 
 use std::collections::BTreeSet;
 
+use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{AgentState, InstancePlace};
-use caprock_model::{AgentId, Amount, Resources};
+use caprock_model::{AgentId, Amount, DurationMs, Resources};
+use caprock_registry::Feature;
 
 use super::rule::{ByAgent, Facts, Holding, Standing, next_holding};
 use super::{RunId, union};
 use crate::job::{Job, Live, Phase, Run};
+use crate::runner::lifecycle::end::service_backoff;
 use crate::runner::{Jobs, runs_of};
 use crate::task;
 
-/// After this many failures in a row, an instance no longer keeps its place during its backoff.
+/// An instance that has worked gives up its place when it has been crashing for this long.
+const CRASHING_MAX: DurationMs = DurationMs::from_secs(3600);
+/// One that has never worked does so after this many failures in a row.
 const FAILURES_MAX: u32 = 8;
 
 #[derive(Clone, Debug, Default)]
@@ -25,6 +30,8 @@ pub(super) struct Tenancy {
     pub is_launching: bool,
     /// The number of its only task, if it holds nothing else.
     pub settled: Option<u32>,
+    /// See [`InstancePlace::awaited_volume`].
+    pub awaited_volume: Option<(String, String)>,
 }
 
 /// The room for the next task of an instance.
@@ -52,7 +59,10 @@ impl Tenancy {
             Some(next) => place.wanted = next.resources.clone(),
             None => {}
         }
-        (place != InstancePlace::default()).then_some(place)
+        (place != InstancePlace::default()).then(|| InstancePlace {
+            awaited_volume: self.awaited_volume.clone(),
+            ..place
+        })
     }
 }
 
@@ -91,6 +101,7 @@ impl Jobs {
             return;
         }
         self.places.outdated.remove(&id);
+        self.note_working_instances(id);
         let tenancies = &self.places.tenancies;
         let mut gone: BTreeSet<Index> = tenancies.range(runs_of(id)).map(|it| it.0.1).collect();
         let mut changes = Vec::new();
@@ -116,6 +127,18 @@ impl Jobs {
         let agents = agents.flat_map(|(index, it)| self.set_tenancy((id, index), it));
         let agents = agents.collect();
         self.withhold_on(agents);
+    }
+
+    /// Records the instances that are ready, in a service that has never had all of them ready.
+    fn note_working_instances(&mut self, id: JobId) {
+        let job = self.jobs.get(&id).filter(|job| !job.has_worked());
+        let job = job.filter(|_| self.mode.supports(Feature::LastingPlaces));
+        let runs = job.into_iter().flat_map(Job::used_runs);
+        let runs = runs.filter(|(_, run)| !run.has_worked && run.kept().any(|it| it.stable));
+        for index in Vec::from_iter(runs.map(|(index, _)| index)) {
+            self.jobs[(id, index)].has_worked = true;
+            self.changed.insert(Key::Run(id, index));
+        }
     }
 
     fn homeless(&self, job: &Job) -> Homeless {
@@ -159,7 +182,7 @@ impl Jobs {
             Some(task) if task.killed.is_some() => Standing::Leaving,
             Some(task) if may_roll_back || job.is_obsolete(index, task) => Standing::OnTrial,
             Some(_) => Standing::Running,
-            None if keeps_crashing(run) || yields => Standing::GivenUp,
+            None if job.keeps_crashing(run) || yields => Standing::GivenUp,
             None => Standing::Down,
         }
     }
@@ -178,7 +201,6 @@ impl Jobs {
         let exiting = run.tasks.stopping().iter();
         let exiting = resources_of(job, exiting.filter(|_| serving().next().is_none()));
         tenancy.used = resources_of(job, run.tasks());
-        // An instance that is tied to its agent also waits for the end of a drain.
         let pin = self.pin(job, index);
         let is_possible = |agent: &AgentId| {
             self.hosts.get(agent).is_some_and(|host| match pin {
@@ -186,12 +208,16 @@ impl Jobs {
                 None => host.stock.state == AgentState::Active,
             })
         };
-        // One that leaves a draining agent may find room only for a smaller version. If that
-        // version is broken, it stops or crashes before it has another place.
-        let agents = tenancy.agents().chain(ended.keys());
-        let has_moved = agents.chain(tenancy.used.keys()).any(is_possible);
-        let is_on_trial = job.stops_first() && job.has_joined(index);
-        let may_return = pin.is_none() && (has_moved || is_on_trial);
+        let spec = job.target(index).0;
+        let home = self.services.volumes.binding(&self.hosts, spec, index);
+        let removed = home.filter(|it| self.hosts.get(&it.agent).is_none());
+        tenancy.awaited_volume = removed.and_then(|binding| {
+            let (_, name, _) = spec.persistent_volumes().next()?;
+            let id = task::volumes::id(&spec.qualified_name(), index, name);
+            Some((binding.hostname.clone(), id))
+        });
+        // With `every_agent`, a run that was given to another agent is another instance.
+        let own_agent = job.pins.get(index.position());
         let facts = Facts {
             standing,
             is_unserved: run.kept().next().is_none(),
@@ -203,7 +229,11 @@ impl Jobs {
             ),
             ended,
             exiting,
-            may_return_to: &|it| is_possible(it) || (may_return && self.hosts.get(it).is_some()),
+            spare_ports: self.spare_ports(job, index),
+            exists: &|it| {
+                self.hosts.get(it).is_some() && own_agent.is_none_or(|own| own == it.as_str())
+            },
+            home: home.map(|it| it.agent.as_str().into()),
         };
         tenancy.holding = next_holding(tenancy.holding, &facts);
         let is_queued = self.queue.ready.contains(&(job.id, index));
@@ -249,13 +279,34 @@ impl Job {
             let has_run = run.attempts.last().is_some() || run.tasks().next().is_some();
             (has_run || self.spec.every_agent)
                 && run.kept().all(|it| it.draining || !it.may_serve())
-                && !keeps_crashing(run)
+                && !self.keeps_crashing(run)
         })
     }
 }
 
-fn keeps_crashing(run: &Run) -> bool {
-    run.failures >= FAILURES_MAX && run.attempts.last().is_some_and(|it| it.is_crash())
+impl Job {
+    /// Returns whether all instances of the proven version have been ready at some time.
+    fn has_worked(&self) -> bool {
+        let version = self.history.get(&self.proven().1);
+        version.is_some_and(|it| it.deployed)
+    }
+
+    /// Returns whether a run has crashed for too long to keep its place. The time is the sum of its
+    /// backoffs, which every leader computes alike, whatever its clock.
+    pub(crate) fn keeps_crashing(&self, run: &Run) -> bool {
+        if !run.attempts.last().is_some_and(|it| it.is_crash()) {
+            return false;
+        }
+        if !run.has_worked && !self.has_worked() {
+            return run.failures >= FAILURES_MAX;
+        }
+        let mut waited = DurationMs::ZERO;
+        (1..run.failures).any(|failures| {
+            // Without a backoff, each attempt still takes some time.
+            waited = waited + service_backoff(&self.spec, failures).max(DurationMs::from_secs(1));
+            waited >= CRASHING_MAX
+        })
+    }
 }
 
 /// Returns the number of a run's live task, if it has no other and that one is not being killed.

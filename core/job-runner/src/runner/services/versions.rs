@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use caprock_jobs::JobId;
-use caprock_jobs::deployment::DeploymentState;
+use caprock_jobs::deployment::{DeploymentRequest, DeploymentState};
 use caprock_jobs::record::Key;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::RolloutState;
@@ -168,6 +168,11 @@ impl Jobs {
     pub(crate) fn begin_deployment(&mut self, id: JobId, before: &Goals, origin: Origin<'_>) {
         let job = &mut self.jobs[&id];
         job.follow_goals(before, origin.request);
+        // Only the forced submission itself stops instances early, and no later update.
+        job.is_forced &= matches!(
+            origin.request,
+            DeploymentRequest::Scale | DeploymentRequest::Promote
+        );
         // An older leader would drop the deployments, and their numbers would be used again.
         if self.mode.supports(Feature::Deployments) {
             job.add_deployment(before, origin);

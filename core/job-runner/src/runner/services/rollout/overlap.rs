@@ -14,6 +14,9 @@ pub(super) struct Overlap<'a> {
     job: &'a Job,
     /// Set if an agent can take only one instance.
     agents: Option<Agents<'a>>,
+    /// Whether an instance stops before its successor has all of its room. The proven version would
+    /// then only take that room back.
+    stops_early: bool,
 }
 
 /// The active agents that match a service.
@@ -55,7 +58,12 @@ impl<'a> Overlap<'a> {
                 has_free,
             }
         });
-        Self { job, agents }
+        let lacks_spare = agents.as_ref().is_some_and(|it| it.spare == 0);
+        Self {
+            job,
+            agents,
+            stops_early: job.forces_update() || (lacks_spare && jobs.swaps_ports(job)),
+        }
     }
 
     /// Returns whether a task has to exit before the next task of its run starts.
@@ -63,6 +71,7 @@ impl<'a> Overlap<'a> {
         let job = self.job;
         let holds_agent = |it: &Agents<'_>| !it.has_free && it.ids.contains(task.agent.id.as_str());
         job.never_overlaps(index, task)
+            || (job.forces_update() && task.version != job.version && job.can_stay(index, task))
             || (faults::is(Fault::StopBeforeReplacing) && !task.overdue)
             || self.scarce_agents(index).is_some_and(holds_agent)
     }
@@ -76,6 +85,7 @@ impl<'a> Overlap<'a> {
     pub fn allows_both_versions(&self) -> bool {
         let (job, old) = (self.job, self.job.proven().0);
         !job.stops_first()
+            && !self.stops_early
             && !job.spec.every_agent
             && !old.service.as_ref().is_some_and(|it| it.stop_first)
             && !old.is_stateful()

@@ -45,7 +45,8 @@ impl Turns {
 
 impl Jobs {
     /// Returns whether an instance may stop now. The place of its successor is then secured, unless
-    /// it cannot leave a draining agent. Otherwise the job records what the stop waits for.
+    /// it cannot leave a draining agent or the update is forced. Otherwise the job records what the
+    /// stop waits for.
     pub(super) fn clear_stop(
         &mut self,
         now: Millis,
@@ -76,6 +77,9 @@ impl Jobs {
             return Some(StopWait::Minimum);
         }
         let (job, index, (spec, version)) = (&self.jobs[&id], stop.index, &stop.successor);
+        if job.forces_update() && *version == job.version {
+            return None;
+        }
         if let Some(task) = self.jobs[(id, index)]
             .kept()
             .max_by_key(|it| it.may_serve())
@@ -95,7 +99,7 @@ impl Jobs {
         // An update that does not fit must not hold up a drain.
         let asking = asking.filter(|it| is_draining(*it) == is_draining(index));
         let may_ask = asking.take(turns.parallel).count() < turns.parallel || job.has_joined(index);
-        (!may_ask || !self.secure_place(now, id, index, spec)).then_some(StopWait::Place)
+        (!may_ask || !self.secure_place_or_swap(now, id, index, spec)).then_some(StopWait::Place)
     }
 
     /// Returns whether an instance that stops first could run on no other agent, even an empty one.
