@@ -1,10 +1,14 @@
 //! Reads the unfinished services from the stored records. Every member can do that, and so can list
 //! a service that has no task.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_jobs::JobId;
 use caprock_jobs::record::{Key, Stored};
+use caprock_jobs::{Index, JobId};
+use caprock_model::job_task::JobTaskId;
+use caprock_model::{AgentId, FrameworkId, Resources};
+use caprock_proto::MesosMessage;
+use caprock_proto::mesos::v1;
 use caprock_registry::Registry;
 
 use super::{Job, Run};
@@ -35,4 +39,63 @@ pub fn last_failure(registry: &Registry, job: &Job) -> Option<String> {
         attempts.rfind(|it| job.is_current_crash(it)).cloned()
     });
     Some(failures.max_by_key(|it| it.ended_at)?.text().to_owned())
+}
+
+/// The part of an instance's place that its tasks do not use.
+#[derive(Debug)]
+pub struct UnusedPlace {
+    pub index: Index,
+    pub agent: AgentId,
+    pub resources: Resources,
+}
+
+/// Returns the services that keep resources beyond their tasks, each with those resources.
+pub fn unused_places(registry: &Registry) -> Vec<(Job, Vec<UnusedPlace>)> {
+    let read = |(key, value): (&str, &[u8])| {
+        let Key::Place(agent, id, index) = Key::parse(key)? else {
+            return None;
+        };
+        let held = Resources::from_protos(&v1::Resource::list_from_json(value).ok()?).ok()?;
+        let agent = AgentId::from(agent.as_str());
+        // An instance that changes its role holds the same resources in both.
+        let by_role = held.allocations().into_values();
+        let held = by_role.fold(Resources::new(), |all, it| it.unallocated() - &all + &all);
+        let resources = held - &used_by(registry, &agent, (id, index)).unallocated();
+        let place = UnusedPlace {
+            index,
+            agent,
+            resources,
+        };
+        (!place.resources.is_empty()).then_some((id, place))
+    };
+    let records = registry.job_records_under("place/");
+    let mut by_job: BTreeMap<JobId, Vec<UnusedPlace>> = BTreeMap::new();
+    for (id, place) in records.filter_map(read) {
+        by_job.entry(id).or_default().push(place);
+    }
+    let with_job = |(id, places)| {
+        let job = Job::decode(registry.job_record(&Key::Job(id).text())?).ok()?;
+        Some((job, places))
+    };
+    by_job.into_iter().filter_map(with_job).collect()
+}
+
+/// Returns what the tasks and executors of an instance use on an agent.
+fn used_by(registry: &Registry, agent: &AgentId, (job, index): (JobId, Index)) -> Resources {
+    let Some(agent) = registry.agent(agent) else {
+        return Resources::new();
+    };
+    let is_own = |framework: &FrameworkId, id: &str| {
+        JobTaskId::parse(id).is_some_and(|it| (it.job, it.index) == (job.0, index.0))
+            && registry.is_job_runner(framework)
+    };
+    let tasks = agent
+        .tasks
+        .iter()
+        .filter(|(framework, id)| is_own(framework, id.as_str()));
+    let tasks = tasks.filter_map(|(framework, id)| registry.task(framework, id));
+    let tasks = tasks.filter(|it| !it.has_ended()).map(|it| &it.resources);
+    let executors = agent.executors.values();
+    let executors = executors.filter(|it| is_own(&it.framework_id, it.id.as_str()));
+    tasks.chain(executors.map(|it| &it.resources)).sum()
 }

@@ -5,10 +5,12 @@
 //! | `rule` | what an instance holds, and when it gives that up |
 //! | `tenancy` | gathers the facts for that rule, and applies it |
 //! | `successor` | finds room for the next task of an instance, and starts it there |
+//! | `holders` | tells users which services keep resources |
 //!
 //! The unused part of a place is taken out of the supply, here and by the leader, so no other code
 //! has to know about it. A place has a record only while it has such a part.
 
+pub(crate) mod holders;
 mod rule;
 mod successor;
 mod tenancy;
@@ -19,7 +21,7 @@ use std::sync::Arc;
 use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{InstancePlaces, JobCall, Kept};
-use caprock_model::{AgentId, Resources};
+use caprock_model::{AgentId, Ranges, Resources};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1;
 use caprock_registry::{Feature, Map};
@@ -80,6 +82,24 @@ impl Places {
     pub fn secured_on(&self, run: RunId) -> Option<&AgentId> {
         let next = self.tenancies.get(&run)?.next.as_ref()?;
         next.is_secured.then_some(&next.agent)
+    }
+
+    /// Returns the ports, by agent, that the next task of an instance prefers as automatic ones.
+    /// After a failure it has none, because the port may have been the cause.
+    pub fn ports_to_reuse(&self, job: &Job, index: Index) -> BTreeMap<&str, Ranges> {
+        let last = job
+            .runs
+            .get(index.position())
+            .and_then(|it| it.attempts.last());
+        let was_stopped = last.is_some_and(|it| !it.is_crash());
+        let Some(tenancy) = self.tenancies.get(&(job.id, index)).filter(|_| was_stopped) else {
+            return BTreeMap::new();
+        };
+        // Another service may be waiting for a port that used to be fixed.
+        let former = job.former_ports();
+        let held = tenancy.holding.held.iter();
+        held.map(|(agent, it)| (agent.as_str(), it.ports().minus(&former)))
+            .collect()
     }
 
     /// Returns whether a task was killed, and its exit frees its resources for other jobs.

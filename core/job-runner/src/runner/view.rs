@@ -140,7 +140,8 @@ impl Jobs {
                 Some(_) => vec![EXPIRED.to_owned()],
                 None => {
                     let notes = self.secrets.notes(job, &self.clock).into_iter();
-                    notes.chain(job.note_on_earlier_limits()).collect()
+                    let notes = notes.chain(job.note_on_earlier_limits());
+                    notes.chain(self.note_on_kept_room(job)).collect()
                 }
             },
         })

@@ -54,14 +54,15 @@ pub(crate) fn without_ports(resources: Resources, ports: &Ranges) -> Resources {
 }
 
 /// Takes a task's resources out of `free`, or nothing if they do not fit. Reserved resources are
-/// used first, because other roles cannot use them. Each of the run's `failures` selects other
-/// ports, because a program that the agent does not know may be using one. Ports that were
-/// recently freed are taken last.
+/// used first, because other roles cannot use them. The instance's `own` ports come first, and
+/// those that were recently freed last. Each of the run's `failures` selects other ports, because a
+/// program that the agent does not know may be using one.
 pub(crate) fn take(
     free: &mut Resources,
     spec: &Spec,
     failures: u32,
     freed: &FreedPorts,
+    own: &Ranges,
 ) -> Option<Resources> {
     let selected = spec.resource_pool.map(|pool| pool.select(free));
     let usable = selected.as_ref().unwrap_or(free);
@@ -69,7 +70,11 @@ pub(crate) fn take(
     let (offered, fixed) = (usable.ports(), fixed_ports(spec));
     let mut ports = fixed.clone();
     if ports.count() < spec.port_count() {
-        for group in freed.by_rest(&offered.minus(&fixed)) {
+        let automatic = offered.minus(&fixed);
+        let others = automatic.minus(own);
+        let missing = spec.port_count() - ports.count();
+        ports = ports.union(&first(&automatic.minus(&others), missing));
+        for group in freed.by_rest(&others) {
             let missing = spec.port_count() - ports.count();
             ports = ports.union(&choose_ports(&group, missing, failures));
         }
@@ -154,15 +159,16 @@ mod tests {
         let text = "cpus(jobs):1;cpus:4;mem:100;ports:[10-11,20-29]";
         let mut free = Resources::parse(text, "*").unwrap();
         let (mut spec, freed) = (Spec::new("a", "true"), FreedPorts::default());
+        let none = Ranges::default();
         (spec.cpus, spec.mem.0, spec.ports) = (2.0, 50.0, 3);
-        let taken = take(&mut free, &spec, 0, &freed).unwrap();
+        let taken = take(&mut free, &spec, 0, &freed, &none).unwrap();
         let expected = Resources::parse("cpus(jobs):1;cpus:1;mem:50;ports:[10-11,20-20]", "*");
         assert_eq!(taken, expected.unwrap());
         let left = free.clone();
         spec.mem.0 = 51.0;
-        assert!(take(&mut free, &spec, 0, &freed).is_none());
+        assert!(take(&mut free, &spec, 0, &freed, &none).is_none());
         (spec.mem.0, spec.ports) = (50.0, 10);
-        assert!(take(&mut free, &spec, 0, &freed).is_none());
+        assert!(take(&mut free, &spec, 0, &freed, &none).is_none());
         assert_eq!(free, left);
     }
 }

@@ -12,7 +12,7 @@ use caprock_jobs::spec::constraint::{Constraints, attribute};
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::{Index, JobId};
 use caprock_model::lending::as_revocable;
-use caprock_model::{Name, Quantities, Ranges, Resource, Resources, Role, Scalar};
+use caprock_model::{AgentId, Name, Quantities, Ranges, Resource, Resources, Role, Scalar};
 
 use crate::cluster::{Host, Hosts};
 use crate::faults::{self, Fault};
@@ -102,9 +102,13 @@ pub(crate) struct Need<'a> {
     pub tasks: usize,
     /// The only agent that it can run on.
     pub only: Option<&'a str>,
+    /// Set for a successor in its instance's place: what it has on each agent, in unallocated form.
+    pub own: Option<BTreeMap<AgentId, Resources>>,
     pub fixed_ports: Ranges,
     /// The ports that are assigned to other teams.
     pub foreign_ports: Ranges,
+    /// The automatic ports that its instance keeps, by agent.
+    own_ports: BTreeMap<&'a str, Ranges>,
     /// The agents on which a service of another team keeps one of the fixed ports, and its ID.
     pub without_its_ports: BTreeMap<&'a str, JobId>,
     /// Whether its volumes have yet to be renamed, after a move to another team.
@@ -161,10 +165,12 @@ impl<'a> Need<'a> {
             demand: task::demand(spec),
             tasks: if spec.gang { job.runs.len() } else { 1 },
             only: None,
+            own: None,
             fixed_ports: task::fixed_ports(spec),
             // A job has a fixed port of another team only if an administrator has moved it.
             foreign_ports: (jobs.teams.ports_of_others(spec.team()))
                 .minus(&task::fixed_ports(spec)),
+            own_ports: BTreeMap::new(),
             without_its_ports: BTreeMap::new(),
             awaits_volumes: false,
             constraints: Constraints::of(&spec.constraints),
@@ -259,6 +265,7 @@ impl<'a> Need<'a> {
     pub fn turn_to(&mut self, jobs: &'a Jobs, index: Index) {
         let job = self.job;
         self.index = index;
+        self.own_ports = jobs.places.ports_to_reuse(job, index);
         let binding = jobs.services.volumes.binding(&jobs.hosts, self.spec, index);
         let pin = job.pins.get(index.position());
         self.only = pin.or(binding.map(|it| &it.agent)).map(String::as_str);
@@ -280,6 +287,19 @@ impl<'a> Need<'a> {
                 .map(String::as_str)
                 .collect(),
         };
+    }
+
+    /// Returns the forms that the task may use. A place has only regular resources.
+    pub fn forms(&self) -> &'static [Form] {
+        match self.own {
+            Some(_) => &[Form::Regular],
+            None => self.job.forms(),
+        }
+    }
+
+    /// Returns what a successor already has on an agent.
+    pub fn own_on(&self, agent: &str) -> Option<&Resources> {
+        self.own.as_ref()?.get(agent)
     }
 
     /// Returns the amounts for all tasks.
@@ -486,7 +506,9 @@ impl<'a> Need<'a> {
             let gpus = self.demand.get("gpus").0 / 1000;
             spec.to_mut().gpus = u32::try_from(gpus).ok()?;
         }
-        let resources = task::take(&mut free, &spec, failures, &host.stock.freed_ports)?;
+        let own = self.own_ports.get(host.id.as_str());
+        let own = own.cloned().unwrap_or_default();
+        let resources = task::take(&mut free, &spec, failures, &host.stock.freed_ports, &own)?;
         Some(Allotment {
             claimed: (before - &free - &vacant).unallocated(),
             resources,

@@ -3,17 +3,23 @@
 use caprock_jobs::JobId;
 use caprock_jobs::spec::{Span, Spec};
 use caprock_leader::AgentState;
+use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::rollouts::{deploy, web};
 use super::volumes::stateful;
-use super::world::World;
+use super::world::{World, host};
 use crate::runner::Action;
+use crate::runner::view::reason::Reader;
 
-const LONG: &str = "ok 90000";
+pub(super) const LONG: &str = "ok 90000";
 
 /// Deploys a service, and fills the rest of the cluster with batch tasks.
-fn fill(mut world: World, service: Spec, batch: impl FnOnce(&mut Spec)) -> (World, JobId) {
+pub(super) fn fill(
+    mut world: World,
+    service: Spec,
+    batch: impl FnOnce(&mut Spec),
+) -> (World, JobId) {
     let id = deploy(&mut world, service);
     world.submit("batch", LONG, |spec| {
         spec.count = 20;
@@ -27,7 +33,7 @@ fn full(service: Spec) -> (World, JobId) {
     fill(World::new(&[4]), service, |_| {})
 }
 
-fn sized(command: &str, cpus: f64) -> Spec {
+pub(super) fn sized(command: &str, cpus: f64) -> Spec {
     Spec {
         cpus,
         ..stateful(command, 1)
@@ -218,13 +224,90 @@ fn instance_with_a_volume_keeps_its_place_through_a_drain() {
 }
 
 #[test]
-fn instance_that_keeps_crashing_loses_its_place() {
+fn instance_that_has_never_worked_loses_its_place_after_eight_failures() {
     let mut world = World::new(&[1]);
     world.submit_all(vec![web("fail 1", 1)]).unwrap();
     world.submit("batch", LONG, |_| {});
     world.run(400);
     assert_eq!((world.starts("web"), world.starts("batch")), (8, 1));
     assert!(!has_record(&world));
+}
+
+#[test]
+fn instance_that_has_worked_keeps_its_place_through_an_hour_of_crashes() {
+    // The second service is never deployed completely, because only one instance fits.
+    for (count, backoff) in [(1, None), (2, Some(Span(DurationMs(50))))] {
+        let service = Spec {
+            cpus: 3.0,
+            backoff,
+            ..web(LONG, count)
+        };
+        let (mut world, _) = fill(World::new(&[4]), service, |it| it.priority = 5);
+        let mut seconds = 0;
+        while world.starts("batch") == 1 && seconds < 4_200 {
+            if !world.serving("web").is_empty() {
+                crash(&mut world);
+            }
+            if seconds % 500 == 250 {
+                world.elect();
+            }
+            world.run(1);
+            seconds += 1;
+        }
+        assert!((3_600..4_200).contains(&seconds), "{count}: {seconds} s");
+    }
+}
+
+#[test]
+fn instance_with_a_volume_keeps_its_place_and_its_quota_through_maintenance() {
+    let mut world = World::new(&[4]);
+    world.limits.insert("cpus".into(), 4.0.into());
+    let (mut world, _) = fill(world, sized(LONG, 3.0), |it| it.priority = 5);
+    world.agents.insert("a2".to_owned(), host(4));
+    world.agent("a1").state = AgentState::Down;
+    world.run(5);
+    let mut agent = world.remove("a1");
+    world.run(5);
+    world.elect();
+    world.run(5);
+    assert_eq!(world.places("batch"), ["a2"]);
+
+    world.limits.clear();
+    agent.state = AgentState::Active;
+    agent.attributes.insert("hostname".into(), "a1".into());
+    world.agents.insert("a3".to_owned(), agent);
+    world.run(5);
+    assert_eq!(world.places("web"), ["a3"]);
+    assert!(!has_record(&world));
+}
+
+#[test]
+fn job_that_waits_for_kept_resources_is_told_their_holder() {
+    for (limit, shortage) in [(None, "not enough free cpus"), (Some(3.0), "3 in use")] {
+        let mut world = World::new(&[4]);
+        world
+            .limits
+            .extend(limit.map(|it: f64| ("cpus".into(), it.into())));
+        let service = Spec {
+            cpus: 3.0,
+            backoff: Some(Span::secs(100)),
+            ..web(LONG, 1)
+        };
+        let id = deploy(&mut world, service);
+        crash(&mut world);
+        let waiting = world.submit("report", LONG, |it| it.cpus = 2.0);
+        world.run(3);
+        let reason = world.reason(waiting);
+        assert!(reason.contains(shortage), "{reason}");
+        assert!(reason.ends_with(" for job 1 (web)"), "{reason}");
+        let notes = world.detail(id).notes.concat();
+        assert!(notes.starts_with("the service keeps cpus"), "{notes}");
+
+        let stranger = Reader::Team(Some("blog"));
+        let detail = world.jobs.detail_for(stranger, "report", None).unwrap();
+        let reason = detail.summary.reason;
+        assert!(reason.ends_with(" for a job of another owner"), "{reason}");
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ use super::reason::{Reader, Reason};
 use super::samples::Samples;
 use crate::cluster::Host;
 use crate::job::Job;
+use crate::runner::places::holders::Holders;
 use crate::runner::queue::need::{Form, Need, used_by_batch};
 use crate::runner::queue::outlook::{Obstacle, Outlook, Outlooks};
 use crate::runner::{Jobs, runs_of};
@@ -198,7 +199,9 @@ impl<'a> Explainer<'a> {
                 host.hostname()
             ));
         }
-        let is_special = (spec.one_per_agent && !spec.gang) || spec.every_agent;
+        let is_special = (spec.one_per_agent && !spec.gang)
+            || spec.every_agent
+            || self.jobs.places.has_any((job.id, *index));
         if is_special || spec.resource_pool.is_some() || !need.without_its_ports.is_empty() {
             return Some(self.describe(job, self.examine(&need)));
         }
@@ -225,7 +228,9 @@ impl<'a> Explainer<'a> {
         let mut known = self.unreserved.borrow_mut();
         let finding = known.entry(shape.clone()).or_insert_with(|| {
             let hosts = self.suitable_hosts(need)?;
-            Ok(lack_of_room(need, &hosts).filter(|_| !can_borrow(need, &hosts)))
+            Ok(self
+                .lack_of_room(need, &hosts)
+                .filter(|_| !can_borrow(need, &hosts)))
         });
         let Some(lack) = finding.clone()? else {
             return self.examine(need);
@@ -347,7 +352,10 @@ impl<'a> Explainer<'a> {
         }
         let (limit, headroom) = self.shortage(need, hosts);
         Ok(limit.or_else(|| match unused < need.tasks {
-            true => Some(format!("{needs}, and the agents have room for {unused}")),
+            true => Some(self.name_holders(
+                format!("{needs}, and the agents have room for {unused}"),
+                &self.jobs.holders_of_room(need, |_, _| true),
+            )),
             false => headroom.or_else(|| self.rival(need, hosts)),
         }))
     }
@@ -434,9 +442,14 @@ impl<'a> Explainer<'a> {
             return Err(self.say(Reason::PortsKeptFor(ports, id)));
         }
         if leaves_none(&|host| host.unused().regular(role).ports().contains(ports)) {
-            return Err(format!(
-                "no agent has the ports {ports} free; other tasks use them"
-            ));
+            let holders =
+                (self.jobs).holders_of_room(need, |_, it| it.taken.ports().overlaps(ports));
+            let cause = if holders.is_empty() {
+                "other tasks use them".to_owned()
+            } else {
+                self.say(Reason::KeptBy(&holders))
+            };
+            return Err(format!("no agent has the ports {ports} free; {cause}"));
         }
         Ok(hosts)
     }
@@ -453,12 +466,13 @@ impl<'a> Explainer<'a> {
         let shortages = accounts.shortages(role, &wanted, &accounts.yielding(role, &total));
         let limit = shortages.iter().filter(|it| it.is_limit).find_map(|it| {
             let (name, limit) = accounts.quota(role)?.limits.get_key_value(&it.name)?;
-            Some(format!(
+            let text = format!(
                 "the quota of role '{}' limits {name} to {limit}: {} in use, {} needed",
                 role.top_level(),
                 accounts.consumed(role).of(name),
                 total.of(name)
-            ))
+            );
+            Some(self.name_holders(text, &self.jobs.holders_of_quota(need)))
         });
         let headroom = shortages.iter().find_map(|it| {
             let others = accounts.guaranteed().map(|(other, _)| other);
@@ -488,6 +502,24 @@ impl<'a> Explainer<'a> {
         Some(self.say(Reason::OfferedTo(role.as_str())))
     }
 
+    /// Adds the services that keep resources to the description of a shortage.
+    fn name_holders(&self, text: String, holders: &Holders) -> String {
+        if holders.is_empty() {
+            return text;
+        }
+        format!("{text}; {}", self.say(Reason::KeptBy(holders)))
+    }
+
+    /// Names the resources that these agents lack for a run, and the services that keep some.
+    fn lack_of_room(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
+        let text = lacking_resources(need, hosts)?;
+        let holders = self.jobs.holders_of_room(need, |host, kept| {
+            let (lack, taken) = (lack_on(need, host, Form::Regular), kept.taken.counts());
+            lack.iter().any(|(name, _)| !taken.of(name).is_zero())
+        });
+        Some(self.name_holders(text, &holders))
+    }
+
     /// Names what keeps a run from starting on agents that suit it.
     fn lack(&self, need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
         if can_borrow(need, hosts) {
@@ -495,7 +527,7 @@ impl<'a> Explainer<'a> {
         }
         let (limit, headroom) = self.shortage(need, hosts);
         limit
-            .or_else(|| lack_of_room(need, hosts))
+            .or_else(|| self.lack_of_room(need, hosts))
             .or(headroom)
             .or_else(|| self.rival(need, hosts))
     }
@@ -512,7 +544,7 @@ fn can_borrow(need: &Need<'_>, hosts: &[Host<'_>]) -> bool {
 }
 
 /// Names the resources that these agents lack for a run, unless one of them has room.
-fn lack_of_room(need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
+fn lacking_resources(need: &Need<'_>, hosts: &[Host<'_>]) -> Option<String> {
     let mut lacking = BTreeSet::new();
     for host in hosts {
         let lack = lack_on(need, *host, Form::Regular);

@@ -5,9 +5,13 @@ use std::collections::BTreeMap;
 
 use caprock_access::Rights;
 use caprock_jobs::JobId;
-use caprock_model::Ranges;
+use caprock_model::{Quantities, Ranges};
 
 use crate::runner::Jobs;
+use crate::runner::places::holders::Holders;
+
+/// The number of services that a reason names as holders.
+const HOLDERS_MAX: usize = 3;
 
 /// For whom a reason is written.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +57,8 @@ pub(crate) enum Reason<'a> {
     KeptFor(&'a str),
     /// A service that runs on every agent keeps one of these ports.
     PortsKeptFor(&'a Ranges, JobId),
+    /// Services keep these amounts for instances that do not use them now.
+    KeptBy(&'a Holders),
     /// The numbers of tasks, by job, that were evicted and have not exited.
     Evicting(&'a BTreeMap<JobId, usize>),
     /// Tasks were evicted for a job.
@@ -105,6 +111,23 @@ impl Reason<'_> {
                  agent: choose other ports",
                 job(id)
             ),
+            Self::KeptBy(holders) => {
+                let describe = |(id, amounts): (&JobId, &Quantities)| match jobs
+                    .spec(*id)
+                    .filter(|_| reader.sees_job(jobs, *id))
+                {
+                    Some(spec) => format!("{amounts} for job {id} ({})", spec.qualified_name()),
+                    None => format!("{amounts} for {}", job(*id)),
+                };
+                let mut each = Vec::from_iter(holders.iter().take(HOLDERS_MAX).map(describe));
+                if holders.len() > HOLDERS_MAX {
+                    each.push("more in 'caprock usage --now'".to_owned());
+                }
+                format!(
+                    "kept for instances that are down or being replaced: {}",
+                    each.join(", ")
+                )
+            }
             Self::Evicting(victims) => {
                 let each = victims.iter();
                 let each = each.map(|(id, tasks)| format!("{tasks} of {}", job(*id)));
