@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Component, Path, PathBuf};
 
+use rustix::fs::Access;
 use rustix::io::Errno;
 
 use crate::controller::Controller;
@@ -18,7 +19,9 @@ pub const LEAF: &str = "leaf";
 const AGENT: &str = "agent";
 /// The v2 controllers to enable, if available. `io` is needed for writeback accounting: see "The
 /// agent's share" in the crate documentation.
-pub(crate) const ENABLED: [&str; 4] = ["cpu", "memory", "pids", "io"];
+pub(crate) const ENABLED: [&str; 4] = ["cpu", "memory", "pids", IO];
+/// No limit needs this controller, and systemd does not delegate it to the units of a user.
+const IO: &str = "io";
 /// The v1 controllers that limit, measure or stop a plain command.
 const PLAIN: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "freezer"];
 
@@ -263,7 +266,10 @@ fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
         let is_offered = hierarchy.controllers.iter().any(|offered| offered == name);
         is_offered && !enabled.split(' ').any(|enabled| enabled == *name)
     };
-    let missing: Vec<&str> = ENABLED.into_iter().filter(is_missing).collect();
+    let mut missing: Vec<&str> = ENABLED.into_iter().filter(is_missing).collect();
+    if missing.contains(&IO) && !can_enable(dir, IO)? {
+        missing.retain(|name| *name != IO);
+    }
     if !missing.is_empty() && dir == hierarchy.mount.join(&hierarchy.own) {
         leave_for_leaf(hierarchy, dir)?;
     }
@@ -271,6 +277,13 @@ fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
         files::write(&file, format!("+{name}"))?;
     }
     Ok(())
+}
+
+/// Returns whether `dir` has a controller, and this process may pass it on to the children.
+fn can_enable(dir: &Path, name: &str) -> io::Result<bool> {
+    let offered = files::read(&dir.join("cgroup.controllers"))?;
+    let access = rustix::fs::access(dir.join("cgroup.subtree_control"), Access::WRITE_OK);
+    Ok(access.is_ok() && offered.split(' ').any(|offered| offered == name))
 }
 
 /// Moves the processes in the agent's own cgroup to a child. Except for the root, a cgroup with
@@ -322,8 +335,10 @@ mod tests {
     #[test]
     fn controllers_are_enabled_in_every_ancestor() {
         let tree = Unified::new("cpu io memory hugetlb pids");
+        tree.file("cgroup.controllers", "cpu io memory hugetlb pids");
         tree.file("cgroup.subtree_control", "memory io");
         tree.file("caprock/cgroup.subtree_control", "");
+        tree.file("caprock/cgroup.controllers", "cpu io memory pids");
         tree.hierarchies().group("/caprock/c1").create().unwrap();
         // The kernel accumulates the writes, but a plain file keeps only the last one.
         assert_eq!(tree.read("cgroup.subtree_control"), "+pids");
@@ -336,6 +351,15 @@ mod tests {
             .create()
             .unwrap();
         assert!(!tree.path("caprock/c1/leaf/leaf").exists());
+    }
+
+    #[test]
+    fn io_controller_is_not_enabled_where_it_was_not_delegated() {
+        let tree = Unified::new("cpu io memory pids");
+        tree.file("unit/cgroup.controllers", "cpu memory pids");
+        tree.file("unit/cgroup.subtree_control", "");
+        tree.hierarchies().group("unit/tasks").create().unwrap();
+        assert_eq!(tree.read("unit/cgroup.subtree_control"), "+pids");
     }
 
     #[test]
