@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 use caprock_model::job_task::Signals;
-use caprock_runtime::Bundle;
+use caprock_runtime::{Bundle, Root};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::members;
-use super::run_dir::{Processes, RunDir};
+use super::run_dir::{Grace, Processes, RunDir};
 use crate::processes::{self, Process};
 
 /// How long to wait for a killed process. Only an uninterruptible system call can delay it.
@@ -44,6 +44,39 @@ fn named(name: &str, is_warning: bool) -> Option<Signal> {
         "URG" => Some(Signal::URG),
         "XCPU" => Some(Signal::XCPU),
         _ => None,
+    }
+}
+
+/// Prepares a signal: SIGTERM starts the grace period of a container, and SIGKILL ends it.
+pub fn change_grace(run: &RunDir, signal: Signal) {
+    let noted = match signal {
+        Signal::TERM => run.begin_grace(Grace::Signalled),
+        Signal::KILL => run.end_grace(),
+        _ => Ok(()),
+    };
+    if let Err(error) = noted {
+        tracing::warn!(%error, "cannot change the grace period of a container");
+    }
+}
+
+/// Signals a container of any kind, with its own stop signal in place of SIGTERM. Returns false if
+/// a process could not be signalled.
+pub fn deliver(run: &RunDir, container: Processes, signal: Signal) -> bool {
+    let is_stop = signal == Signal::TERM;
+    if is_stop && run.engine().is_some_and(|it| it.ask_to_stop()) {
+        return true;
+    }
+    let chosen = is_stop.then(|| chosen_to_stop(run)).flatten();
+    let bundle = run.bundle().ok().flatten().map(|record| record.bundle);
+    match bundle.filter(|bundle| bundle.root != Root::Host) {
+        Some(mut bundle) if signal != Signal::KILL => {
+            if let Some(chosen) = chosen {
+                bundle.container.stop_signal = Some(chosen.as_raw());
+            }
+            send_to_main(run, &bundle, container, signal);
+            true
+        }
+        _ => send(run, container, chosen.unwrap_or(signal)),
     }
 }
 

@@ -10,7 +10,6 @@ use std::time::Instant;
 use caprock_agent_core::Input;
 use caprock_model::{ContainerId, disk_usage};
 use caprock_process::open_files;
-use caprock_runtime::Root;
 use rustix::process::Signal;
 use tokio::sync::{mpsc, watch as channel};
 
@@ -22,7 +21,7 @@ use super::launchers::ForkServer;
 use super::settings::Settings;
 use super::streams::SessionInput;
 use crate::container::command_tree::CommandTree;
-use crate::container::run_dir::{Grace, LaunchInfo, Processes, RunDir};
+use crate::container::run_dir::{LaunchInfo, Processes, RunDir};
 use crate::container::signal;
 use crate::inbox::Inbox;
 use crate::launcher::OPEN_FILES;
@@ -158,35 +157,15 @@ impl Containerizer {
         let Ok(launcher) = Identity::of(processes.launcher) else {
             return;
         };
-        let noted = match signal {
-            Signal::TERM => run.begin_grace(Grace::Signalled),
-            Signal::KILL => run.end_grace(),
-            _ => Ok(()),
-        };
-        if let Err(error) = noted {
-            tracing::warn!(%error, "cannot change the grace period of a container");
-        }
+        signal::change_grace(run, signal);
         let (counts, run) = (Arc::clone(&self.shared.counts), run.clone());
         // This reads /proc, which blocks.
         tokio::task::spawn_blocking(move || {
-            let bundle = run.bundle().ok().flatten().map(|record| record.bundle);
-            let chosen = (signal == Signal::TERM).then(|| signal::chosen_to_stop(&run));
-            let chosen = chosen.flatten();
-            match bundle.filter(|bundle| bundle.root != Root::Host) {
-                _ if !launcher.exists() => {}
-                _ if signal == Signal::TERM && run.engine().is_some_and(|it| it.ask_to_stop()) => {}
-                Some(mut bundle) if signal != Signal::KILL => {
-                    if let Some(chosen) = chosen {
-                        bundle.container.stop_signal = Some(chosen.as_raw());
-                    }
-                    signal::send_to_main(&run, &bundle, processes, signal);
-                }
-                _ => {
-                    let signal = chosen.unwrap_or(signal);
-                    if !signal::send(&run, processes, signal) && signal == Signal::KILL {
-                        counts.destroy_errors.add_one();
-                    }
-                }
+            if launcher.exists()
+                && !signal::deliver(&run, processes, signal)
+                && signal == Signal::KILL
+            {
+                counts.destroy_errors.add_one();
             }
         });
     }
