@@ -2,6 +2,7 @@
 
 mod container_files;
 mod settings;
+mod shutdown;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,6 +42,8 @@ use crate::monitor::{self, Monitor};
 use crate::secrets::Resolver;
 use crate::signals::{Signal, Signals};
 use crate::{address, disk_reserve, libmesos, machine, master_link, mesos_work_dir};
+
+pub use shutdown::stop_tasks;
 
 const CANNOT_PARTICIPATE: &str = "this agent cannot participate in the cluster";
 

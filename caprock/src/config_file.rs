@@ -128,6 +128,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
             Some("watch") => argument,
             // An inherited key would make every later submission look like a repetition.
             Some("idempotency-key") => argument,
+            // An inherited variable would make every start of an agent kill its tasks.
+            Some("stop-tasks") => argument,
             Some("index") if selects_tasks(&verb) => argument,
             // A variable that is meant for submissions must not select the jobs to cancel.
             Some(flag) if selects_jobs_to_cancel(&verb, flag) => argument,

@@ -80,6 +80,11 @@ pub fn deliver(run: &RunDir, container: Processes, signal: Signal) -> bool {
     }
 }
 
+/// Tells a launcher that the machine shuts down, so that it records the exit as an interruption.
+pub fn announce_shutdown(container: Processes) {
+    with_pid(container.launcher, |pid| kill_process(pid, Signal::TERM));
+}
+
 /// Signals all processes of a container except its launcher. Returns false if one could not be
 /// signalled.
 pub fn send(run: &RunDir, container: Processes, signal: Signal) -> bool {

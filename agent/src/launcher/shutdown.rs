@@ -1,6 +1,6 @@
-//! A shutdown of the machine, at which init sends SIGTERM to every process. A launcher must outlive
-//! its container then too: without a reader for its output, a task dies of SIGPIPE as soon as it
-//! logs that it is stopping.
+//! A shutdown of the machine, at which `caprock agent --stop-tasks` or init sends SIGTERM to the
+//! launchers. A launcher must outlive its container then too: without a reader for its output, a
+//! task dies of SIGPIPE as soon as it logs that it is stopping.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -31,6 +31,10 @@ pub struct AgentFlags {
     /// TOML configuration file whose keys are the names of these flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Stop the tasks of an agent that has exited, instead of starting it; for a shutdown of the
+    /// machine
+    #[arg(long)]
+    pub stop_tasks: bool,
     #[command(flatten)]
     pub log: crate::logging::LogFlags,
 }

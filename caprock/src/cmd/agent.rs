@@ -15,8 +15,15 @@ pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
         Some(AgentVerb::Disk { agent, query }) => super::agent_disk::run(agent.as_deref(), query),
         Some(AgentVerb::Manage(command)) => super::manage_agent::run(command),
         Some(AgentVerb::Explain(flags)) => super::explain::run(Kind::Agent, flags),
+        None if flags.stop_tasks => stop_tasks(flags),
         None => serve(flags),
     }
+}
+
+fn stop_tasks(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
+    crate::logging::start(&flags.log)?;
+    caprock_agent::node::stop_tasks(&flags.to_config())?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Serves until SIGTERM or Ctrl-C, which leave the tasks running, or SIGUSR1, which kills them.

@@ -495,7 +495,11 @@ impl Agent {
     }
 }
 
-fn kill_grace(config: &Config, task: &TaskInfo, call: Option<&v1::KillPolicy>) -> DurationMs {
+pub(crate) fn kill_grace(
+    config: &Config,
+    task: &TaskInfo,
+    call: Option<&v1::KillPolicy>,
+) -> DurationMs {
     let of_call = call.and_then(|policy| policy.grace_period.as_ref());
     let of_task = task
         .kill_policy

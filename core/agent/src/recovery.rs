@@ -4,6 +4,7 @@
 mod load;
 mod reconfigure;
 mod start;
+mod stops;
 
 use bytes::Bytes;
 use caprock_model::exit::Consumption;
@@ -15,6 +16,7 @@ use crate::checkpoint::{DecodeError, decode};
 use crate::input::Limitation;
 
 pub(crate) use load::Loaded;
+pub use stops::{Stop, stops_in};
 
 /// The argument of [`crate::Input::Start`].
 #[derive(Debug, Clone, Default)]

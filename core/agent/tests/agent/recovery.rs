@@ -1,13 +1,14 @@
 //! Tests for agent restarts.
 
-use caprock_model::Resources;
 use caprock_model::exit::ExitReport;
+use caprock_model::{DurationMs, Resources};
 use caprock_proto::caprock::session::{Launch, Reconcile, TaskReference, order};
 use caprock_proto::mesos::v1::executor::event;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
-use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
+use caprock_proto::mesos::v1::{FrameworkInfo, KillPolicy, TaskState};
 
+use caprock_agent_core::recovery::{Stop, stops_in};
 use caprock_agent_core::view::Phase;
 use caprock_agent_core::{ContainerProbe, Effect, Effects, Input, Key, Recover, Reply, Signal};
 use caprock_core_testing::agent::*;
@@ -17,6 +18,29 @@ fn exit_error(effects: &Effects) -> Option<String> {
         Effect::Exit { error } => error.clone(),
         _ => None,
     })
+}
+
+#[test]
+fn shutdown_gives_each_container_the_grace_period_of_its_task_or_executor() {
+    let mut rig = AgentRig::attached();
+    let mut patient = task("patient");
+    patient.kill_policy = Some(KillPolicy {
+        grace_period: Some(DurationMs::from_secs(40).to_proto()),
+    });
+    let (patient, usual) = (rig.run(patient), rig.run(task("usual")));
+    let custom = rig.run_custom("e", "t");
+    let mut config = config();
+    config.kill_grace_period = DurationMs::from_secs(20);
+    config.executor_shutdown_grace_period = DurationMs::from_secs(30);
+    let sequences = stops_in(&rig.records(), &config).unwrap();
+    assert_eq!(sequences.len(), 3);
+    for (container, seconds) in [(patient, 40), (usual, 20), (custom, 30)] {
+        let grace = DurationMs::from_secs(seconds);
+        assert!(
+            sequences.contains(&vec![Stop { container, grace }]),
+            "{sequences:?}"
+        );
+    }
 }
 
 #[test]
