@@ -1,6 +1,7 @@
 //! Assembles an agent from its parts and runs it.
 
 mod container_files;
+mod firewall;
 mod settings;
 mod shutdown;
 
@@ -194,6 +195,11 @@ async fn start_monitor(
         let interval = http.config.revocable.oversubscribed_resources_interval;
         let usage = monitor.watch_usage(Duration::from_secs_f64(interval.seconds_f64()));
         tasks.spawn(supervise::essential("usage", usage));
+    }
+    if let Ok(networks) = &http.containerizer.settings().tools.networks {
+        let (networks, inbox) = (networks.clone(), http.inbox.clone());
+        let watch = move || firewall::watch(networks.clone(), inbox.clone());
+        tasks.spawn(supervise::restarting("published ports", watch));
     }
     tasks.spawn(supervise::essential("monitor", measuring));
     Ok(())

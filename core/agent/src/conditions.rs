@@ -36,10 +36,12 @@ pub enum Kind {
     DiskNotMounted,
     /// A launch that the agent has made up itself fails.
     LaunchesFailing,
+    /// The machine's firewall drops connections to the published ports of containers.
+    PortsBlocked,
 }
 
 impl Kind {
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::DiskPressure,
         Self::InodePressure,
         Self::MemoryPressure,
@@ -50,6 +52,7 @@ impl Kind {
         Self::DiskUnresponsive,
         Self::DiskNotMounted,
         Self::LaunchesFailing,
+        Self::PortsBlocked,
     ];
 
     /// Returns the name of the gauge that is 1 while the condition holds.
@@ -65,6 +68,7 @@ impl Kind {
             Self::DiskUnresponsive => "agent/conditions/disk_unresponsive",
             Self::DiskNotMounted => "agent/conditions/disk_not_mounted",
             Self::LaunchesFailing => "agent/conditions/launches_failing",
+            Self::PortsBlocked => "agent/conditions/ports_blocked",
         }
     }
 
@@ -77,6 +81,9 @@ impl Kind {
     pub(crate) fn launch_problem(self, subject: &str, message: &str) -> Option<LaunchProblem> {
         match self {
             Self::LaunchesFailing | Self::RuntimeBroken => Subject::parse(subject).problem(message),
+            // No job has a network of this name, so none is kept away. A firewall may admit only
+            // certain clients, and a proxy on the machine itself does not pass it at all.
+            Self::PortsBlocked => Subject::Network(String::new()).problem(message),
             _ => None,
         }
     }
@@ -85,7 +92,10 @@ impl Kind {
     pub(crate) fn is_stored(self) -> bool {
         !matches!(
             self,
-            Self::ResourcesMissing | Self::DiskUnresponsive | Self::DiskNotMounted
+            Self::ResourcesMissing
+                | Self::DiskUnresponsive
+                | Self::DiskNotMounted
+                | Self::PortsBlocked
         )
     }
 }

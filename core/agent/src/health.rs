@@ -143,7 +143,7 @@ impl Agent {
         let before = std::mem::replace(&mut self.health.logged, raised.keys().cloned().collect());
         for ((kind, subject), message) in raised.iter().filter(|(key, _)| !before.contains(key)) {
             let line = LogLine::warn(match kind.launch_problem(subject, message) {
-                Some(_) => "condition raised; this agent starts only other kinds of task",
+                Some(_) => "condition raised; it affects only some kinds of task",
                 None => "condition raised; this agent is not offered",
             });
             self.log(line.detail(format!("{}: {message}", kind.name())));

@@ -47,6 +47,8 @@ pub struct Agents {
     pub conditions: Vec<(String, String)>,
     /// The hostname and the first problem of each agent that cannot start some containers.
     pub launch_problems: Vec<(String, String)>,
+    /// The hostname of each agent whose firewall blocks published ports, with the remedy.
+    pub blocked_ports: Vec<(String, String)>,
     /// The hostname of each agent that lacks protections which a team has, with those protections.
     pub unconfined: Vec<(String, Confinement)>,
     /// The hostname of each agent that has refused to reload files, with their flags.
@@ -102,6 +104,13 @@ impl Agents {
             let agents = counted(count, "agent", "agents");
             let message = format!("{agents} cannot start some tasks; {hostname}: {problem}");
             check.report(Problem::new("agents_limited", Warning, message).times(count));
+        }
+        // This is only a remark, because a firewall may admit just the clients that it should.
+        if let Some((hostname, problem)) = self.blocked_ports.first() {
+            let count = self.blocked_ports.len();
+            let agents = counted(count, "agent", "agents");
+            let message = format!("services on {agents} may be unreachable; {hostname}: {problem}");
+            check.report(Problem::new("agents_ports_blocked", Ok, message).times(count));
         }
         if let Some((hostname, missing)) = self.unconfined.first() {
             let count = self.unconfined.len();

@@ -150,3 +150,15 @@ fn broken_network_leaves_the_agent_in_service() {
     assert_eq!(health.conditions, []);
     assert_eq!(health.launch_problems[0].only_network(), "lab");
 }
+
+#[test]
+fn blocked_ports_are_reported_without_naming_a_network_to_avoid() {
+    let reading = Reading {
+        kind: Kind::PortsBlocked,
+        subject: String::new(),
+        finding: Finding::Bad("no".into()),
+    };
+    let health = report(&AgentRig::attached().step(Input::Measured(vec![reading]))).unwrap();
+    assert_eq!(health.conditions, []);
+    assert_eq!(health.launch_problems[0].only_network.as_deref(), Some(""));
+}
