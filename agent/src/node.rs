@@ -69,6 +69,9 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         .with_context(|| format!("cannot listen on {}", config.listen))?;
     config.listen = listener.local_addr()?;
     config.work_dir = prepare_work_dir(&config)?;
+    if let Some(problem) = forbids_programs(&config.work_dir) {
+        tracing::warn!(%problem, "tasks cannot run programs in their sandboxes");
+    }
     let store = open_store(&config)?;
     let advertised = tokio::select! {
         biased;
@@ -349,6 +352,17 @@ fn prepare_work_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
         .work_dir
         .canonicalize()
         .with_context(|| format!("cannot read the work directory {shown}"))
+}
+
+/// Describes a work directory in which tasks cannot execute their own files. It need not exist.
+pub fn forbids_programs(work_dir: &Path) -> Option<String> {
+    // An operator may have linked the sandboxes to another disk.
+    let sandboxes = std::path::absolute(work_dir).ok()?.join("slaves");
+    let stat = sandboxes
+        .ancestors()
+        .find_map(|it| rustix::fs::statvfs(it).ok())?;
+    let is_forbidden = stat.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC);
+    is_forbidden.then(|| format!("{} is on a file system with noexec", work_dir.display()))
 }
 
 /// Fails if the work directory was copied from one whose containers still run. Recovery would take

@@ -65,13 +65,16 @@ fn main() -> ExitCode {
     if first == cmd::completions::NAMES {
         return cmd::completions::names(&arguments.next().unwrap_or_default().to_string_lossy());
     }
-    let cli = match config_file::parse_with_file(std::env::args_os()) {
+    let mut cli = match config_file::parse_with_file(std::env::args_os()) {
         Ok(matches) => matches,
         Err(config_file::Failure::Usage(error)) => {
             hints::add(connection::hide_password(error), std::env::args_os()).exit()
         }
         Err(config_file::Failure::File(error)) => return failure(&error),
     };
+    if let Command::Doctor(flags) = &mut cli.command {
+        cmd::doctor::take_agent_defaults(flags, &mut cli.connection);
+    }
     cli.connection.install();
     if cli.command.asks_a_cluster() || matches!(cli.command, Command::Login(_)) {
         learned::keep_members();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use caprock_agent_core::Input;
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
 use caprock_agent_core::launch_subject::Subject;
-use caprock_networks::{BRIDGE, Error as NetworkError, Networks, REMOVALS_MAX};
+use caprock_networks::{BRIDGE, Blockage, Error as NetworkError, Networks, REMOVALS_MAX};
 
 use super::error::Error;
 use super::state::Containerizer;
@@ -28,6 +28,8 @@ pub struct LaunchCheck {
     pub remedy: &'static str,
     /// Whether every task needs it.
     pub is_essential: bool,
+    /// For a working bridge, what the firewall blocks, or why that could not be tested.
+    pub firewall: Option<Result<Option<Blockage>, String>>,
 }
 
 impl LaunchCheck {
@@ -43,6 +45,7 @@ impl LaunchCheck {
             failure: result.err().map(|error| error.to_string()),
             remedy: subject::remedy(subject),
             is_essential: *subject == Subject::Commands,
+            firewall: None,
         }
     }
 }
@@ -135,7 +138,11 @@ impl Containerizer {
                 networks.rehearse_teams_and_ports(),
             );
             let result = open.await.and(closed.await);
-            checks.push(LaunchCheck::new(&bridge, result.map_err(Error::from)));
+            let mut check = LaunchCheck::new(&bridge, result.map_err(Error::from));
+            if check.failure.is_none() {
+                check.firewall = Some(networks.test_firewall().await.map_err(|it| it.to_string()));
+            }
+            checks.push(check);
         }
         for subject in networks.configured().into_iter().map(Subject::Network) {
             checks.push(LaunchCheck::new(&subject, self.try_launch(&subject).await));

@@ -63,13 +63,16 @@ pub enum Purpose {
     Agent,
 }
 
+/// The directory in which the packaged services keep their data.
+pub const STATE_DIR: &str = "/var/lib/caprock";
+
 #[derive(Debug, Args)]
 pub struct DoctorFlags {
     /// Type of process to check this machine for [default: both]
     #[arg(value_enum)]
     pub purpose: Option<Purpose>,
     /// Data directory of the master or work directory of the agent; it need not exist yet
-    #[arg(long, default_value = "/var/lib/caprock", value_name = "DIR")]
+    #[arg(long, default_value = STATE_DIR, value_name = "DIR")]
     pub data_dir: PathBuf,
     /// Skip the checks that contact masters
     #[arg(long)]

@@ -1,5 +1,6 @@
 //! `caprock doctor`: checks whether this machine is fit for production, and says what to change.
 
+mod agent_settings;
 mod launches;
 mod limits;
 mod machine;
@@ -14,12 +15,14 @@ use crate::block_on;
 use crate::cli::diagnose::{DoctorFlags, Purpose};
 use crate::output::{self, Format, Row};
 
+pub use agent_settings::take_agent_defaults;
+
 #[derive(Debug, Serialize)]
 struct Check {
     name: String,
     status: Health,
     detail: String,
-    /// What to change. It is empty if the check passed.
+    /// What to change. It is empty if the check passed, except in a note.
     advice: String,
 }
 
@@ -31,6 +34,14 @@ impl Check {
             status,
             detail,
             advice: advice.to_owned(),
+        }
+    }
+
+    /// Gives advice without changing the exit status.
+    fn note(name: &str, detail: String, advice: &str) -> Self {
+        Self {
+            advice: advice.to_owned(),
+            ..Self::new(name, Health::Ok, detail, "")
         }
     }
 }
@@ -55,11 +66,20 @@ fn grade<T: PartialOrd + Copy>(value: T, [warning, critical]: [T; 2]) -> Health 
 
 pub fn run(flags: &DoctorFlags) -> anyhow::Result<ExitCode> {
     let runs = |purpose| flags.purpose.is_none_or(|chosen| chosen == purpose);
-    let mut checks = machine::disk(&flags.data_dir, runs(Purpose::Master));
+    let agent = runs(Purpose::Agent).then(agent_settings::read);
+    let settings = agent.as_ref().and_then(|it| it.as_ref().ok());
+    let work_dir = agent_settings::work_dir(flags, settings);
+    let mut checks = if runs(Purpose::Master) {
+        machine::disk(&flags.data_dir, true)
+    } else {
+        machine::disk(&work_dir, false)
+    };
     checks.push(machine::open_files());
-    if runs(Purpose::Agent) {
+    if let Some(agent) = agent {
         checks.push(machine::cgroups());
-        checks.extend(launches::check(&flags.data_dir));
+        checks.extend(agent.as_ref().ok().and_then(machine::swap));
+        checks.extend(machine::programs(&work_dir));
+        checks.extend(launches::check(&work_dir, agent));
     }
     if !flags.offline {
         let masters = &flags.query.target.masters;

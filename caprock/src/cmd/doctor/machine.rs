@@ -4,6 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use caprock_agent::AgentConfig;
 use rustix::process::{Resource, getrlimit};
 
 use super::{Check, Health, grade};
@@ -98,4 +99,28 @@ pub(super) fn cgroups() -> Check {
     let advice = "tasks would run without CPU and memory limits. Run the agent and this check as \
                   root, with a writable /sys/fs/cgroup that has the cpu and memory controllers";
     Check::new("cgroups", status, detail.to_owned(), advice)
+}
+
+/// Returns no check on a machine without swap. Unlimited swap is only a note, because it is the
+/// agent's default, and tasks may rely on it.
+pub(super) fn swap(agent: &AgentConfig) -> Option<Check> {
+    // A kernel without swap has no such file. Its first line is a header.
+    let devices = std::fs::read_to_string("/proc/swaps").ok()?;
+    devices.lines().nth(1)?;
+    if agent.containers.cgroups_limit_swap {
+        let detail = "counts against the memory limits of tasks".to_owned();
+        return Some(Check::new("swap", Health::Ok, detail, ""));
+    }
+    let detail = "tasks can exceed their memory limits by using swap".to_owned();
+    let advice = "to have such tasks killed, set `cgroups-limit-swap = true` in the agent's \
+                  configuration. Check first that jobs request the memory that they use";
+    Some(Check::note("swap", detail, advice))
+}
+
+/// Returns a note if tasks cannot execute the files in their sandboxes, which may be intended.
+pub(super) fn programs(work_dir: &Path) -> Option<Check> {
+    let detail = caprock_agent::node::forbids_programs(work_dir)?;
+    let advice = "tasks cannot run programs that they download or get from `files`. Move \
+                  --work-dir, or give it a mount of its own with the option exec";
+    Some(Check::note("programs", detail, advice))
 }
