@@ -23,7 +23,10 @@ pub fn start(
     chores.spawn(restarting("scheduled snapshots", backup_task, backups::run));
     chores.spawn(restarting("keys", &pki.keys, keyring::keep));
     chores.spawn(restarting("certificates", pki, pki::keep));
-    chores.spawn(restarting("joining", secrets, joining::progress::run));
+    let probation = Arc::clone(&pki.keystore.probation);
+    let parts = Arc::clone(secrets);
+    let follow = move || joining::progress::run(Arc::clone(&parts), Arc::clone(&probation));
+    chores.spawn(supervise::restarting("joining", follow));
     let secrets = Arc::clone(secrets);
     let keep = move || secrets::keep(Arc::clone(&secrets), Arc::clone(&in_use));
     chores.spawn(supervise::restarting("keys of secrets", keep));

@@ -209,7 +209,8 @@ pub(super) async fn assemble(
     };
     let server = part! {
         Server: config, member, store, published, gateway, authenticator, acls, requests,
-        logging_level, agent_proxy, operator_api, own_routes, scheduler_api, secrets
+        logging_level, agent_proxy, operator_api, own_routes, scheduler_api, secrets,
+        probation = Arc::clone(&pki.keystore.probation)
     };
 
     // These parts run in the background.

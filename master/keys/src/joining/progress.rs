@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_master_state::config::MemberId;
 use caprock_pki::Masters;
 use caprock_process::atomic_file::{self, Survives};
 use caprock_process::threads;
 use caprock_proto::caprock::identity::CompareSettingsRequest;
-use caprock_raft_store::{MemberStatus, Part, Status};
+use caprock_raft_store::{MemberStatus, NotReady, Part, Status};
 
+use super::Probation;
 use super::assignment::Attempt;
 use super::comparisons::{describe, fingerprints};
 use crate::secrets::SecretStore;
@@ -55,7 +55,7 @@ impl Reporter {
             Progress::Done(detail) => ("done", detail),
         };
         match progress {
-            Progress::Asking(_) => tracing::warn!(cause = detail, "waiting for a leader to join"),
+            Progress::Asking(_) => tracing::info!(detail, "waiting for the leader"),
             Progress::Waiting(_) => tracing::info!(detail, "joining the quorum"),
             Progress::Blocked(_) => tracing::warn!(detail, "settings differ from the leader's"),
             Progress::Done(_) => tracing::info!(detail, "this master has joined the quorum"),
@@ -70,7 +70,7 @@ impl Reporter {
 }
 
 /// Runs until the process exits.
-pub(crate) async fn run(parts: Arc<SecretStore>) {
+pub(crate) async fn run(parts: Arc<SecretStore>, probation: Arc<Probation>) {
     let (config, store) = (&parts.config, &parts.store);
     // The start of the master has reported a file that cannot be read.
     let attempt = Attempt::load(&config.data_dir).ok().flatten();
@@ -85,6 +85,13 @@ pub(crate) async fn run(parts: Arc<SecretStore>) {
         } else {
             compare(&parts, &status).await
         };
+        if differing.as_ref().is_some_and(Vec::is_empty)
+            && probation.refusal().is_some()
+            && let Err(error) = threads::compute(true, || probation.end())
+        {
+            let error = format!("{error:#}");
+            tracing::warn!(error, "cannot record that the settings match; retrying");
+        }
         // A voter that a spare stands in for is held back too, but a plain learner is not.
         let is_held = own.is_some_and(|it| it.intent.part != Part::Manual);
         let is_unfinished = match &reporter.last {
@@ -95,8 +102,8 @@ pub(crate) async fn run(parts: Arc<SecretStore>) {
             let detail = format!("member {} {}", config.id, describe(flags));
             reporter.report(Progress::Blocked(detail));
         } else if is_unfinished {
-            let is_usable = differing.is_some() && store.readiness().is_ok();
-            reporter.report(progress(config.id, own.filter(|_| is_usable)));
+            let has_matched = differing.is_some() && probation.refusal().is_none();
+            reporter.report(progress(&parts, own.filter(|_| has_matched)));
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -124,11 +131,21 @@ async fn compare(parts: &SecretStore, status: &Status) -> Option<Vec<String>> {
     Some(answer.ok()?.differing_flags)
 }
 
-/// Describes a member, which is `None` until it is usable.
-fn progress(id: MemberId, member: Option<&MemberStatus>) -> Progress {
+/// Describes this member, which is `None` until its settings have been compared.
+fn progress(parts: &SecretStore, member: Option<&MemberStatus>) -> Progress {
+    let id = parts.config.id;
     let waiting = |what: &str| Progress::Waiting(format!("member {id} is {what}"));
+    if matches!(parts.store.readiness(), Err(NotReady::NoLeader)) {
+        return Progress::Asking(format!(
+            "member {id} has no contact with a leader, which must be able to connect to {}",
+            parts.config.advertised_address()
+        ));
+    }
+    if let Some(reason) = parts.store.why_not_ready() {
+        return waiting(&format!("not ready: {reason}"));
+    }
     let Some(member) = member else {
-        return waiting("copying the log and the keys");
+        return waiting("comparing its settings with the leader's");
     };
     if let Some(old) = member.intent.replaces {
         return waiting(&format!("replacing member {old}"));

@@ -43,7 +43,7 @@ use caprock_tls::{Material, Mode, Role, Tls};
 use futures::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 
-use crate::joining::Comparisons;
+use crate::joining::{Comparisons, Probation};
 use crate::keyring::{Keyring, Keys};
 pub(crate) use keep::keep;
 
@@ -74,6 +74,7 @@ pub struct Keystore {
     names: BTreeSet<String>,
     pub keyring: Arc<Keyring>,
     pub comparisons: Arc<Comparisons>,
+    pub probation: Arc<Probation>,
     /// Present if this process started with a new-cluster token.
     forming: Option<NewCluster>,
     lifetime: Duration,
@@ -144,6 +145,7 @@ impl Keystore {
             names: names::of_master(config, own).map_err(caprock_process::invalid_setting::mark)?,
             keyring: Arc::new(Keyring::load(&config.data_dir, given)?),
             comparisons: Arc::default(),
+            probation: Arc::new(Probation::load(config)?),
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,
@@ -238,8 +240,9 @@ impl Keystore {
             _ => bail!(
                 "--tls is require, but this master has no certificate. For a new cluster run \
                  `caprock token create --new-cluster` once, for an existing one `caprock token \
-                 create --role master`, and start this master with the token in \
-                 --join-token-file. Masters that ran without TLS start with --tls allow first"
+                 create` with --voter, --replace or --role master, and start this master with the \
+                 token in --join-token-file. Masters that ran without TLS start with --tls allow \
+                 first"
             ),
         };
         let own = cluster.certificate(self.member)?;
