@@ -1,5 +1,7 @@
 //! Tests for membership changes while tasks are running.
 
+mod joining;
+
 use std::net::SocketAddr;
 
 use anyhow::{Result, ensure};
