@@ -15,13 +15,11 @@ mod ftp;
 mod hadoop;
 mod http;
 mod merge;
-mod own_files;
 mod saving;
 mod source;
 mod sparse;
 mod tls;
 
-use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
@@ -56,9 +54,6 @@ pub struct FetchSpec {
     /// The cache directory of the user; none if the cache is disabled or not needed.
     #[serde(default)]
     pub cache: Option<PathBuf>,
-    /// The links to the task's own files, which downloads must not replace.
-    #[serde(default)]
-    pub own_files: BTreeSet<PathBuf>,
     /// The directories that a confined task must not read through a local URI.
     #[serde(default)]
     pub hidden: Vec<PathBuf>,
@@ -126,8 +121,7 @@ pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
         }
     };
     for item in &spec.items {
-        let fetched = own_files::keep(&spec.own_files, || fetch_item(spec, item));
-        fetched.map_err(|error| failed(item, error))?;
+        fetch_item(spec, item).map_err(|error| failed(item, error))?;
     }
     // The aliases come last, so that no other download is written through one.
     for item in &spec.items {

@@ -3,11 +3,13 @@
 //! Plain containers reach it through a link in their sandbox.
 
 pub mod described;
+pub mod files;
 pub mod host_paths;
 pub mod marker;
 pub mod mounted;
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
@@ -161,15 +163,11 @@ pub fn link(
     Ok(())
 }
 
-fn link_one(
-    sandbox: &Path,
-    container_path: &str,
-    target: &Path,
-    account: Option<&Account>,
-) -> io::Result<()> {
+/// Splits a relative path that stays in the sandbox into its directory and its last component.
+fn path_in_sandbox(path: &Path) -> io::Result<(PathBuf, &OsStr)> {
     let invalid = |text: &str| io::Error::new(io::ErrorKind::InvalidInput, text.to_owned());
     let mut names = Vec::new();
-    for part in Path::new(container_path).components() {
+    for part in path.components() {
         match part {
             Component::Normal(name) => names.push(name),
             Component::CurDir => {}
@@ -179,11 +177,19 @@ fn link_one(
             Component::ParentDir => return Err(invalid("the path leads out of the sandbox")),
         }
     }
-    let Some(last) = names.pop() else {
-        return Err(invalid("the path is empty"));
-    };
+    let last = names.pop().ok_or_else(|| invalid("the path is empty"))?;
+    Ok((names.into_iter().collect(), last))
+}
+
+fn link_one(
+    sandbox: &Path,
+    container_path: &str,
+    target: &Path,
+    account: Option<&Account>,
+) -> io::Result<()> {
+    let (parent, last) = path_in_sandbox(Path::new(container_path))?;
     let mut dir = sandbox.to_path_buf();
-    for name in names {
+    for name in &parent {
         dir.push(name);
         let known = fs::symlink_metadata(&dir);
         if known.as_ref().is_ok_and(|known| known.is_dir()) {

@@ -7,7 +7,7 @@ use caprock_images::testing::{Access, TestImage, TestRegistry};
 use caprock_tests::Cluster;
 use serde_json::json;
 
-use crate::cli::stderr;
+use crate::cli::{caprock, stderr};
 use crate::jobs::{job, try_job};
 use crate::own_machines::on_own_machines;
 use crate::secure_cluster::SecureCluster;
@@ -90,6 +90,57 @@ async fn templates_are_filled_in_and_their_secrets_appear_nowhere_else() -> Resu
     Ok(())
 }
 
+/// Resolves each file as Python and Node.js do, and reads the others from there.
+const NEIGHBOURS: &str = r#"
+name: app
+user: nobody
+command: |
+  set -ex
+  all="text conf/address key conf/secret"
+  for file in $all; do
+    real=$(realpath $file)
+    test "$(stat -c %a:%U "$real")" = 400:nobody
+    (cd "${real%/$file}" && ls > /dev/null && cat $all fetched > /dev/null)
+  done
+  test ! -L text; test ! -L conf/address; test "$(cat text)" = own
+fetch: {uri: ARCHIVE}
+files:
+  text: own
+  conf/address: {template: "{{ host_address }}"}
+  key: {secret: key}
+  conf/secret: {template: "{{ secret.key }}"}
+"#;
+
+#[tokio::test]
+async fn files_keep_their_names_and_neighbours_and_secrets_stay_outside() -> Result<()> {
+    if caprock_process::prerequisites::skip_without_root() {
+        return Ok(());
+    }
+    let cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[]).await?;
+    let served = cluster.path("served");
+    let job = NEIGHBOURS.replace("ARCHIVE", &format!("{}/in.tgz", served.display()));
+    fs::write(cluster.path("app.yaml"), job)?;
+    let prepare = "mkdir -m 755 served && chmod o+x . && echo a | tee text > fetched && \
+                   tar czf served/in.tgz text fetched && chmod a+r served/in.tgz && \
+                   caprock team create shop --users nobody";
+    cluster.output(prepare).await?;
+    // The tasks of a team are confined, and those of the default team are not.
+    for team in ["", "--team shop"] {
+        let run = format!(
+            "echo sesame | caprock secret set key {team} && \
+             caprock job submit app.yaml --wait {team}"
+        );
+        cluster.output(&run).await?;
+        let copy = |path: &str| format!("caprock task cp {team} app {path} -");
+        cluster.prints(&copy("text"), "own").await?;
+        cluster.prints(&copy("conf/address"), "127.0.0.1").await?;
+        cluster.fails(&copy("conf/secret"), "conf/secret").await?;
+    }
+    let deleted = "grep -rq sesame node-a || echo deleted";
+    cluster.until(deleted, "deleted").await;
+    Ok(())
+}
+
 #[test]
 fn templates_of_a_container_have_its_own_address_port_and_sandbox() -> Result<()> {
     if caprock_process::prerequisites::skip_without_root() {
@@ -119,7 +170,7 @@ fn templates_of_a_container_have_its_own_address_port_and_sandbox() -> Result<()
         let argument = json!({"template": "{{ port.http }} {{ sandbox }}"});
         script["args"] = json!(["-c", r#"/run.sh "$0""#, argument]);
         let text = "#!/bin/sh\ntest \"$1\" = \"80 $MESOS_SANDBOX\"\n";
-        script["files"] = json!({"/run.sh": {"text": text, "mode": "0755"}});
+        script["files"] = json!({"/run.sh": {"text": text, "mode": "0755"}, "a/page": "hello"});
         for spec in [alone, group, script] {
             let file = cluster.dir.path().join("job.json");
             fs::write(&file, spec.to_string())?;
@@ -131,6 +182,9 @@ fn templates_of_a_container_have_its_own_address_port_and_sandbox() -> Result<()
                 job(&cluster, &["status", "app"])
             );
         }
+        let masters = format!("--masters={}", cluster.addresses());
+        let copied = caprock(&["task", "cp", "app.3.0.1", "a/page", "-", &masters]);
+        assert_eq!(copied.stdout, b"hello", "{}", stderr(&copied));
         Ok(())
     })
 }

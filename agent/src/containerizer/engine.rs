@@ -31,6 +31,7 @@ use super::supported::plain;
 use super::templates::{Location, Templates};
 use crate::container::engine::{Engine, EngineContainer};
 use crate::container::run_dir::RunDir;
+use crate::volumes::files::Files;
 use crate::volumes::mounted::{self, Place};
 use arguments::Described;
 use variables::Variables;
@@ -41,13 +42,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ID_FILE: &str = "engine-id";
 
 impl Containerizer {
-    /// Rewrites a `DOCKER` container as a plain command that runs it in the engine.
+    /// Rewrites a `DOCKER` container as a plain command that runs it in the engine. Also returns
+    /// the files for its sandbox.
     pub(super) fn delegate_to_engine(
         &self,
         engine: &Engine,
-        config: ContainerConfig,
+        mut config: ContainerConfig,
         description: &Description,
-    ) -> Result<ContainerConfig, Error> {
+    ) -> Result<(ContainerConfig, Files), Error> {
+        self.fill_engine_templates(&mut config)?;
+        let (marks, account) = (&config.templates.marks, config.account.as_ref());
+        let files = Files::of(&config.info, marks, &config.sandbox.path, account).into_copies();
         let run = config.run.clone();
         let delegated = self.describe_to(engine, config, description);
         if delegated.is_err()
@@ -55,7 +60,7 @@ impl Containerizer {
         {
             tracing::warn!(%error, "cannot remove the files of a container");
         }
-        delegated
+        Ok((delegated?, files))
     }
 
     fn describe_to(
@@ -64,7 +69,6 @@ impl Containerizer {
         mut config: ContainerConfig,
         description: &Description,
     ) -> Result<ContainerConfig, Error> {
-        self.fill_engine_templates(&mut config)?;
         let awaits_gpus = self.add_engine_options(engine, &mut config, description)?;
         let docker = config.info.docker.as_ref();
         let docker = docker.ok_or(caprock_runtime::DescribeError::MissingDockerInfo)?;
@@ -190,7 +194,7 @@ impl Containerizer {
             account: config.account.as_ref(),
             host_paths: &self.settings().tools.allowed.host_paths,
             is_docker: true,
-            modes: &config.templates.modes,
+            modes: &config.templates.marks.modes,
             images: &BTreeMap::new(),
         };
         let sandbox = &self.settings().tools.allowed.defaults.sandbox_directory;

@@ -64,7 +64,6 @@ impl Containerizer {
             account: prepared.launch_info.account.clone(),
             stall_timeout: self.settings().fetcher_stall_timeout,
             cache,
-            own_files: prepared.own_files.clone(),
             hidden: protections.hidden_from_fetcher(prepared.launch_info.confinement),
         })
         .map_err(|error| failed(error.into()))?;

@@ -227,6 +227,8 @@ impl Containerizer {
             .map_or(Subject::Commands, |_| Subject::Containers);
         let this = self.clone();
         let create = move || {
+            let (files, private) = &prepared.files;
+            files.place(&prepared.run, private)?;
             // `provided` holds the images until the bundle record names their layers.
             let root = prepared.root.zip(provided.as_ref());
             this.create(&prepared.run, prepared.launch_info, prepared.group, root)

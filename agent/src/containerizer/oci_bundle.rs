@@ -18,6 +18,7 @@ use super::state::Containerizer;
 use super::templates::Location;
 use super::{confinement, limits};
 use crate::container::run_dir::{BundleRecord, RunDir};
+use crate::volumes::files::Files;
 use crate::volumes::mounted::Place;
 
 /// The child cgroup for a container's processes, below the cgroup that has its limits.
@@ -32,6 +33,10 @@ impl Containerizer {
         run: &RunDir,
     ) -> Result<Bundle, Error> {
         self.fill_templates(&mut root, provided)?;
+        let account = root.account.as_ref();
+        let files = Files::of(&root.info, &root.templates.marks, &root.sandbox, account);
+        let private = self.settings().secrets_dir(&root.id);
+        files.into_copies().place(run, &private)?;
         let description = &root.description;
         root.environment
             .extend(description.gpus.environment.clone());
@@ -163,7 +168,7 @@ impl Containerizer {
             account: root.account.as_ref(),
             host_paths: &self.settings().tools.allowed.host_paths,
             is_docker: root.info.r#type() == Type::Docker,
-            modes: &root.templates.modes,
+            modes: &root.templates.marks.modes,
             images: &images,
         };
         let (volumes, of_pod) = split_volumes(root.pod.as_ref(), root.volumes()?);

@@ -23,7 +23,7 @@ use crate::container::run_dir::{GroupPaths, GroupRecord, LaunchInfo, RunDir};
 use crate::container::sandbox::Sandbox;
 use crate::container::view::View;
 use crate::volumes;
-use crate::volumes::described::SecretFiles;
+use crate::volumes::files::{Files, Marks};
 
 /// The pod that a container belongs to.
 #[derive(Debug, Clone)]
@@ -136,12 +136,9 @@ impl Containerizer {
         }
         let info = spec.pod_container_info.clone().unwrap_or_else(plain);
         supported::pod(&info)?;
-        let secrets = SecretFiles {
-            directory: &self.settings().secrets_dir(pod.as_str()),
-            run: &run,
-            modes: &volumes::FileModes::new(),
-        };
-        let described = volumes::described::attach(&info, &sandbox.path, None, account, secrets)?;
+        let described = volumes::described::attach(&info, &sandbox.path, None, account)?;
+        let files = Files::of(&info, &Marks::default(), &sandbox.path, account);
+        files.place(&run, &self.settings().secrets_dir(pod.as_str()))?;
         let read_only = volumes::read_only(work_dir, spec.pod_volumes.iter(), &described);
         let mounts = [spec.pod_volumes.as_slice(), &spec.volumes].concat();
         self.record_disk_limit(&run, &spec.pod_resources, &mounts)?;

@@ -1,7 +1,6 @@
 //! The first phase of a launch: creates the sandbox, and computes everything that does not depend
 //! on URIs, images or networks.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,7 +23,7 @@ use crate::container::run_dir::{GroupPaths, LaunchInfo, RunDir};
 use crate::container::view::View;
 use crate::fetcher::Item;
 use crate::volumes;
-use crate::volumes::described::SecretFiles;
+use crate::volumes::files::Files;
 
 /// A container that can start once its URIs, images and networks are ready.
 #[derive(Debug)]
@@ -35,8 +34,9 @@ pub(super) struct Prepared {
     /// `None` for a plain container, which runs without an OCI runtime.
     pub root: Option<OciContainer>,
     pub items: Vec<Item>,
-    /// The links in the sandbox to the files and secrets of a plain container.
-    pub own_files: BTreeSet<PathBuf>,
+    /// The files that follow the downloads into the sandbox, and the directory for secret ones.
+    /// Those of an OCI container are not known yet.
+    pub files: (Files, PathBuf),
     pub stdout: File,
     pub stderr: File,
 }
@@ -52,11 +52,14 @@ impl Containerizer {
         }
         let tools = &self.settings().tools;
         let description = Description::of(self.settings(), &config)?;
+        let mut of_engine = None;
         if let Some(engine) = &tools.engine
             && config.info.r#type() == Type::Docker
             && tools.allowed.docker
         {
-            config = self.delegate_to_engine(engine, config, &description)?;
+            let (client, files) = self.delegate_to_engine(engine, config, &description)?;
+            config = client;
+            of_engine = Some(files);
         }
         if let Some(field) = config.needs_root {
             self.check_root(field, config.info.r#type())?;
@@ -80,9 +83,9 @@ impl Containerizer {
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
         self.close_volumes(&config).map_err(Error::Volumes)?;
-        let own_files = match config.needs_root {
+        let files = match config.needs_root {
             None => self.prepare_plain(&mut config, &description, &mut launch_info)?,
-            Some(_) => BTreeSet::new(),
+            Some(_) => Files::default(),
         };
         let outputs = config.sandbox.open_outputs(config.account.as_ref());
         let (stdout, stderr) = outputs.map_err(Error::Sandbox)?;
@@ -95,7 +98,10 @@ impl Containerizer {
             launch_info,
             group: config.group.clone(),
             items: config.command.uris.iter().map(item).collect(),
-            own_files,
+            files: (
+                of_engine.unwrap_or(files),
+                self.settings().secrets_dir(&config.id),
+            ),
             root: config
                 .needs_root
                 .map(|_| OciContainer::new(config, description)),
@@ -105,13 +111,13 @@ impl Containerizer {
     }
 
     /// Links the volumes of a plain container into its sandbox, and completes its `launch_info`.
-    /// Returns the links to its own files and secrets.
+    /// Returns its files.
     fn prepare_plain(
         &self,
         config: &mut ContainerConfig,
         description: &Description,
         launch_info: &mut LaunchInfo,
-    ) -> Result<BTreeSet<PathBuf>, Error> {
+    ) -> Result<Files, Error> {
         let (account, sandbox) = (config.account.as_ref(), &config.sandbox);
         let host_address = self.settings().environment.address();
         let location = Location {
@@ -130,13 +136,11 @@ impl Containerizer {
         let persistent = [config.persistent_volumes.as_slice(), &of_pod].concat();
         volumes::link(work_dir, &sandbox.path, &persistent, account)?;
         let parent = config.parent_sandbox.as_deref();
-        let secrets = SecretFiles {
-            directory: &self.settings().secrets_dir(&config.id),
-            run: &config.run,
-            modes: &config.templates.modes,
-        };
-        let described = volumes::described::attach(&info, &sandbox.path, parent, account, secrets)?;
-        let own_files = volumes::described::secret_links(&info, &sandbox.path);
+        let described = volumes::described::attach(&info, &sandbox.path, parent, account)?;
+        let mut files = Files::of(&info, &config.templates.marks, &sandbox.path, account);
+        if !config.command.uris.is_empty() {
+            files.expect_downloads()?;
+        }
         let inherited = [config.read_only.as_slice(), &described].concat();
         let read_only = volumes::read_only(work_dir, of_pod.iter(), &inherited);
         launch_info.read_only = read_only.map_err(Error::Volumes)?;
@@ -144,8 +148,8 @@ impl Containerizer {
         let variables = &mut launch_info.environment;
         variables.extend(description.gpus.environment.clone());
         description.home.add_to(variables);
-        launch_info.view = description.view.clone().map(View::without_missing);
-        Ok(own_files)
+        launch_info.view = description.view.clone();
+        Ok(files)
     }
 
     fn close_volumes(&self, config: &ContainerConfig) -> std::io::Result<()> {
@@ -180,6 +184,7 @@ impl Containerizer {
         group: Option<cgroups::Request>,
         root: Option<(OciContainer, &Provided)>,
     ) -> Result<PathBuf, Error> {
+        launch_info.view = launch_info.view.map(View::without_missing);
         if let (Some(request), Ok(groups)) = (group, &self.settings().tools.groups) {
             groups
                 .create(&request, root.is_none(), run)

@@ -6,12 +6,12 @@ use std::path::Path;
 
 use bytes::Bytes;
 use caprock_agent_core::LaunchSpec;
-use caprock_model::job_task::{PseudoSecret, Setting};
+use caprock_model::job_task::{PseudoSecret, Setting, is_free_of_secrets};
 use caprock_model::template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, Part, Placeholder};
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Secret, Volume, secret};
 
-use crate::volumes::FileModes;
+use crate::volumes::files::Marks;
 
 /// The maximum size of a container's templates with their values. A short template can repeat a
 /// long secret.
@@ -56,7 +56,7 @@ pub(super) struct Templates {
     files: Vec<(usize, String)>,
     /// The templates of the command's arguments, by position.
     arguments: BTreeMap<usize, String>,
-    pub modes: FileModes,
+    pub marks: Marks,
     secrets: BTreeMap<String, Bytes>,
     /// The values of the variables that hold DNS names.
     dns_names: BTreeMap<String, String>,
@@ -83,12 +83,19 @@ impl Templates {
                     templates.arguments.insert(position, template.to_owned());
                 }
                 Setting::FileMode { path, mode } => {
-                    templates.modes.insert(path.to_owned(), mode);
+                    templates.marks.modes.insert(path.to_owned(), mode);
                 }
                 Setting::TemplateInput { .. } => return None,
             }
             Some(())
         });
+        // Once the references are resolved, a secret looks like the text of a job.
+        let of_job = spec.container_info.iter().filter(|_| spec.is_job);
+        let free = of_job.flat_map(|it| &it.volumes).filter(|volume| {
+            let contents = volume.source.as_ref().and_then(|it| it.secret.as_ref());
+            contents.is_some_and(is_free_of_secrets)
+        });
+        templates.marks.free_of_secrets = free.map(|it| it.container_path.clone()).collect();
         let volumes = spec
             .container_info
             .iter_mut()
@@ -312,7 +319,7 @@ mod tests {
         let mut spec = launch_spec("c");
         spec.command = CommandInfo::from_json(command.to_string().as_bytes()).unwrap();
         let templates = Templates::take(&mut spec);
-        assert_eq!(templates.modes, [("a=b".to_owned(), 0o755)].into());
+        assert_eq!(templates.marks.modes, [("a=b".to_owned(), 0o755)].into());
         // The reference that remains cannot be resolved, which fails the task.
         assert_eq!(Vec::from_iter(spec.secret_names()), ["caprock:file-mode"]);
         let location = Location {
@@ -325,6 +332,20 @@ mod tests {
             .fill(location, &mut Vec::new(), command, info)
             .unwrap();
         assert_eq!(command.arguments, ["{{a}}", "--bind=10.0.0.1"]);
+    }
+
+    #[test]
+    fn only_a_file_of_a_job_can_be_free_of_secrets() {
+        let source = json!({"secret": {"type": "VALUE", "value": {"data": "YQ=="}}});
+        let volume = json!({"mode": "RO", "container_path": "f", "source": source});
+        let info = json!({"type": "MESOS", "volumes": [volume]}).to_string();
+        for is_job in [false, true] {
+            let mut spec = launch_spec("c");
+            spec.is_job = is_job;
+            spec.container_info = ContainerInfo::from_json(info.as_bytes()).ok();
+            let marks = Templates::take(&mut spec).marks;
+            assert_eq!(marks.free_of_secrets.contains("f"), is_job);
+        }
     }
 
     #[test]

@@ -37,7 +37,6 @@ fn spec_of(sandbox: &Path, items: &[Item]) -> FetchSpec {
         account: None,
         cache: None,
         stall_timeout: DurationMs::from_secs(60),
-        own_files: BTreeSet::new(),
         hidden: Vec::new(),
     }
 }

@@ -1,33 +1,20 @@
-//! The volumes of a plain container's `ContainerInfo`: host directories, directories that a pod's
-//! tasks share, and secrets. They appear as links in the sandbox (Mesos:
-//! src/slave/containerizer/mesos/isolators/volume/{host_path,sandbox_path,secret}.cpp).
+//! The volumes of a plain container's `ContainerInfo`: host directories, and directories that a
+//! pod's tasks share. They appear as links in the sandbox (Mesos:
+//! src/slave/containerizer/mesos/isolators/volume/{host_path,sandbox_path}.cpp). Secrets are
+//! [`super::files`].
 
 use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::fs::{self, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
+use std::{fs, io};
 
-use caprock_process::atomic_file::unique_sibling;
 use caprock_proto::mesos::v1::mount_propagation::Mode as Propagation;
 use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{Type, sandbox_path};
-use caprock_proto::mesos::v1::{ContainerInfo, Secret, Volume, secret};
+use caprock_proto::mesos::v1::{ContainerInfo, Volume, secret};
 
-use super::{FileModes, MountError, link_one};
+use super::{MountError, link_one};
 use crate::container::account::Account;
-use crate::container::run_dir::RunDir;
-use crate::container::sandbox::{make_owned, own};
-
-/// Where a container's secret files go.
-#[derive(Debug, Clone, Copy)]
-pub struct SecretFiles<'a> {
-    pub directory: &'a Path,
-    /// Records the directory, so that it is deleted with the container.
-    pub run: &'a RunDir,
-    pub modes: &'a FileModes,
-}
+use crate::container::sandbox::make_owned;
 
 /// Links the volumes into a sandbox, and returns the directories that must be read-only. `parent`
 /// is the sandbox of the parent container.
@@ -36,13 +23,11 @@ pub fn attach(
     sandbox: &Path,
     parent: Option<&Path>,
     account: Option<&Account>,
-    secrets: SecretFiles<'_>,
 ) -> Result<Vec<PathBuf>, MountError> {
     let place = Place {
         sandbox,
         parent,
         account,
-        secrets,
     };
     let mut dirs = BTreeMap::new();
     for volume in &info.volumes {
@@ -65,7 +50,6 @@ struct Place<'a> {
     sandbox: &'a Path,
     parent: Option<&'a Path>,
     account: Option<&'a Account>,
-    secrets: SecretFiles<'a>,
 }
 
 impl Place<'_> {
@@ -90,7 +74,10 @@ impl Place<'_> {
                 let found = source.sandbox_path.clone().unwrap_or_default();
                 self.shared(found.r#type(), &found.path, path)
             }
-            Type::Secret => self.secret(source.secret.as_ref(), path),
+            Type::Secret => match &source.secret {
+                Some(it) if it.r#type() == secret::Type::Value && it.value.is_some() => Ok(None),
+                _ => Err(unsupported("only secrets by value are supported")),
+            },
             Type::DockerVolume | Type::CsiVolume | Type::Unknown => {
                 let kind = source.r#type().as_str_name();
                 Err(unsupported(&format!("{kind} volumes are not supported")))
@@ -135,37 +122,6 @@ impl Place<'_> {
         target.canonicalize().map(Some)
     }
 
-    fn secret(self, secret: Option<&Secret>, container_path: &str) -> io::Result<Option<PathBuf>> {
-        let value = secret.filter(|secret| secret.r#type() == secret::Type::Value);
-        let value = value.and_then(|secret| secret.value.as_ref());
-        let value = value.ok_or_else(|| unsupported("only secrets by value are supported"))?;
-        let SecretFiles {
-            directory,
-            run,
-            modes,
-        } = self.secrets;
-        run.record_secrets(directory)?;
-        fs::create_dir_all(directory)?;
-        // The task's user can open its files, but cannot list or add any, whatever the umask is.
-        for directory in directory.ancestors().take(2) {
-            fs::set_permissions(directory, Permissions::from_mode(0o711))?;
-        }
-        let file = unique_sibling(&directory.join("secret"));
-        let mut options = OpenOptions::new();
-        let mut opened = options
-            .write(true)
-            .create_new(true)
-            .mode(0o400)
-            .open(&file)?;
-        opened.write_all(&value.data)?;
-        if let Some(mode) = modes.get(container_path) {
-            opened.set_permissions(Permissions::from_mode(*mode))?;
-        }
-        own(&file, self.account)?;
-        self.link(container_path, &file)?;
-        Ok(None)
-    }
-
     fn link(self, container_path: &str, target: &Path) -> io::Result<()> {
         // No link is needed if the target is the source itself.
         if Path::new(container_path) == target {
@@ -178,13 +134,6 @@ impl Place<'_> {
         let inner = inner.to_string_lossy();
         link_one(self.sandbox, &inner, target, self.account)
     }
-}
-
-/// Returns the links that [`attach`] creates for secrets.
-pub fn secret_links(info: &ContainerInfo, sandbox: &Path) -> BTreeSet<PathBuf> {
-    let is_secret = |it: &&Volume| it.source.iter().any(|it| it.r#type() == Type::Secret);
-    let secrets = info.volumes.iter().filter(is_secret);
-    secrets.map(|it| sandbox.join(&it.container_path)).collect()
 }
 
 /// Resolves a path in a sandbox. Links are rejected, because tasks can create them.
@@ -213,10 +162,6 @@ mod tests {
 
     use super::*;
 
-    fn run_dir(sandbox: &Path) -> RunDir {
-        RunDir::new(&sandbox.join(".work/containers"), &"c".into())
-    }
-
     fn attach_json(
         json: &str,
         sandbox: &Path,
@@ -224,12 +169,7 @@ mod tests {
     ) -> Result<Vec<PathBuf>, MountError> {
         let info = format!(r#"{{"type":"MESOS","volumes":[{json}]}}"#);
         let info = ContainerInfo::from_json(info.as_bytes()).unwrap();
-        let secrets = SecretFiles {
-            directory: &sandbox.join(".work/secrets/c"),
-            run: &run_dir(sandbox),
-            modes: &FileModes::new(),
-        };
-        attach(&info, sandbox, parent, None, secrets)
+        attach(&info, sandbox, parent, None)
     }
 
     #[test]
@@ -249,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn host_paths_and_secrets_are_linked() {
+    fn host_paths_are_linked() {
         let (host, sandbox) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let volume = |mode: &str, container_path: &str| {
             let host = host.path().display();
@@ -264,13 +204,6 @@ mod tests {
         assert!(read_only(&also_written).is_empty());
         let linked = fs::read_link(sandbox.path().join("etc")).unwrap();
         assert_eq!(linked, host.path());
-        let json = r#"{"mode":"RO","container_path":"key","source":{"type":"SECRET",
-            "secret":{"type":"VALUE","value":{"data":"c2VzYW1l"}}}}"#;
-        attach_json(json, sandbox.path(), None).unwrap();
-        let read = fs::read_to_string(sandbox.path().join("key")).unwrap();
-        assert_eq!(read, "sesame");
-        run_dir(sandbox.path()).clear().unwrap();
-        assert!(!sandbox.path().join("key").exists());
     }
 
     #[test]

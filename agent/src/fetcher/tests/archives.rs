@@ -352,23 +352,3 @@ fn zip_entries_do_not_leave_the_sandbox() {
     let _ = fetch_into(&sandbox, &[item(path.display().to_string())]);
     assert!(!parent.path().join("escaped").exists());
 }
-
-#[test]
-fn downloads_do_not_replace_the_files_of_the_task() {
-    let (sandbox, source) = sandbox_and_source();
-    let (own, archive) = (source.path().join("own"), source.path().join("app.tar"));
-    let plain = source.path().join("app.conf");
-    fs::write(&own, "own").unwrap();
-    fs::write(&plain, "plain").unwrap();
-    let entries = [("app.conf", "default"), ("other", "other")];
-    fs::write(&archive, tar_with(&entries)).unwrap();
-    let link = sandbox.path().join("app.conf");
-    std::os::unix::fs::symlink(&own, &link).unwrap();
-
-    let items = [archive, plain].map(|path| item(path.to_str().unwrap()));
-    let mut spec = super::spec_of(sandbox.path(), &items);
-    spec.own_files.insert(link.clone());
-    super::fetch(&spec).unwrap();
-    assert_eq!(fs::read_to_string(link).unwrap(), "own");
-    assert!(sandbox.path().join("other").exists());
-}
