@@ -9,7 +9,7 @@
 //!                 disk_report, self_test ─► canary
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► description ─► home ─► container_config
-//!  per container  cleanup, confinement, disk_survey ─► disk, exec, identity, namespaces
+//!  per container  cleanup, confinement, disk_survey ─► disk, exec, features, identity, namespaces
 //!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
 //!                 java_library
@@ -38,6 +38,7 @@ mod error;
 pub mod exec;
 pub mod exec_session;
 mod exits;
+mod features;
 mod fetch;
 mod gpus;
 mod home;

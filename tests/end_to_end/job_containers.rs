@@ -318,3 +318,54 @@ async fn plan_reports_a_network_that_the_agent_does_not_have() -> Result<()> {
     assert_eq!(planned.status.code(), Some(3));
     Ok(())
 }
+
+#[tokio::test]
+async fn plan_and_failure_say_that_no_agent_can_run_an_image() -> Result<()> {
+    let mut cluster = Cluster::start(1, 0).await?;
+    cluster.start_agent(&["--launcher=posix"])?;
+    cluster.wait_for_agents(1).await;
+    let spec = json!({"name": "app", "image": "localhost/app", "command": "true"});
+    let file = write(&cluster, "job.json", &spec.to_string())?;
+    eventually("the plan to name the agent's lack", async || {
+        let plan = String::from_utf8(as_text(&cluster, &["plan", &file]).stdout)?;
+        anyhow::ensure!(plan.contains("would fail on localhost"), "{plan}");
+        Ok(())
+    })
+    .await;
+    assert!(submit(&cluster, &spec)?.is_err());
+    let status = job(&cluster, &["status", "app"]).to_string();
+    assert!(
+        status.contains("cannot run a task with an image"),
+        "{status}"
+    );
+    Ok(())
+}
+
+#[test]
+fn job_is_placed_only_where_its_network_is_configured() -> Result<()> {
+    if caprock_process::prerequisites::skip_without_root() {
+        return Ok(());
+    }
+    let name = "job_containers::job_is_placed_only_where_its_network_is_configured";
+    on_own_machines(name, async {
+        let mut cluster = Cluster::start(1, 0).await?;
+        let networks = cluster.dir.path().join("networks");
+        fs::create_dir(&networks)?;
+        let overlay = json!({"name": "overlay", "cniVersion": "0.3.1", "type": "bridge"});
+        fs::write(networks.join("overlay.conf"), overlay.to_string())?;
+        let flag = format!("--network-cni-config-dir={}", networks.display());
+        cluster.start_agent(&["--resources=cpus:1;mem:512", &flag])?;
+        cluster.start_agent(&["--resources=cpus:1;mem:512"])?;
+        cluster.wait_for_agents(2).await;
+        let spec =
+            json!({"name": "a", "command": "true", "network": "overlay", "count": 2, "cpus": 1});
+        let file = write(&cluster, "job.json", &spec.to_string())?;
+        eventually("the second task to wait for the first agent", async || {
+            let plan = String::from_utf8(as_text(&cluster, &["plan", &file]).stdout)?;
+            anyhow::ensure!(plan.contains("not enough free cpus"), "{plan}");
+            Ok(())
+        })
+        .await;
+        Ok(())
+    })
+}

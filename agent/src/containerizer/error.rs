@@ -16,6 +16,9 @@ use crate::container::account::AccountError;
 use crate::container::engine::EngineError;
 use crate::volumes::MountError;
 
+/// Why a job with `image_user` cannot run, in the terms of its user.
+pub(super) const DOCKER_DISABLED: &str = "'image_user' needs 'docker' in --containerizers";
+
 /// A container feature cannot be set up when the agent starts.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
@@ -116,6 +119,8 @@ pub enum Error {
         field: &'static str,
         source: Arc<SetupError>,
     },
+    #[error("this agent cannot run {what}: {reason}")]
+    UnavailableToJob { what: &'static str, reason: String },
     #[error("'TaskInfo.limits' needs cgroups, which this agent does not have")]
     LimitsNeedCgroups,
     #[error(

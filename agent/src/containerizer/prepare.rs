@@ -12,7 +12,7 @@ use caprock_runtime::container::Namespace;
 
 use super::container_config::ContainerConfig;
 use super::description::{Description, Scope};
-use super::error::Error;
+use super::error::{DOCKER_DISABLED, Error};
 use super::pod::split_volumes;
 use super::rootfs::{OciContainer, Provided};
 use super::state::Containerizer;
@@ -62,7 +62,7 @@ impl Containerizer {
             of_engine = Some(files);
         }
         if let Some(field) = config.needs_root {
-            self.check_root(field, config.info.r#type())?;
+            self.check_root(field, &config)?;
         }
         let created = config.sandbox.create(config.account.as_ref());
         created.map_err(Error::Sandbox)?;
@@ -162,18 +162,28 @@ impl Containerizer {
     }
 
     /// Checks that this agent can run an OCI container, which `field` requires.
-    fn check_root(&self, field: &'static str, kind: Type) -> Result<(), Error> {
+    fn check_root(&self, field: &'static str, config: &ContainerConfig) -> Result<(), Error> {
         let tools = &self.settings().tools;
-        if kind == Type::Docker && !tools.allowed.docker {
-            return Err(Error::DockerDisabled);
+        let is_disabled = config.info.r#type() == Type::Docker && !tools.allowed.docker;
+        let (error, reason) = match &tools.runtime {
+            _ if is_disabled => (Error::DockerDisabled, DOCKER_DISABLED.to_owned()),
+            Ok(_) => return Ok(()),
+            Err(reason) => {
+                let source = Arc::clone(reason);
+                let error = Error::FieldUnavailable { field, source };
+                (error, reason.to_string())
+            }
+        };
+        if !config.is_measured {
+            return Err(error);
         }
-        match &tools.runtime {
-            Ok(_) => Ok(()),
-            Err(reason) => Err(Error::FieldUnavailable {
-                field,
-                source: Arc::clone(reason),
-            }),
-        }
+        // The author of a job has never seen the fields of Mesos.
+        let what = if supported::has_image(&config.info) {
+            "a task with an image"
+        } else {
+            "a task with its own network, or with files or volumes at absolute paths"
+        };
+        Err(Error::UnavailableToJob { what, reason })
     }
 
     /// Creates the cgroup, and writes the files that the launcher reads.

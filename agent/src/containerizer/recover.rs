@@ -113,11 +113,16 @@ impl Containerizer {
         networks.collect(&alive).await;
     }
 
-    /// Starts to report the exits of the survivors, and to watch disks and firewall rules.
+    /// Starts to report the exits of the survivors, and to watch disks, features and the firewall.
     pub async fn attach(&self, survivors: Survivors) {
         let this = self.clone();
         let disks = move || this.clone().watch_disks();
         tokio::spawn(supervise::restarting("disk usage", disks));
+        // The first report precedes the registration.
+        self.check_features().await;
+        let this = self.clone();
+        let features = move || this.clone().watch_features();
+        tokio::spawn(supervise::restarting("features", features));
         if let Ok(networks) = &self.settings().tools.networks {
             let networks = networks.clone();
             let firewall = move || networks.clone().maintain_firewall();

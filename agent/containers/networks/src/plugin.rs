@@ -17,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
 use crate::error::{Error, PluginError};
+use crate::{BRIDGE, DEFAULT, Networks};
 
 /// Maximum size of a plugin's output.
 const OUTPUT_MAX_BYTES: u64 = 1 << 20;
@@ -57,6 +58,19 @@ struct Output {
     status: ExitStatus,
     stdout: Vec<u8>,
     stderr: Vec<u8>,
+}
+
+impl Networks {
+    /// Checks that the programs of the built-in network are installed, unless the operator has
+    /// replaced it. Nothing is run.
+    pub fn check_bridge_programs(&self) -> Result<(), Error> {
+        let configured = self.configured();
+        if configured.iter().any(|it| it == BRIDGE || it == DEFAULT) {
+            return Ok(());
+        }
+        crate::require_iptables()?;
+        self.missing(&["bridge", "host-local"])
+    }
 }
 
 impl Plugins {

@@ -13,6 +13,7 @@ use caprock_jobs::view::dry_run::{AgentTasks, DryRun, DryRunAction, JobTasks, di
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, Stock};
 use caprock_model::Millis;
+use caprock_proto::caprock::session::missing_feature::Kind;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::outbox::Outbox;
@@ -167,7 +168,9 @@ impl Simulation {
         let needs = LaunchNeeds::of(spec);
         dry_run.starts.retain(|start| {
             let host = self.runner.hosts.get(&start.agent_id);
-            let Some(missing) = host.and_then(|it| needs.missing_on(it.stock)) else {
+            let missing = host.and_then(|it| needs.missing_on(it.stock));
+            // The API asks the agents for networks, which also covers one that was just added.
+            let Some(missing) = missing.filter(|it| it.kind() != Kind::Networks) else {
                 return true;
             };
             let (hostname, reason) = (&start.hostname, &missing.reason);

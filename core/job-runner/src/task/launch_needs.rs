@@ -60,6 +60,7 @@ impl LaunchNeeds {
             Kind::Runtime => self.needs_runtime() && self.docker != Some(Docker::Alone),
             Kind::Docker => self.docker.is_some(),
             Kind::Bridge => self.needs_bridge(),
+            Kind::Networks => self.network.iter().any(|name| !it.except.contains(name)),
             Kind::Unknown => false,
         })
     }

@@ -16,11 +16,12 @@ use crate::state::LeaderState;
 /// Bounds on what the leader keeps of one report.
 const CONDITIONS_MAX: usize = 16;
 const FILES_MAX: usize = 16;
+const NETWORKS_MAX: usize = 256;
 const VOLUMES_MAX: usize = 256;
 const TEXT_CHARS_MAX: usize = 512;
 
 impl Agents {
-    /// Returns the reports of the attached agents that have problems or revocable resources.
+    /// Returns the reports of the attached agents that have anything to report.
     pub fn health(&self) -> &Map<AgentId, Arc<Health>> {
         &self.health
     }
@@ -93,6 +94,8 @@ fn bounded(health: &Health) -> Health {
     let problems = health.volume_problems.iter().take(VOLUMES_MAX);
     let launches = health.launch_problems.iter().take(CONDITIONS_MAX);
     let missing = health.missing_features.iter().take(CONDITIONS_MAX);
+    // A shortened list would deny networks that the agent has.
+    let missing = missing.filter(|it| it.except.len() <= NETWORKS_MAX);
     let files = |flags: &[String]| Vec::from_iter(flags.iter().take(FILES_MAX).cloned());
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
@@ -117,6 +120,7 @@ fn bounded(health: &Health) -> Health {
     }
     for feature in &mut bounded.missing_features {
         clip(&mut feature.reason);
+        feature.except.iter_mut().for_each(clip);
     }
     for amount in bounded
         .lending

@@ -105,6 +105,7 @@ impl Jobs {
             host.is_usable()
                 && !has_failed(host.id.as_str())
                 && launch.problem_on(host.stock).is_none()
+                && launch.missing_on(host.stock).is_none()
                 && constraints.matches(&host.stock.info)
                 && suffices(attainable.regular(&role))
         });

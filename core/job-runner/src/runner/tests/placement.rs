@@ -392,6 +392,7 @@ fn without(world: &mut World, agent: &str, kind: Kind) {
     world.agent(agent).missing_features.push(MissingFeature {
         kind: kind.into(),
         reason: "it is not set up".into(),
+        except: vec!["bridge".into()],
     });
     world.run(1);
 }
@@ -403,6 +404,7 @@ fn with_image(spec: &mut Spec) {
 #[test]
 fn job_waits_for_the_agent_that_has_its_features() {
     let with_bridge: fn(&mut Spec) = |spec| spec.network = Some("bridge".into());
+    let with_overlay: fn(&mut Spec) = |spec| spec.network = Some("overlay".into());
     let with_image_user: fn(&mut Spec) = |spec| {
         with_image(spec);
         spec.image_user = true;
@@ -416,6 +418,9 @@ fn job_waits_for_the_agent_that_has_its_features() {
         (Kind::Docker, with_image, false),
         (Kind::Bridge, with_bridge, true),
         (Kind::Bridge, with_image, false),
+        (Kind::Networks, with_overlay, true),
+        (Kind::Networks, with_bridge, false),
+        (Kind::Networks, with_image, false),
         (Kind::Unknown, with_image, false),
     ] {
         let mut world = World::new(&[1, 1]);
@@ -453,4 +458,15 @@ fn job_that_no_agent_can_run_is_launched_to_fail_and_its_plan_says_so() {
         world.run(5);
         assert_eq!(world.places("app"), ["a1"]);
     }
+}
+
+#[test]
+fn failed_launch_does_not_wait_for_an_agent_that_lacks_a_feature() {
+    let mut world = World::new(&[1, 1]);
+    without(&mut world, "a1", Kind::Runtime);
+    world.agent("a2").fails_launches = true;
+    let id = world.submit("typo", "ok 1", with_image);
+    world.run(20);
+    assert_eq!(world.state(id), State::Failed);
+    assert_eq!(world.starts("typo"), 1);
 }

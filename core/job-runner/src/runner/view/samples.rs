@@ -9,6 +9,9 @@ use crate::cluster::Host;
 use crate::runner::Jobs;
 use crate::runner::queue::need::Need;
 
+/// The kind of a missing feature, and its exceptions.
+type Missing<'a> = (i32, &'a [String]);
+
 #[derive(Default)]
 pub(crate) struct Samples<'a> {
     /// Each agent with the position of the first one that is like it.
@@ -69,9 +72,9 @@ fn kinds(jobs: &Jobs) -> Vec<(Host<'_>, usize)> {
     hosts.collect()
 }
 
-/// Returns the total and the free amounts of an agent and the kinds of its missing features, unless
-/// more than these can matter.
-fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<i32>)> {
+/// Returns the total and the free amounts of an agent and its missing features, unless more than
+/// these can matter.
+fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<Missing<'_>>)> {
     let stock = host.stock;
     let is_plain = |it: &Resource| it.is_unreserved() && !it.is_indivisible() && !it.is_revocable();
     let is_ordinary = host.is_usable()
@@ -81,7 +84,8 @@ fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<i32>)> {
         && stock.total.iter().all(is_plain);
     is_ordinary.then(|| {
         let amounts = [stock.total.counts(), stock.vacancy.unused.counts()];
-        let missing = stock.missing_features.iter().map(|it| it.kind);
+        let missing = stock.missing_features.iter();
+        let missing = missing.map(|it| (it.kind, it.except.as_slice()));
         (amounts, missing.collect())
     })
 }
