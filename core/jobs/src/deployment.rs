@@ -121,7 +121,7 @@ impl Deployment {
             .filter(|it| it.version == version && self.version == Some(version))
     }
 
-    /// Returns whether it has failed while it waited for other jobs.
+    /// Returns whether it never started, because it was rejected or a job in `after` has failed.
     pub fn was_dropped(&self) -> bool {
         self.state == DeploymentState::Failed && self.version.is_none()
     }

@@ -29,9 +29,11 @@ pub struct Edit {
     pub sender: Option<JobId>,
     /// The addresses of the agents whose release cannot extend a time limit.
     pub old_agents: BTreeSet<String>,
+    /// Whether the updates of a submission stop instances before their successors have room.
+    pub is_forced: bool,
 }
 
-/// Each edit fails with a [`Rejection`], and has then changed nothing.
+/// Each edit fails with a [`Rejection`], and has then changed no definition and no task.
 impl Guarded<'_> {
     /// Submits jobs in the name of the caller.
     pub fn submit(
@@ -48,6 +50,9 @@ impl Guarded<'_> {
         if !is_retry {
             jobs.preconditions()
                 .check_submission(&specs, &edit.precondition)?;
+        }
+        if edit.is_forced {
+            (jobs.mode).require(Feature::LastingPlaces, "forced updates")?;
         }
         let count_changes: Vec<CountChange> = specs
             .iter()
@@ -68,7 +73,9 @@ impl Guarded<'_> {
             },
         )?;
         for id in ids.iter().filter(|_| !is_retry) {
-            jobs.jobs[id].on_behalf_of.clone_from(&on_behalf_of);
+            let job = &mut jobs.jobs[id];
+            job.on_behalf_of.clone_from(&on_behalf_of);
+            job.is_forced = edit.is_forced && job.is_service();
         }
         for change in count_changes.iter().filter(|_| !is_retry) {
             (jobs.jobs[&change.id].timeline.scaled_by).clone_from(&submitter);
@@ -146,6 +153,7 @@ impl Guarded<'_> {
             id: jobs.act(now, id, action, &edit.key)?,
             version: None,
             restores: None,
+            keeps_version: false,
             revision: jobs.preconditions().revision(id).filter(|_| !is_retry),
             deployment: None,
             warning: None,
@@ -184,7 +192,10 @@ impl Guarded<'_> {
                      version {version}; those jobs keep running"
                 )
             });
-            answer.warning = discarded.or_else(|| jobs.jobs[&id].note_on_restored_count());
+            let is_unchanged = versions.is_some_and(|(before, _)| before == version);
+            let kept = (jobs.jobs[&id].note_on_kept_version()).filter(|_| is_unchanged);
+            answer.keeps_version = kept.is_some();
+            answer.warning = discarded.or(kept);
         }
         Ok(answer)
     }
@@ -247,6 +258,7 @@ impl Guarded<'_> {
             id,
             version: None,
             restores: None,
+            keeps_version: false,
             revision: jobs.preconditions().revision(id),
             deployment: jobs.jobs[&id].deployments.get(next).map(|it| it.number),
             warning: jobs.warning_after_move(id),

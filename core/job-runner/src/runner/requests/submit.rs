@@ -29,7 +29,7 @@ pub struct Submission {
     pub key: String,
 }
 
-/// Why a request was rejected. A rejected request changes nothing.
+/// Why a request was rejected. A rejected request changes no definition and no task.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("job '{name}': {problem}")]
@@ -116,6 +116,10 @@ impl Jobs {
                 ..Job::new(Arc::new(spec), now)
             });
         }
+        if let Err(refusal) = self.check_can_start(&jobs) {
+            self.record_rejected_updates(&jobs, &refusal);
+            return Err(refusal);
+        }
         self.check_admission(&jobs)?;
         self.sizes.take_space(&self.jobs, &self.live, &jobs)?;
         let first = self.jobs.first_of_several_services(&jobs);
@@ -153,7 +157,6 @@ impl Jobs {
             })?;
             let (revision, feature) = revision::needed_by(spec);
             self.mode.require_revision(revision, &feature)?;
-            (self.services.volumes).check(&self.hosts, spec, self.roles.role_of(spec))?;
             let is_first = positions[&spec.qualified_name()].first() == Some(&at);
             if !is_first && (spec.service.is_some() || spec.schedule.is_some()) {
                 return Err(Refusal::Conflict(format!(
@@ -182,6 +185,36 @@ impl Jobs {
         users.map(String::as_str).collect()
     }
 
+    /// Refuses a valid definition whose instances could never start on their agents or volumes.
+    fn check_can_start(&self, jobs: &[Job]) -> Result<(), Refusal> {
+        for Job { id, spec, .. } in jobs {
+            (self.services.volumes).check(&self.hosts, spec, self.roles.role_of(spec))?;
+            if let Some(present) = self.jobs.get(id)
+                && let Some(Misfit { field, text }) =
+                    SuccessorCheck::new(self, present, spec).find_misfit()
+            {
+                let text = format!("{text}: correct the job, or stop the service first");
+                return Err(invalid(spec, field, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives each existing service of a submission a failed deployment. Otherwise the rollback in
+    /// `submit --wait || rollback` would undo the deployment before it.
+    fn record_rejected_updates(&mut self, jobs: &[Job], refusal: &Refusal) {
+        if !self.mode.supports(Feature::Deployments) {
+            return;
+        }
+        let reason = format!("the update was rejected: {refusal}");
+        for job in jobs {
+            if let Some(service) = self.jobs.get_mut(&job.id).filter(|it| it.is_service()) {
+                service.add_rejected_deployment(job.principal.clone(), &reason);
+                self.changed.insert(Key::Job(job.id));
+            }
+        }
+    }
+
     fn check_admission(&self, jobs: &[Job]) -> Result<(), Refusal> {
         let (mut new_jobs, mut added, mut removed) = (0, 0, 0);
         for job in jobs {
@@ -194,11 +227,6 @@ impl Jobs {
                 continue;
             };
             removed += present.runs.len();
-            let successor = SuccessorCheck::new(self, present, &job.spec);
-            if let Some(Misfit { field, text }) = successor.find_misfit() {
-                let text = format!("{text}: correct the job, or stop the service first");
-                return Err(invalid(&job.spec, field, text));
-            }
             if job.phase == Phase::Blocked && present.phase == Phase::Active {
                 self.mode
                     .require(Feature::JobsSchema2, "an update that waits for other jobs")?;

@@ -162,6 +162,31 @@ impl Job {
         });
     }
 
+    /// Adds the deployment of a submission that could never have started.
+    pub(crate) fn add_rejected_deployment(&mut self, author: Option<String>, reason: &str) {
+        let mut deployment = Deployment {
+            number: self.deployments.next_number(),
+            request: DeploymentRequest::Submit,
+            state: DeploymentState::Waiting,
+            version: None,
+            reason: String::new(),
+            author,
+            previous: None,
+        };
+        deployment.mark(DeploymentState::Failed, reason);
+        // The retries of one request must not displace the results of other deployments.
+        let newest = self.deployments.newest();
+        if newest.is_some_and(|it| it.was_dropped() && it.reason == deployment.reason) {
+            return;
+        }
+        self.deployments.push(Entry {
+            deployment,
+            // With its key, a retry would be taken for the repetition of an accepted request.
+            key: String::new(),
+            membership: None,
+        });
+    }
+
     /// Names the author of an action that has just been applied. `number` was the next deployment
     /// before it, and `versions` the highest version.
     pub(crate) fn note_author(&mut self, number: u32, versions: u32, author: Option<&str>) {

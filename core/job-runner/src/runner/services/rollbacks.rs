@@ -118,10 +118,13 @@ impl JobTable {
             }
         }
         if number.is_none() && job.is_rolled_back() {
+            let outcome = match job.last_update().is_some_and(Deployment::was_dropped) {
+                true => "never started, so the service still runs",
+                false => "has failed, and the service is already back on",
+            };
             return Err(Refusal::Conflict(format!(
-                "the last update of '{name}' has failed, and the service is already back on \
-                 version {}: to deploy an older version, choose one from 'caprock job history \
-                 {name}' with --to",
+                "the last update of '{name}' {outcome} version {}: to deploy an older version, \
+                 choose one from 'caprock job history {name}' with --to",
                 job.version
             )));
         }
@@ -191,16 +194,34 @@ impl Job {
         })
     }
 
-    /// Explains a rollback that has just changed the count, but not the version.
-    pub(crate) fn note_on_restored_count(&self) -> Option<String> {
-        let before = self.deployments.newest()?.keeping(self.version)?.count;
-        (before != self.spec.count).then(|| {
+    /// Explains a rollback that has just changed the count or the routes, but not the version.
+    pub(crate) fn note_on_kept_version(&self) -> Option<String> {
+        let before = self.deployments.newest()?.keeping(self.version)?;
+        let count = (before.count != self.spec.count).then(|| {
             format!(
-                "the last change has kept version {}, so the count returns from {before} to {}; to \
-                 deploy an older version, choose it with --to",
-                self.version, self.spec.count
+                "the count returns from {} to {}",
+                before.count, self.spec.count
             )
-        })
+        });
+        let routes = (before.had_other_routes).then(|| "the previous routes return".to_owned());
+        let changes = Vec::from_iter(count.into_iter().chain(routes));
+        if changes.is_empty() {
+            return None;
+        }
+        let (version, changes) = (self.version, changes.join(" and "));
+        let note = format!("version {version} keeps running, and only {changes}");
+        let mut earlier = self.history.range(..version);
+        let release = earlier.rfind(|(_, it)| it.deployed && !it.spec.has_same_tasks(&self.spec));
+        Some(
+            match release.filter(|(_, it)| it.spec.team() == self.spec.team()) {
+                Some((number, _)) => format!(
+                    "{note}; to return to version {number}, run 'caprock job rollback {} --to \
+                     {number}'",
+                    self.spec.qualified_name()
+                ),
+                None => note,
+            },
+        )
     }
 
     /// Returns the given version. The default is the one before an unfinished update, the current
@@ -281,7 +302,7 @@ impl Job {
         let newest = self.history.last_key_value();
         let has_failed = newest.is_some_and(|(n, it)| *n != self.version && !it.failure.is_empty());
         let has_failed = has_failed && self.before_routes.is_none();
-        // An update whose dependency has failed never became a version.
+        // An update that was rejected, or whose dependency has failed, never became a version.
         let never_started = match self.last_update() {
             Some(last) => last.was_dropped(),
             None => !self.update_failed.is_empty() && !self.after.is_empty(),

@@ -238,7 +238,7 @@ fn constraints_that_match_no_agent_stop_no_instance() {
     world.submit_all(vec![proxy("hostname == b*")]).unwrap();
     world.elect();
     world.run(630);
-    assert_eq!(states(&world, id), [Ready, Failed]);
+    assert_eq!(states(&world, id), [Ready, Failed, Failed]);
     assert_eq!((world.serving("web").len(), world.starts("web")), (2, 2));
 }
 

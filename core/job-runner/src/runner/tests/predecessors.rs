@@ -2,7 +2,7 @@
 
 use caprock_jobs::JobId;
 use caprock_jobs::deployment::DeploymentState::*;
-use caprock_jobs::spec::{Span, Spec};
+use caprock_jobs::spec::{Megabytes, Span, Spec};
 
 use super::access::{act, in_team, submit};
 use super::deployments::states;
@@ -46,7 +46,12 @@ fn rollback_of_a_submitted_count_keeps_the_version() {
             assert_eq!(states(&world, id).pop() == Some(Ready), *count < 9);
         }
         assert_eq!(roll_back(&mut world, id), Ok((NEW.into(), 2)), "{counts:?}");
-        assert!(world.jobs.jobs[&id].note_on_restored_count().is_some());
+        let note = world.jobs.jobs[&id].note_on_kept_version().unwrap();
+        assert!(note.starts_with("version 2 keeps running"), "{note}");
+        assert!(
+            note.ends_with("'caprock job rollback web --to 1'"),
+            "{note}"
+        );
     }
 }
 
@@ -93,7 +98,7 @@ fn dropped_update_is_neither_retried_nor_rolled_back_nor_restarted_silently() {
     assert!(
         roll_back(&mut world, id)
             .unwrap_err()
-            .contains("already back")
+            .contains("never started")
     );
     let advice = world.jobs.retry(id, None, "").unwrap_err().to_string();
     assert!(advice.ends_with("submit it again"), "{advice}");
@@ -101,6 +106,54 @@ fn dropped_update_is_neither_retried_nor_rolled_back_nor_restarted_silently() {
     assert!(world.jobs.jobs[&id].note_on_dropped_update().is_some());
     deploy(&mut world, web("ok 90003", 2));
     assert_eq!(world.jobs.jobs[&id].note_on_dropped_update(), None);
+}
+
+#[test]
+fn update_that_could_never_start_fails_the_deployments_of_its_submission() {
+    let too_large: [fn(&mut Spec); 2] = [
+        |spec| spec.cpus = 64.0,
+        |spec| spec.volumes[0].size = Some(Megabytes(500.0)),
+    ];
+    for enlarge in too_large {
+        let mut world = World::new(&[8]);
+        let front = |command| Spec {
+            name: "front".to_owned(),
+            ..web(command, 1)
+        };
+        let database = deploy(&mut world, stateful(OLD, 1));
+        let other = deploy(&mut world, front(OLD));
+        for spec in [stateful(NEW, 1), front(NEW)] {
+            deploy(&mut world, spec);
+            world.run(40);
+        }
+        let mut update = stateful("ok 90003", 1);
+        enlarge(&mut update);
+        let submission = Submission {
+            specs: vec![front("ok 90003"), update],
+            key: "pipeline".to_owned(),
+            ..Submission::default()
+        };
+        for _retry in 0..2 {
+            let result = world.jobs.submit(world.now, submission.clone());
+            assert!(result.is_err(), "{result:?}");
+            world.run(1);
+        }
+        for id in [database, other] {
+            let refusal = roll_back(&mut world, id).unwrap_err();
+            assert!(refusal.contains("still runs version 2"), "{refusal}");
+            assert_eq!(states(&world, id), [Ready, Ready, Failed]);
+            world.act(id, Action::Rollback(Some(1))).unwrap();
+        }
+    }
+}
+
+#[test]
+fn invalid_file_does_not_block_a_rollback() {
+    let (mut world, id) = two_releases();
+    let mut update = web("ok 90003", 2);
+    update.after = vec!["misspelled".to_owned()];
+    world.submit_all(vec![update]).unwrap_err();
+    assert_eq!(roll_back(&mut world, id), Ok((OLD.into(), 2)));
 }
 
 #[test]
