@@ -394,6 +394,10 @@ pub struct SubmitFlags {
     /// Print the parsed jobs as JSON instead of submitting them
     #[arg(long, conflicts_with_all = ["wait", "if_revision", "idempotency_key"])]
     pub dry_run: bool,
+    /// Stop each old instance of a service first, without waiting until its successor has room; the
+    /// instance keeps its resources for a rollback
+    #[arg(long, conflicts_with = "dry_run")]
+    pub force: bool,
     /// Unique key for this submission; repeating it with the same key prints the same IDs and
     /// submits nothing
     #[arg(long, value_name = "KEY")]

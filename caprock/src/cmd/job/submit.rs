@@ -57,7 +57,12 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     block_on(owner::complete_users(&client, &mut specs, current))??;
     let json = serde_json::to_string(&specs)?;
     let key = flags.idempotency_key.clone();
-    let sent = client.send_with_key(&flags.condition, (Method::POST, "/jobs"), json, key);
+    let path = if flags.force {
+        "/jobs?force=true"
+    } else {
+        "/jobs"
+    };
+    let sent = client.send_with_key(&flags.condition, (Method::POST, path), json, key);
     let Submitted {
         ids,
         count_changes,

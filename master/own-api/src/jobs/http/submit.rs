@@ -18,6 +18,8 @@ use caprock_master_keys::secrets::{SecretStore, environments};
 use caprock_model::Protection;
 use caprock_model::team::{self, Teams};
 use caprock_process::json_keys;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use super::{Request, oversized, rejected};
 use crate::api::{Answer, Body, Condition, Json, MayCreate, NoQuery, Query, State};
@@ -30,6 +32,13 @@ const RECORDED_JOBS_MAX: usize = 1_000;
 
 /// One job, or a list of jobs that are accepted together or not at all.
 type Definitions = Body<Either<Spec, Vec<Spec>>>;
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub(crate) struct SubmitQuery {
+    /// Updates stop each old instance first, without waiting until its successor has room.
+    force: bool,
+}
 
 impl Request {
     /// Parses a submission, and makes the checks that do not need the runner's state.
@@ -144,7 +153,7 @@ impl Request {
     pub async fn submit(
         self,
         State(secrets): State<Arc<SecretStore>>,
-        _: Query<NoQuery>,
+        Query(query): Query<SubmitQuery>,
         MayCreate(Condition(precondition)): MayCreate,
         body: Definitions,
     ) -> Answer<Json<Submitted>> {
@@ -158,7 +167,8 @@ impl Request {
             warnings.push(format!("job '{}': {}", spec.name, texts.join("; ")));
         }
         warnings.extend(json_keys::repeated(&String::from_utf8_lossy(body.bytes())));
-        let edit = self.edit(precondition)?;
+        let mut edit = self.edit(precondition)?;
+        edit.is_forced = query.force;
         self.change(move |jobs, now| {
             let mut answer = jobs.submit(now, specs, &edit)?;
             warnings.extend(answer.warning.take());
