@@ -5,7 +5,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use caprock_client::{ClientError, Operator};
-use caprock_master_api::responses::allocation::{Allocation, Amounts, Holder, RoleQuota};
+use caprock_master_api::responses::allocation::{
+    Allocation, Amounts, Holder, KeptResources, RoleQuota,
+};
 use caprock_model::team::DEFAULT;
 use serde::Serialize;
 
@@ -62,6 +64,30 @@ impl Row for HolderRow<'_> {
     }
 }
 
+impl Row for KeptResources {
+    const TITLES: &'static [&'static str] = &[
+        "KEPT FOR",
+        "TEAM",
+        "INSTANCE",
+        "AGENT",
+        "CPUS",
+        "MEMORY (MB)",
+        "DISK (MB)",
+        "GPUS",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let names = [
+            format!("{} (job {})", self.name, self.job),
+            self.team.as_deref().unwrap_or(DEFAULT).to_owned(),
+            self.index.to_string(),
+            self.hostname.as_deref().unwrap_or("(removed)").to_owned(),
+        ];
+        let numbers = named(self.amounts).map(|(_, amount)| number(amount));
+        names.into_iter().chain(numbers).collect()
+    }
+}
+
 pub async fn show(target: &Target, format: Format) -> anyhow::Result<ExitCode> {
     let operator = lookup::operator(target);
     let path = Selection::if_named(&operator).await?.add_to("/allocation");
@@ -77,6 +103,14 @@ pub async fn show(target: &Target, format: Format) -> anyhow::Result<ExitCode> {
     rows.push(HolderRow::Sum("(unallocated)", allocation.unallocated));
     rows.push(HolderRow::Sum("(total)", allocation.total));
     output::print(Format::Table, &rows, "resources")?;
+    if !allocation.kept.is_empty() {
+        output::write_out(b"\n")?;
+        output::print(Format::Table, &allocation.kept, "kept resources")?;
+        eprintln!(
+            "\nInstances keep these resources while they are down or being replaced. They count \
+             towards\nquotas, and no other job can start on them."
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

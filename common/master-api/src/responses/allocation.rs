@@ -22,6 +22,10 @@ pub struct Allocation {
     pub omitted: Amounts,
     /// The resources that no task has. They may be reserved.
     pub unallocated: Amounts,
+    /// What the services that the caller may see keep for their instances. No task has it, so it is
+    /// part of `unallocated`, unless its agent is away.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<KeptResources>,
     /// The teams that the caller may see.
     pub teams: Vec<TeamAllocation>,
 }
@@ -46,6 +50,25 @@ pub struct Holder {
     pub tasks: usize,
     /// This includes borrowed resources.
     pub allocated: Amounts,
+}
+
+/// Resources that an instance keeps while it is down or being replaced. No other job can start on
+/// them, and they count against the quota of its role.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct KeptResources {
+    /// The name of the service.
+    pub name: String,
+    pub job: JobId,
+    /// Absent for the default team.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// The index of the instance.
+    pub index: u32,
+    pub agent_id: String,
+    /// Absent while the agent is removed, for example for maintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    pub amounts: Amounts,
 }
 
 /// What a team has, and what it may have.

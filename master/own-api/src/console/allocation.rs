@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use caprock_job_runner::job::services::unused_places;
 use caprock_jobs::view::Summary;
 use caprock_jobs::{JobId, job_of_task};
 use caprock_master_access::owners::TaskOwner;
 use caprock_master_access::reads::{Snapshot, role_uses};
 use caprock_master_api::responses::allocation::{
-    Allocation, Amounts, Holder, RoleQuota, TeamAllocation,
+    Allocation, Amounts, Holder, KeptResources, RoleQuota, TeamAllocation,
 };
 use caprock_model::{FrameworkId, Name, Resources, Scalar, sort, team};
 use caprock_registry::Framework;
@@ -31,6 +32,8 @@ pub(super) async fn show(reader: Reader, Extent { limit }: Extent) -> Built<Allo
     let build = move |reader: &Reader| {
         let mut allocation = add_up(reader, &jobs.unwrap_or_default());
         allocation.teams = teams(reader, &allocation.holders);
+        allocation.kept = kept(reader);
+        allocation.kept.truncate(limit.unwrap_or(usize::MAX));
         let holders = &mut allocation.holders;
         let listed = limit.unwrap_or(usize::MAX).min(holders.len());
         for holder in holders.drain(listed..) {
@@ -126,6 +129,30 @@ fn add_up(reader: &Reader, jobs: &[Summary]) -> Allocation {
         b.gpus.total_cmp(&a.gpus).then(b.cpus.total_cmp(&a.cpus))
     });
     allocation
+}
+
+fn kept(reader: &Reader) -> Vec<KeptResources> {
+    let snapshot = reader.snapshot();
+    let mut kept = Vec::new();
+    for (job, places) in unused_places(&snapshot.registry) {
+        let team = job.spec.team();
+        if !reader.caller.sees_job(job.spec.owner()) || !reader.selection.lists(team) {
+            continue;
+        }
+        for place in places {
+            let agent = snapshot.registry.agent(&place.agent);
+            kept.push(KeptResources {
+                name: job.spec.name.clone(),
+                job: job.id,
+                team: team.map(str::to_owned),
+                index: place.index.0,
+                agent_id: place.agent.to_string(),
+                hostname: agent.map(|it| it.info.hostname.clone()),
+                amounts: Amounts::of(&place.resources),
+            });
+        }
+    }
+    kept
 }
 
 fn teams(reader: &Reader, holders: &[Holder]) -> Vec<TeamAllocation> {
