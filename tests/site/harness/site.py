@@ -18,7 +18,7 @@ DOMAIN = "site.test"
 SERVERS = {"m1": 1, "m2": 2, "m3": 3}
 NAME_SERVERS = ["m1", "m2"]
 # These are off and empty until a test adds them.
-RESERVE = {"m4": 4, "m5": 5}
+RESERVE = {"m4": 4, "m5": 5, "m6": 6}
 NUMBERS = {**SERVERS, **RESERVE, "laptop": 100}
 ACLS = {"role_bindings": [{"role": "admin", "principals": ["ops"]}]}
 NAME_SERVER_UNIT = """\
