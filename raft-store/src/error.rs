@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use crate::{Leader, MemberId};
 
 /// Recovery advice for a member whose disk has lost data.
-pub(crate) const REPLACE: &str = "Replace this member like one that lost its disk: add a machine \
-    with an empty data directory and a new id (`caprock quorum add`), then remove the old id; if \
-    no other member has the log, see `caprock quorum recover`";
+pub(crate) const REPLACE: &str = "Replace this member like one that lost its disk: start it with \
+    an empty data directory and a token from `caprock token create --replace` (or with a new id \
+    and `caprock quorum add`); if no other member has the log, see `caprock quorum recover`";
 
 /// An error from opening a store. Each variant prints as one line.
 #[derive(Debug, thiserror::Error)]
@@ -112,8 +112,9 @@ pub enum OpenError {
         "the data directory {} is from epoch {found}, but the cluster was recovered without \
          this member and is now in epoch {peers}; data that exists only in this directory is no \
          longer part of the cluster. To rejoin, start this machine with an empty data directory \
-         and a new id, and add it with `caprock quorum add`. If the recovery or restore was a \
-         mistake, stop its masters and run `caprock quorum recover` on this directory",
+         and a token from `caprock token create --voter` (or with a new id and `caprock quorum \
+         add`). If the recovery or restore was a mistake, stop its masters and run `caprock \
+         quorum recover` on this directory",
         path.display()
     )]
     OldEpoch {
@@ -136,19 +137,28 @@ pub enum OpenError {
         /// The epoch of the cluster that works.
         peers: u64,
     },
+    /// Another survivor was recovered at the same time, and continues.
+    #[error(
+        "the data directory {} and another master's were both recovered or restored. The other \
+         master continues, because its log is at least as new or it already serves, so this one \
+         stops. Add this machine to it as a new master with an empty data directory. To continue \
+         with this directory instead, stop the other master and run `caprock quorum recover` here",
+        path.display()
+    )]
+    RecoveredTwice { path: PathBuf },
     /// An operator removed this member.
     #[error(
         "member {member_id} was removed from its cluster, and ids are never reused; to rejoin, \
-         start this machine with an empty data directory and a new id, and add it with `caprock \
-         quorum add`"
+         start this machine with an empty data directory and a token from `caprock token create \
+         --voter`, which gives it a new id"
     )]
     Removed { member_id: MemberId },
     /// The peers know this member id with another disk.
     #[error(
         "member {member_id} already belongs to cluster {cluster_id} with another disk; the \
          entries it acknowledged were lost with that disk, so it cannot rejoin under this id: \
-         remove it from the quorum and add the machine with a new id, or restore the old \
-         directory"
+         restore the old directory, or get a new id with a token from `caprock token create \
+         --replace {member_id}`"
     )]
     WipedMember {
         member_id: MemberId,
@@ -235,9 +245,10 @@ pub enum OpenError {
 impl OpenError {
     /// Returns the error of a member in epoch `found` that has given way to the epoch `peers`.
     pub(crate) fn gave_way(path: PathBuf, found: u64, peers: u64) -> Self {
-        match peers > found {
-            true => Self::OldEpoch { path, found, peers },
-            false => Self::NeedlessRecovery { path, peers },
+        match peers.cmp(&found) {
+            std::cmp::Ordering::Greater => Self::OldEpoch { path, found, peers },
+            std::cmp::Ordering::Equal => Self::RecoveredTwice { path },
+            std::cmp::Ordering::Less => Self::NeedlessRecovery { path, peers },
         }
     }
 
@@ -247,6 +258,7 @@ impl OpenError {
         match self {
             Self::OldEpoch { .. }
             | Self::NeedlessRecovery { .. }
+            | Self::RecoveredTwice { .. }
             | Self::Removed { .. }
             | Self::Damaged { .. }
             | Self::RolledBack { .. }

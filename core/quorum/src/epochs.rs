@@ -8,10 +8,12 @@
 //! A newer epoch that no agent has ever followed may be a test of a backup, so the agents decide.
 
 mod claim;
+mod rivals;
 #[cfg(test)]
 mod tests;
 
 pub use claim::{Activity, BadClaim, Claim};
+pub use rivals::{LogEnd, Origin, RIVAL_WAIT};
 
 use crate::faults::{self, Fault};
 
@@ -44,7 +46,15 @@ impl Testimony {
     /// Returns whether this master, or another one of its epoch, has had a leader without a break.
     pub fn has_kept_working(&self, own: Claim) -> bool {
         let peers = self.masters.iter().filter(|it| it.epoch == own.epoch);
+        let peers = peers.filter(|it| !it.is_rival_of(own));
         peers.chain([&own]).any(|it| it.activity != Activity::Down)
+    }
+
+    /// Returns the rival to which this master must give way, if there is one.
+    pub fn better_rival(&self, own: Claim) -> Option<Claim> {
+        let rivals = self.masters.iter().filter(|it| it.is_rival_of(own));
+        let best = rivals.copied().max_by_key(|it| it.rank());
+        best.filter(|it| it.rank() > own.rank())
     }
 
     /// Returns whether the agents must be asked first, because [`rule`] would take an empty sample
@@ -76,6 +86,14 @@ impl Testimony {
 
 /// Decides for the master that makes the claim `own`.
 pub fn rule(own: Claim, heard: &Testimony) -> Ruling {
+    if let Some(rival) = heard.better_rival(own) {
+        return Ruling::GiveWay(rival.epoch);
+    }
+    // A worse rival that has not heard of this master may still begin to serve.
+    let rival = heard.master(|it| it.is_rival_of(own));
+    if let Some(epoch) = rival.filter(|_| !own.has_served) {
+        return Ruling::Wait(epoch);
+    }
     let always = faults::is(Fault::NewerEpochAlwaysWins);
     let ordered = heard.master(|it| it.epoch > own.epoch && (it.takes_over || always));
     if let Some(epoch) = ordered.or(heard.leader_gave_way_to) {

@@ -13,6 +13,8 @@ caprock_model::declare_faults! {
     NewerEpochAlwaysWins,
     /// Masters that return after a recovery serve again.
     OldQuorumResumes,
+    /// Survivors that were recovered together do not compare their logs.
+    RivalsIgnored,
     /// A spare gets a vote before the unusable voter has lost its own.
     SpareVotesFirst,
     /// The log does not record that a voter which has lost its vote is meant to have one.

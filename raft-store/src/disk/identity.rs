@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, bail};
 use caprock_proto::caprock::raft::{EpochRecord, StoreIdentity};
+use caprock_quorum::epochs::Origin;
 use prost::Message;
 use rocksdb::WriteBatch;
 
@@ -25,6 +26,8 @@ const KEY: &[u8] = b"identity";
 /// removal.
 const REMOVED: &[u8] = b"removed";
 const EPOCH_RECORD: &[u8] = b"epoch";
+/// Followed by an epoch, holds the [`Origin`] from which this member has started that epoch.
+const ORIGIN: &str = "origin/";
 
 /// The evidence of lost data that makes a member stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,6 +80,7 @@ pub(crate) struct MemberIdentity {
     db: Mutex<Option<Arc<Db>>>,
     value: Mutex<StoreIdentity>,
     epoch_record: Mutex<EpochRecord>,
+    origin: Option<Origin>,
 }
 
 impl MemberIdentity {
@@ -131,13 +135,22 @@ impl MemberIdentity {
             record.context("the record of its epoch cannot be read")
         });
         let record = record.map_err(|error| unusable(&db, &error))?;
+        let origin = db.get(META, format!("{ORIGIN}{}", epoch_of(&value)).as_bytes());
+        let origin = origin.map_err(|error| unusable(&db, &error))?;
+        let origin = origin.and_then(|bytes| String::from_utf8_lossy(&bytes).parse().ok());
         // An older version may have started another epoch without replacing the record.
         let record = Some(record).filter(|it| it.epoch == epoch_of(&value));
         Ok(Self {
             db: Mutex::new(Some(db)),
             value: Mutex::new(value),
             epoch_record: Mutex::new(record.unwrap_or_default()),
+            origin,
         })
+    }
+
+    /// Returns where the epoch began, if this member started it as its only member.
+    pub(crate) fn origin(&self) -> Option<Origin> {
+        self.origin
     }
 
     /// Reads how this member's epoch began, and whether the member has given way.
@@ -333,6 +346,15 @@ fn store(db: &Db, value: &StoreIdentity) -> anyhow::Result<()> {
 /// Adds the identity to a batch.
 pub(crate) fn put(db: &Db, batch: &mut WriteBatch, value: &StoreIdentity) {
     batch.put_cf(db.family(META), KEY, value.encode_to_vec());
+}
+
+/// Adds the origin of an epoch to a batch.
+pub(crate) fn put_origin(db: &Db, batch: &mut WriteBatch, epoch: u64, origin: Origin) {
+    batch.put_cf(
+        db.family(META),
+        format!("{ORIGIN}{epoch}"),
+        origin.to_string(),
+    );
 }
 
 /// Adds the record of the epoch to a batch.

@@ -423,7 +423,7 @@ impl AdmitJoin for Node {
         let known = self.identity.cluster_id();
         let asking = request.header.as_ref();
         if !known.is_empty() && asking.is_some_and(|header| header.cluster_id == known) {
-            self.standing.note_request(self.identity.epoch(), request);
+            self.standing.note_request(self.claim(), request);
         }
         // A recovered copy of a member's disk must not be taken for that member.
         if asking.is_some_and(|it| self.identity.shares_log(&it.cluster_id, it.epoch)) {

@@ -9,7 +9,9 @@ use crate::peers::polling::Peers;
 /// Fails if a peer of the same epoch reports the removal. The removal is also stored, because the
 /// peers cannot report it again once they reject this member's certificate.
 pub(crate) async fn check(node: &Node, peers: &Peers) -> Result<(), OpenError> {
-    let mut reports = peers.iter().filter(|(_, peer)| peer.removed);
+    let mut reports = peers
+        .iter()
+        .filter(|(_, peer)| peer.removed && !node.is_rival(&peer.claim));
     if !reports.any(|(_, peer)| node.identity.shares_log(&peer.cluster_id, peer.epoch)) {
         return Ok(());
     }

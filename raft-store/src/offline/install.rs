@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
+use caprock_quorum::epochs::{LogEnd, Origin};
 use rocksdb::WriteBatch;
 
 use crate::disk::db::Db;
@@ -29,6 +30,8 @@ const INDEX_GAP: u64 = 1_000_000_000;
 pub(super) struct Content {
     pub identity: pb::StoreIdentity,
     pub epoch_record: pb::EpochRecord,
+    /// The end of the log that is recovered, or `None` for a restore.
+    pub recovered: Option<LogEnd>,
     pub cluster: ClusterState,
     /// The members, all of which are voters.
     pub members: BTreeMap<MemberId, String>,
@@ -85,6 +88,14 @@ pub(super) fn install(
     let mut batch = WriteBatch::default();
     identity::put(db, &mut batch, &identity);
     identity::put_epoch_record(db, &mut batch, &content.epoch_record);
+    // The members of one restore share their epoch on purpose.
+    if content.members.len() == 1 {
+        let origin = Origin {
+            member: identity.member_id,
+            log: content.recovered,
+        };
+        identity::put_origin(db, &mut batch, identity.epoch, origin);
+    }
     log::reset(db, &mut batch, &vote, &content.last);
     db.accept_damage(&mut batch);
     snapshots.switch_to(&generation, batch)

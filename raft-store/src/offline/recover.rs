@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use caprock_quorum::epochs::LogEnd;
+
 use super::install::{Content, gap, install};
 use super::{Disk, NewEpoch, Survey, unusable};
 use crate::machine::{Erased, ErasedMachine};
@@ -83,9 +85,18 @@ fn recover_erased(
     for (id, address) in survey.previous_members {
         epoch_record.previous_members.entry(id).or_insert(address);
     }
+    // Repeating a recovery that never ran, for example to add `--hold`, makes no log newer.
+    let is_unused = (disk.identity).with_epoch_record(|it| it.is_new && it.gave_way_to == 0);
+    let earlier = disk.identity.origin().filter(|_| is_unused);
+    let recovered = earlier.and_then(|it| it.log).unwrap_or(LogEnd {
+        epoch: survey.epoch,
+        term,
+        index: index.0,
+    });
     let content = Content {
         identity,
         epoch_record,
+        recovered: Some(recovered),
         cluster,
         members: BTreeMap::from([(me, address.clone())]),
         last: gap(term.max(survey.term), index, epoch),

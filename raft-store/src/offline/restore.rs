@@ -94,6 +94,7 @@ pub fn restore(
             revision: 0,
         },
         epoch_record: target.epoch.record(&file.info.members),
+        recovered: None,
         cluster,
         members: target.members.clone(),
         last: gap(file.info.term, file.info.index, epoch),

@@ -152,6 +152,9 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
 
     let mut answered: BTreeMap<MemberId, BTreeSet<String>> = BTreeMap::new();
     for (id, address, answer) in &answers {
+        if node.is_rival(&answer.claim) {
+            continue;
+        }
         node.integrity.rollback.merge(
             &answer.cluster_id,
             answer.epoch,

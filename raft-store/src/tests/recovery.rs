@@ -75,6 +75,31 @@ async fn one_survivor_recovers_and_the_old_members_are_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn of_survivors_recovered_in_the_same_second_the_newest_log_continues() {
+    let mut cluster = stopped(&["a"]).await;
+    cluster.start(1).await;
+    cluster.start(2).await;
+    cluster.propose("b").await;
+    cluster.stop_all().await;
+    let end = |id| offline::survey(cluster.dirs[&id].path()).unwrap().last;
+    assert!(end(1) > end(3));
+    recover(cluster.dirs[&1].path());
+    recover(cluster.dirs[&3].path());
+    // The older log starts first, and has the higher ID.
+    cluster.start(3).await;
+    cluster.start(1).await;
+    let stopped = cluster.members[&3].wait("its end", |s| s.failure.is_some());
+    let failure = stopped.await.failure.unwrap();
+    assert!(failure.contains("both recovered"), "{failure}");
+    cluster.stop(3).await;
+    cluster.propose("c").await;
+    cluster.all_have(&["a", "b", "c"].map(str::to_owned)).await;
+    cluster.stop_all().await;
+    let error = refusal(&cluster.options(3)).await;
+    assert!(matches!(error, OpenError::RecoveredTwice { .. }), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn recovered_cluster_accepts_new_members_but_no_old_id() {
     let mut cluster = stopped(&["a"]).await;
     recover(cluster.dirs[&1].path());

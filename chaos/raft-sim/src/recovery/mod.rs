@@ -2,11 +2,13 @@
 //! the new epoch meet (ADR 16).
 //!
 //! The other scenarios check one history. A recovery starts a second one, so this scenario has its
-//! own script and its own two promises: a quorum that works outlasts a recovery, and old members
-//! accept nothing after a real one. `site` models the agents, and `process` runs a member.
+//! own script and its own promises: a quorum that works outlasts a recovery, old members accept
+//! nothing after a real one, and one of two recovered `survivors` continues. `site` models the
+//! agents, and `process` runs a member.
 
 mod process;
 mod site;
+mod survivors;
 
 use std::fs;
 use std::path::Path;
@@ -30,6 +32,8 @@ const EPOCH: u64 = 7;
 const SPARE: Host = 9;
 /// The time within which every member must have acted on what it can learn.
 const SETTLE_MS: u64 = 12_000;
+/// The time for which a recovered member waits for other survivors before it serves.
+const RIVALS_MS: u64 = 5_000;
 
 const WORKING: &str = "a working quorum outlasts a recovery";
 const OLD: &str = "old members accept nothing";
@@ -45,6 +49,8 @@ enum Case {
     PowerCut,
     /// The other members cannot reach each other, and later can again.
     Partition,
+    /// All members were off, and a tool recovers both 1 and 2.
+    Survivors,
 }
 
 struct Script<'a, 's> {
@@ -76,7 +82,10 @@ pub fn run(
         Case::TakeOver,
         Case::Partition,
     ];
-    let case = cases[(plan.seed % 4) as usize];
+    let case = match plan.seed % 8 {
+        5 => Case::Survivors,
+        other => cases[(other % 4) as usize],
+    };
     let mut script = Script {
         sim,
         disks: Disks::new(world.clone(), disks)?,
@@ -115,6 +124,7 @@ impl Script<'_, '_> {
             Case::Mistake => self.mistake(),
             Case::TakeOver => self.take_over(),
             Case::PowerCut | Case::Partition => self.disaster(case),
+            Case::Survivors => self.two_survivors(),
         }
     }
 
@@ -124,7 +134,7 @@ impl Script<'_, '_> {
         self.recover(false)?;
         if is_cut_off {
             self.cut_off(self.new, true);
-            self.pass(2_000, 9_000)?;
+            self.pass(RIVALS_MS + 2_000, RIVALS_MS + 9_000)?;
             self.cut_off(self.new, false);
             if self.new == SPARE && self.site.accepted_since(EPOCH, 0) {
                 self.restart_beside_forgotten_member()?;
@@ -173,7 +183,7 @@ impl Script<'_, '_> {
         }
         self.pass(7_000, 9_000)?;
         self.recover(false)?;
-        self.pass(3_000, 5_000)?;
+        self.pass(RIVALS_MS + 3_000, RIVALS_MS + 5_000)?;
         let serves = self.site.accepted_since(EPOCH, 0) && self.site.all_follow(EPOCH);
         ensure!(serves, "the recovered member does not serve");
         // The old members can ask the recovered one, the agents, or both.

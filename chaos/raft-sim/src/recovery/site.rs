@@ -21,6 +21,8 @@ struct State {
     started: BTreeSet<Host>,
     stopped: BTreeSet<Host>,
     serving: BTreeMap<Host, Claim>,
+    /// The newest epoch in which each machine has served.
+    served: BTreeMap<Host, u64>,
     without_agents: BTreeSet<Host>,
     /// When each epoch last acknowledged a change.
     accepted_at_ms: BTreeMap<u64, u64>,
@@ -77,9 +79,14 @@ impl Site {
     }
 
     pub fn set_serving(&self, machine: Host, claim: Option<Claim>) {
-        let serving = &mut self.get().serving;
-        serving.remove(&machine);
-        serving.extend(claim.map(|claim| (machine, claim)));
+        let mut state = self.get();
+        state.serving.remove(&machine);
+        state.serving.extend(claim.map(|claim| (machine, claim)));
+        state.served.extend(claim.map(|it| (machine, it.epoch)));
+    }
+
+    pub fn has_served(&self, machine: Host, epoch: u64) -> bool {
+        self.get().served.get(&machine) == Some(&epoch)
     }
 
     pub fn set_reaches_agents(&self, machine: Host, reaches: bool) {

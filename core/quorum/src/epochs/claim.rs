@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::Origin;
+
 /// Whether a process has a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Activity {
@@ -28,6 +30,8 @@ pub struct Claim {
     pub is_unfollowed: bool,
     /// Whether an operator has decided that this epoch replaces older ones even if they work.
     pub takes_over: bool,
+    /// Where the epoch began, if this master started it as its only member.
+    pub origin: Option<Origin>,
 }
 
 impl Claim {
@@ -44,6 +48,7 @@ impl Claim {
             has_served: true,
             is_unfollowed: false,
             takes_over: false,
+            origin: None,
         }
     }
 
@@ -73,7 +78,8 @@ impl fmt::Display for Claim {
             (self.is_unfollowed, "unfollowed"),
         ];
         let mut present = words.iter().filter(|(is_present, _)| *is_present);
-        present.try_for_each(|(_, word)| write!(f, " {word}"))
+        present.try_for_each(|(_, word)| write!(f, " {word}"))?;
+        self.origin.map_or(Ok(()), |it| write!(f, " from={it}"))
     }
 }
 
@@ -97,7 +103,11 @@ impl FromStr for Claim {
                 "new" => claim.has_served = false,
                 "takes-over" => claim.takes_over = true,
                 "unfollowed" => claim.is_unfollowed = true,
-                _ => {}
+                _ => {
+                    if let Some(origin) = word.strip_prefix("from=") {
+                        claim.origin = origin.parse().ok();
+                    }
+                }
             }
         }
         Ok(claim)

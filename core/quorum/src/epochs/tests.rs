@@ -22,6 +22,7 @@ fn all_claims(epoch: u64) -> impl Iterator<Item = Claim> + Clone {
             has_served: bits & 1 != 0,
             takes_over: bits & 2 != 0,
             is_unfollowed: bits & 4 != 0,
+            origin: None,
         })
     });
     kinds.filter(|it| it.has_served || it.activity == Activity::Down)
@@ -150,5 +151,62 @@ fn claim_survives_its_header() {
     assert_eq!(later, Ok(("c", Claim::plain(7, true))));
     for bad in ["", "7", "c/", "c/x led"] {
         assert_eq!(Claim::from_header(bad), Err(BadClaim), "{bad}");
+    }
+}
+
+#[test]
+fn of_survivors_that_were_recovered_together_the_newest_log_continues() {
+    // In each line, the first master wins.
+    for survivors in [
+        &["7 new from=1.1.3.91", "7 new from=2.1.3.90"][..],
+        &["7 new from=1.1.4.80", "7 new from=2.1.3.90"],
+        &["7 new from=1.5.1.10", "7 new from=2.1.3.90"],
+        &["7 new from=1.1.3.91", "8 new from=2.1.3.90"],
+        &["8 new from=1.1.3.90", "7 new from=2.1.3.90"],
+        &["7 new from=2.1.3.90", "7 new from=1.1.3.90"],
+        &["7 new from=1.1.3.90", "7 new from=2"],
+        &[
+            "7 new takes-over from=1.1.3.91",
+            "8 new takes-over from=2.1.3.90",
+        ],
+        &[
+            "7 new from=2.1.3.91",
+            "7 new from=1.1.3.91",
+            "8 new from=3.1.3.90",
+        ],
+    ] {
+        let (winner, losers) = survivors.split_first().unwrap();
+        let epoch = winner.parse::<Claim>().unwrap().epoch;
+        assert!(matches!(ruling(winner, losers, &[]), Wait(_)), "{winner}");
+        assert_eq!(ruling(winner, &[], &[]), Continue);
+        for loser in losers {
+            assert_eq!(ruling(loser, survivors, &[]), GiveWay(epoch), "{loser}");
+            assert_eq!(loser.parse::<Claim>().unwrap().to_string(), *loser);
+        }
+    }
+}
+
+#[test]
+fn survivor_that_has_served_outlasts_a_newer_log() {
+    let (serving, late) = ("7 led from=1.1.3.90", "7 new from=2.1.3.91");
+    assert_eq!(ruling(serving, &[late], &[]), Continue);
+    assert_eq!(ruling(late, &[serving], &[]), GiveWay(7));
+}
+
+#[test]
+fn exactly_one_of_two_rivals_gives_way() {
+    let from = |epoch, origin: &str| {
+        let origin = origin.parse().ok();
+        all_claims(epoch).map(move |claim| Claim { origin, ..claim })
+    };
+    let gives_way = |own: Claim, other: Claim| {
+        let ruling = ruling(&own.to_string(), &[&other.to_string()], &[]);
+        matches!(ruling, GiveWay(_))
+    };
+    for a in from(7, "1.1.3.91") {
+        let others = from(7, "2.1.3.90").chain(from(8, "2.1.3.90"));
+        for b in others.filter(|b| b.epoch == 7 || !(a.has_served || b.has_served)) {
+            assert_ne!(gives_way(a, b), gives_way(b, a), "{a} and {b}");
+        }
     }
 }

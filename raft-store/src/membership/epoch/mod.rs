@@ -51,7 +51,14 @@ impl Node {
             has_served: !is_new,
             is_unfollowed,
             takes_over,
+            origin: self.identity.origin(),
         }
+    }
+
+    /// Returns whether a member with this claim was recovered separately. Its log is then another
+    /// one, even if its epoch has the same number.
+    pub(crate) fn is_rival(&self, claim: &str) -> bool {
+        claim.parse().is_ok_and(|it| self.claim().is_rival_of(it))
     }
 
     pub(crate) fn has_leader(&self) -> bool {
@@ -99,15 +106,17 @@ pub(crate) async fn review(node: &Node, peers: &Peers) -> Result<(), OpenError> 
 /// way.
 pub(crate) async fn admit_leader(node: &Node, is_forming: bool) -> bool {
     let mut heard = node.standing.unasked();
+    let mut awaits_rivals = false;
     if !is_forming && !node.standing.has_kept_working() {
         let silent;
         (heard, silent) = ask_masters(node, &polling::query_all(node).await, true).await;
+        awaits_rivals = !silent.is_empty() && node.standing.awaits_rivals(node.claim());
         if !heard.has_kept_working(node.claim()) {
             ask_witnesses(node, silent, &mut heard).await;
         }
     }
     let admitted = match judge(node, heard).await {
-        Ok(Ruling::Wait(_)) => {
+        Ok(ruling) if awaits_rivals || matches!(ruling, Ruling::Wait(_)) => {
             tokio::time::sleep(WAIT).await;
             return false;
         }
@@ -168,7 +177,10 @@ async fn judge(node: &Node, mut heard: Testimony) -> Result<Ruling, OpenError> {
         tracing::error!(%error, "cannot store that this member has given way");
     }
     let path = node.options.data_dir.clone();
-    Err(OpenError::gave_way(path, own.epoch, other))
+    match heard.better_rival(own) {
+        Some(_) => Err(OpenError::RecoveredTwice { path }),
+        None => Err(OpenError::gave_way(path, own.epoch, other)),
+    }
 }
 
 /// Collects the claims of the members, and optionally of the members before a recovery. Also
@@ -210,10 +222,13 @@ async fn ask_masters(node: &Node, peers: &Peers, with_previous: bool) -> (Testim
         channels.forget(&address, Lane::Control);
         (address, answer)
     });
+    let is_new = !node.claim().has_served;
     for (address, answer) in join_all(questions).await {
         match answer.as_ref().and_then(claim) {
             // Its certificate may be revoked, so it must not be able to announce a newer epoch.
             Some(claim) if claim.epoch < epoch => heard.masters.push(claim),
+            // An epoch that has not served has revoked nobody, and loses nothing by stopping.
+            Some(claim) if is_new && claim.is_rival_of(node.claim()) => heard.masters.push(claim),
             Some(_) | None => silent.push(address),
         }
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use caprock_proto::caprock::raft as pb;
-use caprock_quorum::epochs::{Claim, Ruling, Testimony};
+use caprock_quorum::epochs::{Claim, RIVAL_WAIT, Ruling, Testimony};
 use caprock_tls::Tls;
 use tokio::time::Instant;
 
@@ -21,6 +21,7 @@ const REMEMBERED: Duration = Duration::from_secs(5);
 
 pub(crate) struct Standing {
     break_after: Duration,
+    started_at: Instant,
     state: Mutex<State>,
     warned: Throttle,
 }
@@ -44,6 +45,7 @@ impl Standing {
     pub(crate) fn new(options: &Options) -> Self {
         Self {
             break_after: BREAK_MIN.max(options.recently() * 2),
+            started_at: Instant::now(),
             state: Mutex::default(),
             warned: Throttle::default(),
         }
@@ -56,6 +58,12 @@ impl Standing {
     pub(crate) fn has_kept_working(&self) -> bool {
         let led_at = self.state().led_at;
         led_at.is_some_and(|at| at.elapsed() < self.break_after)
+    }
+
+    /// Returns whether other survivors, which a tool has recovered too, may still be starting.
+    pub(super) fn awaits_rivals(&self, own: Claim) -> bool {
+        let is_recovered = own.origin.is_some_and(|it| it.log.is_some());
+        is_recovered && !own.has_served && self.started_at.elapsed() < RIVAL_WAIT
     }
 
     pub(super) fn confirm(&self) {
@@ -73,12 +81,12 @@ impl Standing {
     }
 
     /// Records what a member of this cluster has reported in its request.
-    pub(crate) fn note_request(&self, own_epoch: u64, request: &pb::IdentifyRequest) {
+    pub(crate) fn note_request(&self, own: Claim, request: &pb::IdentifyRequest) {
         let Ok(claim) = request.claim.parse::<Claim>() else {
             return;
         };
         let mut state = self.state();
-        if claim.epoch != own_epoch {
+        if claim.epoch != own.epoch || claim.is_rival_of(own) {
             state.claims.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
             let key = (claim.epoch, request.member_id);
             state.claims.insert(key, (Instant::now(), claim));
