@@ -15,10 +15,15 @@ use crate::cli::{QueryFlags, ResolveFlags, RestoreCommand};
 use crate::output::{self, Format, Row, visible};
 
 const PATH: &str = "/restore";
-/// Nothing but the lost entries knows who has lost access, so the operator has to be told.
-pub const REVOCATIONS: &str = "access that was withdrawn since then is valid again: repeat any \
-                               later\n`caprock user revoke`, `cert revoke`, `token revoke` and \
-                               `team remove`";
+/// Only the lost entries knew what has changed, so the operator has to be told what to repeat.
+pub const LOST_CHANGES: &str = "\
+every later change is lost. Repeat these, in this order:
+  access    access that was withdrawn since then is valid again: repeat `caprock user revoke`,
+            `cert revoke`, `token revoke` and `team remove`
+  secrets   secrets have their old values, and deleted ones are back: repeat `caprock secret set`
+            and `secret delete` before you submit a job or resolve a held item
+  settings  teams, quotas, weights, drains and maintenance schedules
+  jobs      jobs, services and schedules that were submitted, updated, scaled or cancelled";
 
 #[derive(Serialize)]
 struct Line<'a>(&'a Item);
@@ -60,7 +65,8 @@ async fn status(query: &QueryFlags) -> anyhow::Result<()> {
     }
     let lines = Vec::from_iter(status.quarantined.iter().map(Line));
     output::print(Format::Table, &lines, "items")?;
-    eprintln!("decide with `caprock restore resolve (ITEM... | --all) [--discard | --done]`");
+    eprintln!("first set again any secret that changed after the snapshot: its old value is back");
+    eprintln!("then decide with `caprock restore resolve (ITEM... | --all) [--discard | --done]`");
     Ok(())
 }
 
@@ -104,7 +110,12 @@ async fn resolve(flags: &ResolveFlags) -> anyhow::Result<()> {
         } else {
             &item.action
         };
-        visible(&format!("{} ({}): {action}", item.item, item.name)).to_string()
+        let mut text = format!("{} ({}): {action}", item.item, item.name);
+        // The word "kill" alone would hide that a service then starts in another version.
+        if item.kind == Kind::Tasks && !discard {
+            text = format!("{text} {}", item.detail);
+        }
+        visible(&text).to_string()
     };
     let chosen = select(flags, fetch(query).await?.quarantined)?;
     if !chosen.is_empty() && !flags.confirmation.yes {

@@ -5,6 +5,8 @@
 //! part is in its records under `held/`, and `runner/recovery` acts on them. The list is a function
 //! of the registry alone.
 
+mod restored_version;
+
 use std::collections::BTreeMap;
 
 use caprock_jobs::record::quarantine::{Decision, QUARANTINE_PREFIX, Quarantined, Subject};
@@ -151,8 +153,9 @@ fn of_jobs(registry: &Registry) -> Vec<Item> {
             Subject::Schedule => (Kind::Schedule, missed_run(Millis(quarantined.missed_at?))),
             Subject::Tasks if quarantined.is_job_known => {
                 let tasks = tasks(quarantined.tasks);
-                let detail =
-                    format!("{tasks} of a lost update; resolving starts the older version");
+                let start = restored_version::describe(registry, id);
+                let start = start.unwrap_or_else(|| "the older version".to_owned());
+                let detail = format!("{tasks} of a lost update; resolving starts {start}");
                 (Kind::Tasks, detail)
             }
             Subject::Tasks => {

@@ -440,6 +440,33 @@ fn roll(rig: &mut ClusterRig) {
 }
 
 #[test]
+fn held_update_names_the_version_and_the_volumes_and_a_discarded_one_is_not_called_held() {
+    let (mut rig, snapshot, id) = updated_store();
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(100.0);
+    let detail = rig.quarantined().remove(0).detail;
+    assert!(
+        detail.contains("older version 1 on the volumes "),
+        "{detail}"
+    );
+    for agent in rig.leader.registry.agents() {
+        for volume in agent.total.iter().filter_map(|it| it.persistence_id()) {
+            let name = format!("{volume} of {}", agent.info.hostname);
+            assert!(detail.contains(&name), "{name}: {detail}");
+        }
+    }
+    let reason = |rig: &ClusterRig| {
+        let mut jobs = rig.runner.jobs.list(true).into_iter();
+        format!("{:?}", jobs.find(|job| job.id == id).unwrap())
+    };
+    assert!(reason(&rig).contains("restore status"), "{}", reason(&rig));
+    resolve(&mut rig, "store", true);
+    let reason = reason(&rig);
+    assert!(reason.contains("submit it again"), "{reason}");
+    assert!(!reason.contains("restore status"), "{reason}");
+}
+
+#[test]
 fn exit_of_a_lost_version_starts_the_restored_one_only_on_request() {
     for exits_unseen in [false, true] {
         let mut rig = cluster();

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::cli::RecoverFlags;
 use crate::cmd::recovery;
-use crate::cmd::restore::REVOCATIONS;
+use crate::cmd::restore::LOST_CHANGES;
 use crate::output::{self, Fact, Format};
 
 /// The maximum number of uncertain entries or of jobs that are listed. The rest are only counted.
@@ -231,7 +231,7 @@ fn show(plan: &Plan) -> anyhow::Result<()> {
     facts.push(Fact::new("new epoch", &plan.new_epoch));
     output::print(Format::Table, &facts, "facts")?;
     show_uncertain(plan);
-    println!("\nIf the cluster kept working after this member's last change,\n{REVOCATIONS}.");
+    println!("\nIf the cluster kept working after this member's last change,\n{LOST_CHANGES}");
     show_jobs(plan);
     Ok(())
 }

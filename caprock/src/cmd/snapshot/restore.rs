@@ -10,7 +10,7 @@ use caprock_pki::UnlockKey;
 
 use crate::cli::{KeyFlags, RestoreFlags};
 use crate::cmd::recovery;
-use crate::cmd::restore::{REVOCATIONS, describe_quarantine};
+use crate::cmd::restore::{LOST_CHANGES, describe_quarantine};
 use crate::output::{self, Format};
 
 /// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
@@ -59,7 +59,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     };
     let (index, ca, quarantined) = offline::restore(file, &target, &keys, restart)
         .with_context(|| format!("cannot restore {}", flags.file.display()))?;
-    eprintln!("warning: the snapshot is from {saved_at};\n{REVOCATIONS}");
+    eprintln!("warning: the snapshot is from {saved_at};\n{LOST_CHANGES}");
     let (ca, advice) = describe_ca(ca);
     let dir = flags.data_dir.display();
     if matches!(flags.output, Format::Json) {
@@ -85,7 +85,7 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     }
     println!("start this master with --id {id}; old masters stop when they learn of it");
     if target.members.len() == 1 {
-        println!("then add members with `caprock quorum add ID=HOST:PORT`");
+        println!("then add each further master with a token from `caprock token create --voter`");
     }
     println!("{}", describe_quarantine(quarantined, !flags.no_hold));
     Ok(())

@@ -141,9 +141,32 @@ impl Quarantine {
         quarantined.map_or(0, |quarantined| quarantined.lowest_task_number)
     }
 
+    /// Explains the state of a job whose item was discarded, and is therefore no longer listed.
+    fn why_left_running(&self, job: &Job) -> Option<&'static str> {
+        if self.decision(Subject::Tasks, job.id) != Some(Decision::Discard) {
+            None
+        } else if self.has_contested_task(job) {
+            Some(
+                "discarded after a restore: a task was left running on other volumes than those \
+                 of its instance, so none is started while it runs",
+            )
+        } else {
+            (job.spec.is_stand_in() && job.pending.is_none()).then_some(
+                "discarded after a restore: its tasks were left running without their definition, \
+                 so none is started: submit it again, or cancel it",
+            )
+        }
+    }
+
     /// Describes what the quarantine keeps a job from doing.
     pub(crate) fn why_job_is_quarantined(&self, job: &Job) -> Option<String> {
         let id = job.id;
+        if let Some(reason) = self.why_left_running(job) {
+            return Some(match job.update_failed.as_str() {
+                "" => reason.to_owned(),
+                failure => format!("{failure}; {reason}"),
+            });
+        }
         if self.has_contested_task(job) {
             return Some(format!(
                 "held after a restore: a task runs on other volumes than those of its instance; \
@@ -235,9 +258,8 @@ impl Quarantine {
         }
         let spec = job.target(index).0;
         if spec.is_stand_in() || self.has_contested_task(job) {
-            return Some(format!(
-                "instance {index} is held after a restore: {ADVICE}"
-            ));
+            let held = || format!("instance {index} is held after a restore: {ADVICE}");
+            return Some(self.why_left_running(job).map_or_else(held, str::to_owned));
         }
         let host = self.awaited_agent.as_ref()?;
         // Until its update is complete, a submitted service still starts the restored version.

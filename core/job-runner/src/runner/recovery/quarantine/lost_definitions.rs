@@ -72,11 +72,11 @@ impl Quarantine {
 }
 
 impl Job {
-    /// Returns the last definition that the restored state has of a service.
-    fn restored_definition(&self) -> Option<&Spec> {
-        let mut earlier = self.history.range(..=self.version).map(|(_, it)| it);
-        let last = earlier.rfind(|it| it.failure.is_empty() && !it.spec.is_stand_in());
-        last.map(|it| &*it.spec)
+    /// Returns the last definition that the restored state has of a service, with its number.
+    pub(crate) fn restored_definition(&self) -> Option<(u32, &Spec)> {
+        let mut earlier = self.history.range(..=self.version);
+        let last = earlier.rfind(|(_, it)| it.failure.is_empty() && !it.spec.is_stand_in());
+        last.map(|(number, it)| (*number, &*it.spec))
     }
 
     /// Rejects a request that would start tasks from a stand-in.
@@ -117,7 +117,8 @@ impl Jobs {
         else {
             return;
         };
-        let (current, restored) = (Arc::clone(&job.spec), job.restored_definition().cloned());
+        let current = Arc::clone(&job.spec);
+        let restored = job.restored_definition().map(|(_, spec)| spec.clone());
         self.quarantine.release(job, &mut self.changed);
         self.quarantine.confirm_service(id, &mut self.changed);
         let Some(mut restored) = restored else {
