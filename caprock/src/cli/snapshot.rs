@@ -21,7 +21,8 @@ pub enum SnapshotCommand {
     /// Save the state of a running cluster to FILE, and the key of its CA to FILE.key
     ///
     /// The snapshot contains every change that was accepted before the command started. A restore
-    /// needs both files. They contain secrets, so only their owner can read them.
+    /// needs both files. They contain secrets, so only their owner can read them. With a pipe or -,
+    /// the key is saved only if --key-file is given.
     Save(SaveFlags),
     /// Verify a snapshot file and show its contents
     ///
@@ -45,7 +46,7 @@ pub enum SnapshotCommand {
 
 #[derive(Debug, Args)]
 pub struct SaveFlags {
-    /// Snapshot file to write; it must not exist
+    /// Snapshot file to write, which must not exist; a named pipe; or - for stdout
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]

@@ -69,7 +69,7 @@ fn inspect(path: &Path, format: Format) -> anyhow::Result<()> {
     let key_file = (contents.needs_keys() && contents.is_opened_by(&keys)).then_some(beside);
     let inspection = Inspection {
         key_file,
-        ..describe(path, &file, contents)?
+        ..describe(path, std::fs::metadata(path)?.len(), &file, contents)
     };
     print(&inspection, format)
 }
@@ -82,16 +82,16 @@ fn print(inspection: &Inspection, format: Format) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn describe(path: &Path, file: &SnapshotFile, contents: Contents) -> anyhow::Result<Inspection> {
+fn describe(path: &Path, file_bytes: u64, file: &SnapshotFile, contents: Contents) -> Inspection {
     let info = &file.info;
     let members = info.members.iter().map(|(id, address, voter)| MemberEntry {
         member_id: *id,
         address: address.clone(),
         voter: *voter,
     });
-    Ok(Inspection {
+    Inspection {
         file: path.to_owned(),
-        file_bytes: std::fs::metadata(path)?.len(),
+        file_bytes,
         format: info.format,
         saved_at: output::utc(info.saved_at_ms),
         saved_at_ms: info.saved_at_ms,
@@ -107,7 +107,7 @@ fn describe(path: &Path, file: &SnapshotFile, contents: Contents) -> anyhow::Res
         digest: contents.digest,
         digest_verified: true,
         counts: contents.counts.into_iter().collect(),
-    })
+    }
 }
 
 fn facts(shown: &Inspection) -> Vec<Fact> {

@@ -1,9 +1,10 @@
 //! `caprock snapshot save`: downloads and verifies a snapshot, and saves its keys.
 
 use std::fs::File;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::io::{IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use caprock_client::Admin;
@@ -15,15 +16,69 @@ use caprock_proto::caprock::identity::SnapshotKeyRequest;
 use super::{Inspection, describe, print};
 use crate::cli::SaveFlags;
 use crate::cmd::retry::with_retries;
+use crate::output::Format;
 use crate::{block_on, operator};
 
+const STDOUT: &str = "-";
+
 pub fn run(flags: &SaveFlags) -> anyhow::Result<()> {
-    let path = &flags.file;
-    let exists = || format!("{} already exists; choose another name", path.display());
-    ensure!(!path.exists(), exists());
+    let (path, key_file) = (flags.file.as_path(), flags.key_file.as_deref());
     ensure!(
-        flags.key_file.as_ref() != Some(path),
+        key_file != Some(path),
         "--key-file must differ from the snapshot file"
+    );
+    ensure!(
+        key_file != Some(Path::new(STDOUT)),
+        "the key cannot be written to stdout: give --key-file the name of a file"
+    );
+    let cannot = || format!("cannot write {}", path.display());
+    if path == Path::new(STDOUT) {
+        let stdout = std::io::stdout();
+        ensure!(
+            !stdout.is_terminal(),
+            "stdout is a terminal: redirect it, or name a file"
+        );
+        let stdout = stdout.as_fd().try_clone_to_owned();
+        return to_pipe(flags, stdout.with_context(cannot)?.into());
+    }
+    if path.metadata().is_ok_and(|it| it.file_type().is_fifo()) {
+        let pipe = File::options().write(true).open(path);
+        return to_pipe(flags, pipe.with_context(cannot)?);
+    }
+    to_file(flags)
+}
+
+/// Writes nothing until the whole snapshot is verified, because a reader cannot take it back. The
+/// report goes to stderr, since the pipe may be stdout under another name.
+fn to_pipe(flags: &SaveFlags, mut pipe: File) -> anyhow::Result<()> {
+    let (path, mut bytes) = (&flags.file, Vec::new());
+    download(flags, &mut bytes)?;
+    let bytes = bytes.into();
+    let file = SnapshotFile::parse(path, &bytes)?;
+    let contents = offline::contents(&file).context("the received snapshot is unusable")?;
+    let key_file = save_key(flags, &contents, flags.key_file.clone())?;
+    let written = pipe.write_all(&bytes);
+    written.context("cannot write the whole snapshot to its reader")?;
+    let inspection = Inspection {
+        key_file,
+        ..describe(path, bytes.len() as u64, &file, contents)
+    };
+    match flags.output {
+        Format::Json => eprintln!("{}", serde_json::to_string_pretty(&inspection)?),
+        Format::Table => eprintln!(
+            "saved index {} of cluster {} ({} bytes)",
+            inspection.index, inspection.cluster_id, inspection.file_bytes
+        ),
+    }
+    Ok(())
+}
+
+fn to_file(flags: &SaveFlags) -> anyhow::Result<()> {
+    let path = &flags.file;
+    ensure!(
+        !path.exists(),
+        "{} already exists; choose another name, such as one with the date, or - for stdout",
+        path.display()
     );
     let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
     let mut options = File::options();
@@ -32,17 +87,20 @@ pub fn run(flags: &SaveFlags) -> anyhow::Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(&partial);
-    let file = file.with_context(|| format!("cannot write {}", path.display()))?;
-    let saved = download(flags, file).and_then(|()| {
+    let cannot = || format!("cannot write {}", path.display());
+    let mut file = file.with_context(cannot)?;
+    let saved = download(flags, &mut file).and_then(|()| {
+        file.sync_all().with_context(cannot)?;
+        let bytes = file.metadata()?.len();
         let file = SnapshotFile::read(&partial)?;
         let contents = offline::contents(&file).context("the received snapshot is unusable")?;
-        let key_file = save_key(flags, &contents)?;
+        let key_file = flags.key_file.clone().unwrap_or_else(|| key_file_of(path));
+        let key_file = save_key(flags, &contents, Some(key_file))?;
         // Unlike a rename, this fails if another process has created the file meanwhile.
-        std::fs::hard_link(&partial, path)
-            .with_context(|| format!("cannot write {}", path.display()))?;
+        std::fs::hard_link(&partial, path).with_context(cannot)?;
         Ok(Inspection {
             key_file,
-            ..describe(path, &file, contents)?
+            ..describe(path, bytes, &file, contents)
         })
     });
     let removed = std::fs::remove_file(&partial);
@@ -52,10 +110,21 @@ pub fn run(flags: &SaveFlags) -> anyhow::Result<()> {
 }
 
 /// Saves the keys of the snapshot's CA and secrets, or warns that a restore will need them.
-fn save_key(flags: &SaveFlags, contents: &Contents) -> anyhow::Result<Option<PathBuf>> {
+fn save_key(
+    flags: &SaveFlags,
+    contents: &Contents,
+    path: Option<PathBuf>,
+) -> anyhow::Result<Option<PathBuf>> {
     if flags.no_key || !contents.needs_keys() {
         return Ok(None);
     }
+    let Some(path) = path else {
+        eprintln!(
+            "warning: the key was not saved, and a restore needs it: add --key-file FILE, or \
+             --no-key if you have a copy"
+        );
+        return Ok(None);
+    };
     let request = SnapshotKeyRequest {
         sealed_key: contents.sealed_ca_key.clone().unwrap_or_default(),
         secret_key_ids: contents.secret_key_ids.clone(),
@@ -67,8 +136,6 @@ fn save_key(flags: &SaveFlags, contents: &Contents) -> anyhow::Result<Option<Pat
         Ok(answer) => {
             let keys = answer.secret_keys.iter().chain([&answer.key]);
             let keys: Vec<UnlockKey> = keys.filter_map(|it| UnlockKey::from_bytes(it)).collect();
-            let path = flags.key_file.clone();
-            let path = path.unwrap_or_else(|| key_file_of(&flags.file));
             for key in &keys {
                 add_key(key.clone(), &path)?;
             }
@@ -93,7 +160,7 @@ fn save_key(flags: &SaveFlags, contents: &Contents) -> anyhow::Result<Option<Pat
     Ok(None)
 }
 
-fn download(flags: &SaveFlags, mut file: File) -> anyhow::Result<()> {
+fn download(flags: &SaveFlags, file: &mut impl Write) -> anyhow::Result<()> {
     let cannot = || format!("cannot write {}", flags.file.display());
     let admin = Admin::new(flags.target.masters.clone());
     block_on(async {
@@ -116,6 +183,5 @@ fn download(flags: &SaveFlags, mut file: File) -> anyhow::Result<()> {
             file.write_all(&piece).with_context(cannot)?;
         }
         anyhow::Ok(())
-    })??;
-    file.sync_all().with_context(cannot)
+    })?
 }
