@@ -25,6 +25,8 @@ fn value(flag: &Arg, matches: &ArgMatches) -> Option<String> {
     let shown = match kind.map_or("", |name| name.as_str()) {
         _ if text.is_empty() => return None,
         "TOKEN" => "<secret>".to_owned(),
+        // It may contain the password of its destination.
+        _ if id == "snapshot_command" => "<secret>".to_owned(),
         "DURATION" => parse_duration(&text).map_or(text, format_duration),
         // The number of bytes also tells what `auto` has chosen.
         "SIZE" => match matches.try_get_one::<usize>(id) {
@@ -98,6 +100,7 @@ mod tests {
             r#"agent --join-token s3cret --docker-config {"a":"s3cret"}"#,
             r#"agent --http-credentials {"a":"s3cret"} --jwt-secret-key {"a":"s3cret"}"#,
             r#"agent --executor-environment-variables {"A":"s3cret"}"#,
+            "master --snapshot-dir /s --snapshot-command s3cret",
             "master --zk-announce zk://ann:s3cret@zk:2181/mesos",
         ] {
             assert!(!format!("{:?}", flags(line)).contains("s3cret"), "{line}");

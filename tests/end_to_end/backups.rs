@@ -139,8 +139,71 @@ async fn restore_keeps_the_team_the_volume_and_the_routes_of_newer_services() ->
     })
     .await;
     succeeds(&cluster, &create).await;
+    let question = "starts the older version 1 on the volume";
+    shows(&cluster, "restore resolve --all", question).await;
     succeeds(&cluster, &format!("restore resolve tasks/{id} --yes")).await;
     has_started("1\n2\n3\n").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn snapshot_is_saved_to_stdout_and_to_a_named_pipe() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    set_secret(&cluster).await?;
+    let script = r#"
+        save() { "$0" snapshot save --masters "$MASTERS" "$@"; }
+        save - --key-file piped.key | cat > piped && "$0" snapshot rehearse piped || exit 1
+        mkfifo fifo; cat fifo > named &
+        save fifo 2> warnings && wait && "$0" snapshot inspect named || exit 2
+        grep 'key was not saved' warnings && test -p fifo -a ! -e - -a ! -e fifo.key || exit 3
+        ! save - --no-key > /dev/full"#;
+    let mut shell = tokio::process::Command::new("sh");
+    shell
+        .args(["-c", script])
+        .arg(caprock_tests::process::binary());
+    shell
+        .current_dir(cluster.dir.path())
+        .env("MASTERS", cluster.addresses());
+    let ended = shell.output().await?;
+    ensure!(ended.status.success(), "{ended:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn backup_fails_until_the_command_has_copied_a_usable_snapshot() -> Result<()> {
+    let dir = test_dir()?;
+    let [local, remote] = ["local", "remote"].map(|name| dir.path().join(name));
+    let flags = [
+        &format!("--snapshot-dir={}", local.display()),
+        &format!(
+            r#"--snapshot-command=mv "$SNAPSHOT_FILE" {}/"#,
+            remote.display()
+        ),
+        "--snapshot-interval=2secs",
+    ];
+    let cluster = Cluster::start_masters(dir, &free_ports(1)?, &flags)?;
+    let master = &cluster.masters[0];
+    let metric = async |name| wire::metric(&master.address(), name).await;
+    eventually("the failure", async || {
+        ensure!(master.log().contains("--snapshot-command failed"));
+        ensure!(metric("caprock/snapshots/failures").await? >= 1.0);
+        Ok(())
+    })
+    .await;
+    assert_eq!(metric("caprock/snapshots/last_success_secs").await?, 0.0);
+    shows(&cluster, "status -o json", "snapshots_overdue").await;
+
+    fs::create_dir(&remote)?;
+    eventually("a copy with its key", async || {
+        ensure!(metric("caprock/snapshots/last_success_secs").await? > 0.0);
+        let files = fs::read_dir(&remote)?.flatten().map(|it| it.path());
+        let snapshots = files.filter(|it| it.extension().is_some_and(|it| it == "snapshot"));
+        let newest = snapshots.max().context("no copy")?;
+        let shown = output(&["snapshot", "inspect", &newest.display().to_string()]).await?;
+        ensure!(shown.contains(".snapshot.key"), shown);
+        Ok(())
+    })
+    .await;
     Ok(())
 }
 

@@ -1,7 +1,10 @@
 //! Scheduled snapshots: writes the file that `caprock snapshot save` writes to `--snapshot-dir`.
 //!
 //! Every master with that flag writes its own files, so a backup does not depend on which member
-//! leads. The names of the files are the only state: a restart does not reset the schedule.
+//! leads. The directory holds all state, so a restart does not reset the schedule. With
+//! `--snapshot-command`, a snapshot counts as a backup only after `command` has copied it.
+
+mod command;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,6 +20,7 @@ use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
 use caprock_pki::IdentityError;
+use caprock_process::atomic_file::{self, Survives};
 use caprock_process::metrics::Values;
 use caprock_process::version::CAPROCK_VERSION;
 use caprock_raft_store::{FileError, ProposeError, SnapshotFile};
@@ -34,6 +38,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the first snapshot waits for the CA and its key. A cluster need not have a CA.
 const KEY_TIMEOUT: Duration = Duration::from_secs(10);
 const READY_POLL: Duration = Duration::from_millis(500);
+/// `--snapshot-command` may take one interval for each file, or this time if that is longer.
+const COMMAND_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const EXTENSION: &str = ".snapshot";
 
@@ -51,11 +57,18 @@ enum BackupError {
     Key(#[from] IdentityError),
     #[error("the write was interrupted: {0}")]
     Interrupted(#[from] tokio::task::JoinError),
+    #[error("--snapshot-command failed for {}: {error}", file.display())]
+    Command {
+        file: PathBuf,
+        error: command::CommandError,
+    },
 }
 
 /// The results of scheduled snapshots, for metrics.
 #[derive(Debug, Default)]
 pub struct Backups {
+    last_written_secs: AtomicI64,
+    /// The time of the last snapshot that was written, and copied if there is a command.
     last_success_secs: AtomicI64,
     failures: AtomicU64,
 }
@@ -117,11 +130,21 @@ impl Series {
         Ok(files)
     }
 
-    /// Returns the time of the newest file. A file from the future, written before the clock was
+    /// Returns the newest file with its time. A file from the future, written before the clock was
     /// corrected, must not postpone the next snapshot.
-    fn newest(&self, now_secs: i64) -> io::Result<Option<i64>> {
-        let mut times = self.list()?.into_iter().map(|(time, _)| time);
-        Ok(times.rfind(|time| *time <= now_secs))
+    fn newest(&self, now_secs: i64) -> io::Result<Option<(i64, PathBuf)>> {
+        Ok(self.list()?.into_iter().rfind(|it| it.0 <= now_secs))
+    }
+
+    /// Returns the file that holds the time of the last snapshot that the command has copied.
+    fn receipt(&self) -> PathBuf {
+        self.dir.join(format!(".{}copied", self.prefix))
+    }
+
+    /// Returns the time in the receipt. Without a usable one, the newest snapshot is copied again.
+    fn copied(&self, now_secs: i64) -> Option<i64> {
+        let text = fs::read_to_string(self.receipt()).ok()?;
+        text.parse().ok().filter(|time| *time <= now_secs)
     }
 
     /// Writes and verifies a file before it gets its final name.
@@ -201,16 +224,62 @@ pub(crate) async fn run(task: Arc<BackupTask>) {
     let interval = Duration::from_millis(flags.snapshot_interval_ms);
     let mut key_deadline = None;
     loop {
-        let pause = match save_if_due(&task, dir, interval, &mut key_deadline).await {
-            Ok(pause) => pause,
-            Err(error) => {
-                task.backups.failures.fetch_add(1, Ordering::Relaxed);
-                tracing::error!(dir = %dir.display(), %error, "scheduled snapshot failed");
-                interval
-            }
+        let Some(cluster_id) = task.store.cluster_id() else {
+            tokio::time::sleep(READY_POLL).await;
+            continue;
         };
+        let series = Series::new(dir, &cluster_id, task.member.id);
+        let report = |error: BackupError| {
+            task.backups.failures.fetch_add(1, Ordering::Relaxed);
+            tracing::error!(dir = %dir.display(), %error, "scheduled snapshot failed");
+            interval
+        };
+        let saved = save_if_due(&task, series.clone(), interval, &mut key_deadline).await;
+        let mut pause = saved.unwrap_or_else(report);
+        let began = Instant::now();
+        if let Some(command) = &flags.snapshot_command {
+            let limit = interval.max(COMMAND_TIMEOUT_MIN);
+            if let Err(error) = copy_newest(&task.backups, series, command, limit).await {
+                // The next attempt is for this snapshot within a minute, or for the next one.
+                pause = report(error);
+            }
+        }
+        let pause = pause.saturating_sub(began.elapsed());
         tokio::time::sleep(pause.min(CHECK_INTERVAL)).await;
     }
+}
+
+/// Runs the command for the newest snapshot, unless it has succeeded for that one already.
+async fn copy_newest(
+    backups: &Backups,
+    series: Series,
+    command: &str,
+    limit: Duration,
+) -> Result<(), BackupError> {
+    let (now, receipt) = (Timestamp::now().as_second(), series.receipt());
+    let found = tokio::task::spawn_blocking(move || (series.copied(now), series.newest(now)));
+    let (copied, newest) = found.await?;
+    let last_success = &backups.last_success_secs;
+    let known = Some(last_success.load(Ordering::Relaxed)).filter(|at| *at <= now);
+    let copied = copied.max(known).unwrap_or(0);
+    last_success.store(copied, Ordering::Relaxed);
+    let Some((time, path)) = newest?.filter(|(time, _)| *time > copied) else {
+        return Ok(());
+    };
+    // The key goes first, so that the destination never has a snapshot that it cannot restore.
+    let key = key_file_of(&path);
+    let key = tokio::fs::try_exists(&key).await?.then_some(key);
+    for file in key.into_iter().chain([path.clone()]) {
+        let ran = command::run(command, &file, limit).await;
+        ran.map_err(|error| BackupError::Command { file, error })?;
+    }
+    last_success.store(time, Ordering::Relaxed);
+    tracing::info!(path = %path.display(), "scheduled snapshot copied");
+    let store = move || {
+        let text = time.to_string();
+        atomic_file::replace_concurrently(&receipt, text.as_bytes(), Survives::PowerFailure)
+    };
+    Ok(tokio::task::spawn_blocking(store).await??)
 }
 
 fn lacks_ca_key(task: &BackupTask) -> bool {
@@ -222,22 +291,28 @@ fn lacks_ca_key(task: &BackupTask) -> bool {
 /// Returns how long to wait before the next call.
 async fn save_if_due(
     task: &BackupTask,
-    dir: &Path,
+    series: Series,
     interval: Duration,
     key_deadline: &mut Option<Instant>,
 ) -> Result<Duration, BackupError> {
-    let Some(cluster_id) = task.store.cluster_id() else {
-        return Ok(READY_POLL);
-    };
-    let series = Series::new(dir, &cluster_id, task.member.id);
     let now = Timestamp::now();
-    let last_success = &task.backups.last_success_secs;
+    let last_written = &task.backups.last_written_secs;
+    let note_written = |time| {
+        last_written.store(time, Ordering::Relaxed);
+        if task.config.backups.snapshot_command.is_none() {
+            (task.backups.last_success_secs).store(time, Ordering::Relaxed);
+        }
+    };
     let listed = series.clone();
-    let newest = tokio::task::spawn_blocking(move || listed.newest(now.as_second())).await??;
+    let newest = tokio::task::spawn_blocking(move || {
+        let newest = listed.newest(now.as_second())?.map(|(time, _)| time);
+        io::Result::Ok(newest.max(listed.copied(now.as_second())))
+    });
+    let newest = newest.await??;
     // The file may be gone, because another program may have moved it.
-    let written = Some(last_success.load(Ordering::Relaxed)).filter(|at| *at <= now.as_second());
+    let written = Some(last_written.load(Ordering::Relaxed)).filter(|at| *at <= now.as_second());
     let newest = newest.max(written).unwrap_or(0);
-    last_success.store(newest, Ordering::Relaxed);
+    note_written(newest);
     let age = Duration::from_secs((now.as_second() - newest).unsigned_abs());
     if age < interval {
         return Ok(interval - age);
@@ -261,7 +336,7 @@ async fn save_if_due(
     let pieces = pieces.map_err(BackupError::Read)?;
     let writer = series.clone();
     let path = tokio::task::spawn_blocking(move || writer.write(now, &pieces)).await??;
-    last_success.store(now.as_second(), Ordering::Relaxed);
+    note_written(now.as_second());
     tracing::info!(path = %path.display(), "scheduled snapshot written");
     let retain = task.config.backups.snapshot_retain;
     let registry = task.published.registry_to_keep();
@@ -315,7 +390,7 @@ mod tests {
         assert_eq!(names(dir.path()), kept);
 
         // After the clock was set back, the new file does not sort last.
-        assert_eq!(series.newest(200).unwrap(), Some(180));
+        assert_eq!(series.newest(200).unwrap().unwrap().0, 180);
         series.prune(1, &dir.path().join(kept[0])).unwrap();
         assert_eq!(series.list().unwrap(), [(180, dir.path().join(kept[0]))]);
     }
@@ -332,6 +407,26 @@ mod tests {
         assert_eq!(names(dir.path()), [1, 2, 3, 9].map(name));
         series.prune(2, &dir.path().join(name(3))).unwrap();
         assert_eq!(names(dir.path()), [2, 3].map(name));
+    }
+
+    #[tokio::test]
+    async fn snapshot_is_copied_after_its_key_until_that_succeeds_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let name = "caprock-c-m1-19700101T000300Z.snapshot";
+        for name in [name.to_owned(), format!("{name}.key")] {
+            fs::write(dir.path().join(name), "").unwrap();
+        }
+        let log = dir.path().join("log");
+        let logs = format!("echo $SNAPSHOT_NAME >> {}", log.display());
+        // Each round is a restart of the master.
+        for (command, expected) in [("false", 0), (logs.as_str(), 180), ("false", 180)] {
+            let (backups, series) = (Backups::default(), Series::new(dir.path(), "c", 1));
+            let copied = copy_newest(&backups, series, command, COMMAND_TIMEOUT_MIN).await;
+            assert_eq!(copied.is_ok(), expected > 0, "{copied:?}");
+            assert_eq!(backups.last_success_ms(), expected * 1000);
+        }
+        let logged = fs::read_to_string(log).unwrap();
+        assert_eq!(logged, format!("{name}.key\n{name}\n"));
     }
 
     #[test]

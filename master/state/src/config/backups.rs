@@ -21,6 +21,16 @@ pub struct BackupFlags {
     #[arg(long, default_value_t = 24, value_name = "N", help_heading = "Backups")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub snapshot_retain: u32,
+    /// Shell command that copies a file elsewhere, run for each scheduled snapshot and its key file
+    /// with the path in $SNAPSHOT_FILE; if it fails, the backup has failed
+    #[arg(
+        long,
+        value_name = "COMMAND",
+        requires = "snapshot_dir",
+        help_heading = "Backups"
+    )]
+    #[arg(value_parser = command)]
+    pub snapshot_command: Option<String>,
 }
 
 impl BackupFlags {
@@ -35,6 +45,14 @@ fn interval(text: &str) -> anyhow::Result<u64> {
     match milliseconds(text)? {
         0..1_000 => Err(anyhow!("the interval must be at least 1secs")),
         interval_ms => Ok(interval_ms),
+    }
+}
+
+/// Rejects a blank command, which would report success without copying anything.
+fn command(text: &str) -> anyhow::Result<String> {
+    match text.trim().is_empty() {
+        true => Err(anyhow!("the command is empty")),
+        false => Ok(text.to_owned()),
     }
 }
 
