@@ -11,15 +11,17 @@ use std::time::Duration;
 use caprock_agent_core::{Input, LinkId};
 use caprock_http::backlog;
 use caprock_model::Confinement;
+use caprock_pki::file_certificate;
 use caprock_process::supervise;
 use caprock_proto::caprock::session::FromAgent;
 use caprock_proto::caprock::session::agent_session_client::AgentSessionClient;
 use caprock_proto::caprock::session::from_agent::Message;
-use caprock_tls::Connector;
+use caprock_tls::{Connector, Tls, Validity};
 use futures::TryStreamExt;
 use rand::Rng;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::transport::{self, Channel, Endpoint};
 
@@ -95,7 +97,7 @@ async fn run_as(name: String, link: LinkId, address: String, connector: Connecto
         let endpoint = endpoint(&server)?.user_agent(name.as_str())?;
         Ok(connector.channel(endpoint).await?)
     };
-    run_over(link, &address, connect, inbox).await;
+    keep_link(link, &address, connect, Some(connector.tls()), inbox).await;
 }
 
 /// Works like [`run`], but over the connections that `connect` returns.
@@ -103,10 +105,22 @@ pub async fn run_over<F>(link: LinkId, address: &str, connect: impl Fn() -> F, i
 where
     F: Future<Output = Result<Channel, SessionError>>,
 {
+    keep_link(link, address, connect, None, inbox).await;
+}
+
+async fn keep_link<F>(
+    link: LinkId,
+    address: &str,
+    connect: impl Fn() -> F,
+    tls: Option<&Tls>,
+    inbox: Inbox,
+) where
+    F: Future<Output = Result<Channel, SessionError>>,
+{
     let mut backoff = BACKOFF_MIN;
     let mut has_warned = false;
     loop {
-        match session(link, connect(), &inbox).await {
+        match session(link, connect(), tls, &inbox).await {
             Ok(true) => backoff = BACKOFF_MIN,
             Ok(false) => {}
             Err(error) => {
@@ -138,13 +152,14 @@ fn is_refused(error: &(dyn Error + 'static)) -> bool {
 async fn session(
     link: LinkId,
     channel: impl Future<Output = Result<Channel, SessionError>>,
+    tls: Option<&Tls>,
     inbox: &Inbox,
 ) -> Result<bool, SessionError> {
     let channel = channel.await?;
     let (outbox, messages) = mpsc::channel(QUEUE_CAPACITY);
     // Report the link first, because a master may respond only after it has received Hello.
     inbox.link_up(link, outbox).await;
-    let outcome = Box::pin(converse(channel, messages, link, inbox)).await;
+    let outcome = Box::pin(converse(channel, messages, link, tls, inbox)).await;
     inbox.link_down(link).await;
     outcome
 }
@@ -163,12 +178,13 @@ async fn converse(
     channel: Channel,
     messages: mpsc::Receiver<Box<Message>>,
     link: LinkId,
+    tls: Option<&Tls>,
     inbox: &Inbox,
 ) -> Result<bool, SessionError> {
     let mut client = AgentSessionClient::new(channel)
         .max_decoding_message_size(MESSAGE_MAX_BYTES)
         .max_encoding_message_size(MESSAGE_MAX_BYTES);
-    let (outgoing, sent) = Outgoing::new(messages);
+    let (outgoing, sent) = Outgoing::new(messages, tls);
     let incoming = client.open(outgoing).await?.into_inner();
     // Box immediately, because this future would reserve 7 kB for each message that it holds.
     let mut incoming = incoming.map_ok(|message| Box::new(Input::Master { link, message }));
@@ -199,15 +215,23 @@ async fn converse(
 struct Outgoing {
     messages: mpsc::Receiver<Box<Message>>,
     sent: Option<oneshot::Sender<()>>,
+    /// The reports about `--tls-cert`, which wait for Hello because that must be the first message.
+    validities: Option<WatchStream<Option<Validity>>>,
+    has_greeted: bool,
 }
 
 impl Outgoing {
-    fn new(messages: mpsc::Receiver<Box<Message>>) -> (Self, oneshot::Receiver<()>) {
+    fn new(
+        messages: mpsc::Receiver<Box<Message>>,
+        tls: Option<&Tls>,
+    ) -> (Self, oneshot::Receiver<()>) {
         let (sender, sent) = oneshot::channel();
         (
             Self {
                 messages,
                 sent: Some(sender),
+                validities: tls.map(|it| WatchStream::new(it.file_validity())),
+                has_greeted: false,
             },
             sent,
         )
@@ -218,7 +242,17 @@ impl Stream for Outgoing {
     type Item = FromAgent;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<FromAgent>> {
+        while self.has_greeted
+            && let Some(validities) = &mut self.validities
+            && let Poll::Ready(Some(validity)) = Pin::new(validities).poll_next(context)
+        {
+            if let Some(validity) = validity.map(file_certificate::to_proto) {
+                let message = Some(Message::FileCertificate(validity));
+                return Poll::Ready(Some(FromAgent { message }));
+            }
+        }
         let next = std::task::ready!(self.messages.poll_recv(context));
+        self.has_greeted = true;
         if next.is_none()
             && let Some(sent) = self.sent.take()
         {

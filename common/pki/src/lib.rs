@@ -17,6 +17,7 @@ pub mod authority;
 pub mod client;
 pub mod directory;
 mod file;
+pub mod file_certificate;
 pub mod flags;
 pub mod keeper;
 pub mod names;

@@ -73,6 +73,11 @@ impl Connector {
         }
     }
 
+    /// Returns the TLS state that the connections use.
+    pub fn tls(&self) -> &Tls {
+        &self.tls
+    }
+
     /// Sets the timeout for connecting, and separately for the handshake. Neither includes the
     /// lookup of a name.
     #[must_use]

@@ -21,6 +21,7 @@ use crate::identity::{Identity, Role};
 use crate::material::{Material, OwnCertificate};
 use crate::peer::Peer;
 use crate::trust::{Clients, Expected, Servers, Trust};
+use crate::validity::Validity;
 
 /// HTTP/1.1 comes first, so that curl and browsers use it as on a plaintext port. gRPC clients
 /// offer only HTTP/2.
@@ -101,6 +102,7 @@ pub(crate) struct Shared {
     /// The material from files, and the material from the cluster.
     sources: Mutex<(Material, Material)>,
     pub(crate) now: watch::Sender<Arc<Settings>>,
+    file_validity: watch::Sender<Option<Validity>>,
     pub(crate) complaints: Complaints,
 }
 
@@ -126,6 +128,7 @@ impl Tls {
                 mode,
                 sources: Mutex::default(),
                 now: watch::Sender::new(Arc::new(settings)),
+                file_validity: watch::Sender::new(None),
                 complaints: Complaints::default(),
             }),
             plain_from_here: false,
@@ -196,7 +199,16 @@ impl Tls {
     /// # Errors
     /// Fails like [`Self::replace`].
     pub fn replace_files(&self, material: Material) -> Result<(), TlsError> {
-        self.change(|(files, _)| *files = material)
+        let validity = material.validity().filter(|_| self.mode() != Mode::Off);
+        self.change(|(files, _)| *files = material)?;
+        let replace = |current: &mut _| std::mem::replace(current, validity) != validity;
+        self.shared.file_validity.send_if_modified(replace);
+        Ok(())
+    }
+
+    /// Follows the validity of the certificate from files, if this process uses one.
+    pub fn file_validity(&self) -> watch::Receiver<Option<Validity>> {
+        self.shared.file_validity.subscribe()
     }
 
     /// Returns the merged material from both sources, for a child process that acts on behalf of

@@ -29,6 +29,7 @@ pub mod stream;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod validity;
 
 pub use accept::NotAccepted;
 pub use certificate::{Certificate, Serial};
@@ -43,3 +44,4 @@ pub use peer::{NotAllowed, Peer};
 pub use roles::Roles;
 pub use stream::Stream;
 pub use trust::VerifiedChain;
+pub use validity::Validity;

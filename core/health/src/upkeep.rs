@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_model::sizes;
+use caprock_proto::caprock::admin::Validity;
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
 use jiff::Timestamp;
 
@@ -11,6 +12,10 @@ use crate::{Check, Problem};
 
 /// The number of owners that the check of the state names.
 const OWNERS_NAMED: usize = 3;
+/// The number of holders of expiring certificates that are named.
+const HOLDERS_NAMED: usize = 3;
+/// The earliest warning about a certificate that does not renew itself.
+const EXPIRY_NOTICE_MAX_MS: i64 = 14 * 86_400_000;
 
 fn utc(ms: i64) -> String {
     match Timestamp::from_millisecond(ms).ok() {
@@ -25,7 +30,7 @@ pub struct Backup {
     pub member: u64,
     /// 0 if no snapshots are scheduled.
     pub interval_ms: i64,
-    /// 0 if none has been written.
+    /// The last one that was written, and copied by `--snapshot-command` if that is set, or 0.
     pub last_ms: i64,
     pub uptime_ms: i64,
 }
@@ -37,16 +42,18 @@ impl Backup {
                 let detail = "no backup is configured: set --snapshot-dir on the masters";
                 return Check::new("backup", Off, detail);
             }
-            (_, 0) => "no scheduled snapshot has been written".to_owned(),
+            (_, 0) => "no scheduled snapshot has succeeded".to_owned(),
             (_, last_ms) => format!("last scheduled snapshot {}", utc(last_ms)),
         };
         let mut check = Check::new("backup", Ok, detail);
         let limit_ms = self.interval_ms.saturating_mul(2);
         if now_ms - self.last_ms > limit_ms {
             let member = self.member;
-            let message = format!("member {member} has written no snapshot for two intervals");
+            let message =
+                format!("no scheduled snapshot of member {member} has succeeded for two intervals");
             let problem = Problem::new("snapshots_overdue", Warning, message);
             // A member that has just started is about to write one, which is not worth an event.
+            check.mention("overdue: search the leader's log for `scheduled snapshot failed`");
             check.add(match self.uptime_ms > limit_ms {
                 true => problem.with_alarm(),
                 false => problem,
@@ -157,6 +164,12 @@ pub struct Certificates {
     pub overdue: usize,
     first_overdue: Option<String>,
     first_end_ms: Option<i64>,
+    /// The number of certificates from `--tls-cert`, and the first expiry among them.
+    files: usize,
+    first_file_end_ms: Option<i64>,
+    /// The holders of those that expire soon, the most urgent first.
+    expiring: Vec<String>,
+    has_expired_file: bool,
 }
 
 impl Certificates {
@@ -180,6 +193,31 @@ impl Certificates {
             first_overdue: first
                 .map(|it| format!("{}/{}", it.role().as_str_name().to_lowercase(), it.id)),
             first_end_ms: newest.values().map(|it| it.ends_ms).min(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns whether it is time to warn about a certificate that Caprock does not renew. Tools
+    /// commonly renew when a third of the lifetime is left, or 30 days.
+    pub fn is_expiring(validity: Validity, now_ms: i64) -> bool {
+        let lifetime_ms = validity.ends_ms.saturating_sub(validity.starts_ms);
+        validity.ends_ms.saturating_sub(now_ms) < EXPIRY_NOTICE_MAX_MS.min(lifetime_ms / 4)
+    }
+
+    /// Adds the certificates that processes read from `--tls-cert`, with their holders.
+    #[must_use]
+    pub fn with_files(self, mut files: Vec<(String, Validity)>, now_ms: i64) -> Self {
+        files.sort_by_key(|(_, it)| it.ends_ms);
+        let first_file_end_ms = files.first().map(|(_, it)| it.ends_ms);
+        let count = files.len();
+        files.retain(|(_, it)| Self::is_expiring(*it, now_ms));
+        let describe = |(holder, it): (String, Validity)| format!("{holder} ({})", utc(it.ends_ms));
+        Self {
+            files: count,
+            first_file_end_ms,
+            expiring: files.into_iter().map(describe).collect(),
+            has_expired_file: first_file_end_ms.is_some_and(|it| it <= now_ms),
+            ..self
         }
     }
 
@@ -189,14 +227,57 @@ impl Certificates {
             Some(first) => {
                 format!("{in_use} in use, {overdue} overdue for renewal, the first expires {first}")
             }
+            None if self.files > 0 => String::new(),
             None => "none issued".to_owned(),
         };
         let mut check = Check::new("certificates", Ok, detail);
+        if let Some(first) = self.first_file_end_ms.map(utc) {
+            let files = self.files;
+            check.mention(&format!(
+                "{files} from --tls-cert, the first expires {first}"
+            ));
+        }
+        if !self.expiring.is_empty() {
+            let count = self.expiring.len();
+            let mut holders = self.expiring[..count.min(HOLDERS_NAMED)].join(", ");
+            if count > HOLDERS_NAMED {
+                holders = format!("{holders} and {} more", count - HOLDERS_NAMED);
+            }
+            let state = match self.has_expired_file {
+                true => "expired or expiring",
+                false => "expiring",
+            };
+            let message = format!("renew the {state} --tls-cert, or its CA, of {holders}");
+            let problem = Problem::new("certificates_expiring", Warning, message);
+            check.report(problem.times(count).with_alarm());
+        }
         if let Some(first) = &self.first_overdue {
             let message = format!("certificates overdue for renewal: {overdue}, first {first}");
             let problem = Problem::new("certificates_overdue", Warning, message);
             check.add(problem.times(overdue).with_alarm());
         }
         check
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_is_reported_in_the_last_quarter_of_its_life_but_at_most_two_weeks_ahead() {
+        for (lifetime, left, status) in [
+            (8, 2, Ok),
+            (8, 1, Warning),
+            (365, 14, Ok),
+            (365, 13, Warning),
+            (365, -1, Warning),
+        ] {
+            let [starts_ms, ends_ms] = [left - lifetime, left].map(|days| days * 86_400_000);
+            let files = vec![("agent a".to_owned(), Validity { starts_ms, ends_ms })];
+            let check = Certificates::default().with_files(files, 0).check();
+            assert_eq!(check.status, status, "{check:?}");
+            assert_eq!(check.detail.contains("agent a"), status == Warning);
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use caprock_pki::MasterList;
+use caprock_pki::{MasterList, file_certificate};
 use caprock_process::atomic_file::{self, Survives};
 use caprock_process::supervise;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
@@ -178,13 +178,21 @@ async fn watch_once(
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true);
     let mut client = AdminClient::new(masters.connector.clone().channel(endpoint).await?);
-    let changes = client.watch_leader(WatchLeaderRequest::default()).await?;
-    let mut changes = changes.into_inner();
+    let tls = masters.connector.tls();
+    let mut renewals = tls.file_validity();
+    let request = || WatchLeaderRequest {
+        file_certificate: file_certificate::validity(tls),
+    };
+    let mut changes = client.watch_leader(request()).await?.into_inner();
     let (mut is_identified, mut is_leader) = (false, false);
     loop {
         let change = tokio::select! {
             change = changes.message() => Some(change?.context("the master has stopped")?),
             () = tokio::time::sleep(MEMBERS_INTERVAL), if is_leader => None,
+            Ok(()) = renewals.changed() => {
+                changes = client.watch_leader(request()).await?.into_inner();
+                continue;
+            }
         };
         if !is_identified {
             let status = client.quorum_status(QuorumStatusRequest {}).await?;

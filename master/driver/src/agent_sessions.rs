@@ -9,6 +9,7 @@ use caprock_http::server::LastRead;
 use caprock_leader::AgentSessionId;
 use caprock_master_access::{self as access, Access};
 use caprock_master_state::epochs::{NewerSession, Witness};
+use caprock_master_state::file_certificates::Listing;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
 use caprock_master_state::requests::Requests;
@@ -75,6 +76,8 @@ struct Origin {
     version: Option<Arc<str>>,
     /// Set if the agent has seen a newer epoch than this master.
     _newer: Option<Box<NewerSession>>,
+    hostname: Box<str>,
+    certificate: Option<Listing>,
 }
 
 #[tonic::async_trait]
@@ -90,6 +93,8 @@ impl AgentSession for AgentService {
             is_mesos: false,
             version: AgentVersions::of_stream(request.metadata()),
             _newer: None,
+            hostname: Box::default(),
+            certificate: None,
         };
         access::check_registration(&self.access, origin.peer.as_ref())?;
         self.accept(origin, request).await
@@ -124,6 +129,8 @@ impl MesosAgentSession for AgentService {
             is_mesos: true,
             version: None,
             _newer: None,
+            hostname: Box::default(),
+            certificate: None,
         };
         self.accept(origin, request).await
     }
@@ -168,6 +175,7 @@ impl AgentService {
         access::check_agent(&self.access, origin.peer.as_ref(), &hello.agent_id)?;
         let origin = Origin {
             _newer: self.compare_epochs(&hello)?,
+            hostname: hello.hostname.as_str().into(),
             ..origin
         };
         let (orders, outgoing) = mpsc::channel(backlog::capacity(ORDER_BUFFER));
@@ -193,7 +201,7 @@ impl AgentService {
 /// Forwards the agent's messages to the driver until either side closes the stream.
 async fn read(
     service: Box<AgentService>,
-    origin: Origin,
+    mut origin: Origin,
     session: AgentSessionId,
     mut ended: oneshot::Receiver<()>,
     from_agent: Streaming<FromAgent>,
@@ -213,6 +221,12 @@ async fn read(
                     || !is_of_kind(&message, origin.is_mesos)
                 {
                     break;
+                }
+                if let from_agent::Message::FileCertificate(validity) = &*message {
+                    let holder = format!("agent {}", origin.hostname);
+                    let listing = service.published.file_certificates.add(&holder, *validity);
+                    drop(origin.certificate.replace(listing));
+                    continue;
                 }
                 if let from_agent::Message::Attach(attach) = &mut *message {
                     attach.certified_id = certified_id(&service, peer.as_ref());

@@ -12,6 +12,7 @@ use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
+use caprock_pki::file_certificate;
 use caprock_process::clock;
 use caprock_process::version::CAPROCK_VERSION;
 use caprock_proto::caprock::admin::admin_server::{Admin, AdminServer};
@@ -19,7 +20,7 @@ use caprock_proto::caprock::admin::{
     AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, LogRevision, Member,
     MemberIntent, MemberRole, MembersResponse, PromoteMemberRequest, QuorumStatusRequest,
     QuorumStatusResponse, RemoveMemberRequest, Replication, SaveSnapshotRequest, SnapshotPiece,
-    TransferLeaderRequest, TransferLeaderResponse, WatchLeaderRequest,
+    TransferLeaderRequest, TransferLeaderResponse, Validity, WatchLeaderRequest,
 };
 use caprock_raft_store::{
     LAST_UNCOMMITTED, Leader, Leadership, MemberError, MemberStatus, Part, Remedy, Role,
@@ -27,7 +28,7 @@ use caprock_raft_store::{
 };
 use caprock_registry::{Feature, REVISION};
 use caprock_resolver::Trouble;
-use caprock_tls::Tls;
+use caprock_tls::{Peer, Tls};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
 use tonic::service::Routes;
@@ -96,7 +97,7 @@ impl AdminService {
             refused_files: Vec::clone(&self.refused_files.load()),
             doubtful_files: caprock_process::doubtful_files::flags(),
             issuer_failures: self.secrets.access.authenticator.logins.failures(),
-            file_certificate: None,
+            file_certificate: file_certificate::validity(&self.tls),
             log_revision: Some(LogRevision {
                 current: revision,
                 committed: revision > LAST_UNCOMMITTED,
@@ -104,6 +105,19 @@ impl AdminService {
                 pinned: self.store.pinned_revision(),
             }),
         }
+    }
+
+    /// Returns the holders of all known certificates from `--tls-cert`, with their validity.
+    pub fn file_certificates(&self, followers: &[QuorumStatusResponse]) -> Vec<(String, Validity)> {
+        let own = (self.member.id, file_certificate::validity(&self.tls));
+        let others = followers.iter();
+        let others =
+            others.filter_map(|it| Some((it.member.as_ref()?.member_id, it.file_certificate)));
+        let masters = [own].into_iter().chain(others);
+        let masters = masters.filter_map(|(id, it)| Some((format!("master {id}"), it?)));
+        masters
+            .chain(self.published.file_certificates.list())
+            .collect()
     }
 
     fn members(&self) -> Response<MembersResponse> {
@@ -202,11 +216,21 @@ impl Admin for AdminService {
 
     async fn watch_leader(
         &self,
-        _request: Request<WatchLeaderRequest>,
+        request: Request<WatchLeaderRequest>,
     ) -> Result<Response<Self::WatchLeaderStream>, Status> {
         let store = self.store.clone();
         let leaderships = WatchStream::new(store.leadership());
-        let changes = leaderships.map(move |now| Ok(leader_change(&store, &now)));
+        let peer = request.extensions().get::<Peer>();
+        let gateway = peer.filter(|it| it.check_role(&[caprock_tls::Role::Gateway]).is_ok());
+        let reported = gateway.zip(request.get_ref().file_certificate);
+        let listing = reported.map(|(peer, validity)| {
+            let holder = format!("gateway at {}", peer.address.ip().to_canonical());
+            self.published.file_certificates.add(&holder, validity)
+        });
+        let changes = leaderships.map(move |now| {
+            let _lasts_as_long_as_the_stream = &listing;
+            Ok(leader_change(&store, &now))
+        });
         Ok(Response::new(Box::pin(changes)))
     }
 

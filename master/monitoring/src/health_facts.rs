@@ -141,11 +141,13 @@ impl HealthSources {
         differing.collect()
     }
 
-    /// Reads all certificates.
+    /// Reads the certificates that the cluster has issued, and those that processes have reported.
     pub fn certificates(&self) -> Certificates {
+        let files = self.admin.file_certificates(&self.followers.load());
+        let now_ms = clock::wall().0;
         let registry = self.published.registry_to_keep();
         let all = registry.pki().certificates();
-        Certificates::of(all.map(|it| &**it), clock::wall().0)
+        Certificates::of(all.map(|it| &**it), now_ms).with_files(files, now_ms)
     }
 
     /// Asks the other members about themselves until it is dropped. Only the leader runs it.

@@ -19,6 +19,7 @@ pub mod chores;
 pub mod config;
 pub mod epochs;
 pub mod events;
+pub mod file_certificates;
 pub mod freshness;
 pub mod idempotency;
 pub mod machine;

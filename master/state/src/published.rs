@@ -16,6 +16,7 @@ pub use caprock_quorum::staleness::{Standing, WITNESS_AGE_MIN_MS};
 use caprock_registry::{Limits, PkiState, Registry};
 use tokio::sync::{Notify, broadcast, watch};
 
+use crate::file_certificates::FileCertificates;
 use change::Change;
 use timer::Timer;
 
@@ -92,6 +93,7 @@ pub struct Published {
     scheduler_streams: AtomicUsize,
     agent_streams: AtomicUsize,
     timers: AtomicUsize,
+    pub file_certificates: Arc<FileCertificates>,
     pub timings: Timings,
     pub state_refusals: Refusals,
     evidence: Mutex<Evidence>,
@@ -125,6 +127,7 @@ impl Published {
             scheduler_streams: AtomicUsize::new(0),
             agent_streams: AtomicUsize::new(0),
             timers: AtomicUsize::new(0),
+            file_certificates: Arc::default(),
             timings: Timings::default(),
             state_refusals: Refusals::default(),
             evidence: Mutex::default(),
