@@ -1,13 +1,13 @@
-//! The check of the files that masters read, and of the issuers of tokens that those name.
+//! The check of the files that masters read, of the issuers of tokens that those name, and of pins.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 
 use crate::Status::{Ok, Warning};
 use crate::{Check, Problem};
 
-/// Judges what these members report. There is no check while nothing is wrong.
+/// Judges what these members report. There is no check while there is nothing to mention.
 pub(crate) fn check<'a>(
     members: impl Iterator<Item = &'a QuorumStatusResponse> + Clone,
 ) -> Option<Check> {
@@ -25,6 +25,22 @@ pub(crate) fn check<'a>(
             format!("member {id} has logged a mistake in {flags}, such as a repeated key");
         check.report(Problem::new("file_doubtful", Warning, message).about(id));
     }
+    let mut pins = BTreeMap::<u32, BTreeSet<u64>>::new();
+    for status in members.clone() {
+        if let Some(pin) = status.log_revision.and_then(|it| it.pinned) {
+            let id = status.member.as_ref().map_or(0, |it| it.member_id);
+            pins.entry(pin).or_default().insert(id);
+        }
+    }
+    for (pin, ids) in pins {
+        let names = Vec::from_iter(ids.iter().map(u64::to_string)).join(", ");
+        let noun = if ids.len() == 1 { "member" } else { "members" };
+        let message = format!(
+            "the log revision is pinned by {noun} {names} (--pin-revision {pin}); see `caprock \
+             quorum status`"
+        );
+        check.report(Problem::new("revision_pinned", Ok, message).times(ids.len()));
+    }
     for status in members.filter(|it| !it.refused_files.is_empty()) {
         let id = status.member.as_ref().map_or(0, |it| it.member_id);
         let flags = status.refused_files.join(", ");
@@ -36,4 +52,32 @@ pub(crate) fn check<'a>(
         );
     }
     (!check.problems.is_empty()).then_some(check)
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_proto::caprock::admin::{LogRevision, Member};
+
+    use super::*;
+
+    #[test]
+    fn pin_is_mentioned_without_a_warning_or_an_alarm() {
+        let members = [(1, None), (2, Some(9)), (3, Some(9))].map(|(member_id, pinned)| {
+            QuorumStatusResponse {
+                member: Some(Member {
+                    member_id,
+                    ..Member::default()
+                }),
+                log_revision: Some(LogRevision {
+                    pinned,
+                    ..LogRevision::default()
+                }),
+                ..QuorumStatusResponse::default()
+            }
+        });
+        assert_eq!(check(members[..1].iter()), None);
+        let check = check(members.iter()).unwrap();
+        assert!(check.detail.contains("members 2, 3 (--pin-revision 9)"));
+        assert_eq!((check.status, &check.problems[0].alarm), (Ok, &None));
+    }
 }
