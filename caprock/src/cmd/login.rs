@@ -1,5 +1,6 @@
 //! `caprock login`: gets a certificate for this user, or tokens from the provider.
 
+pub mod expiry;
 mod provider;
 mod redirect;
 
