@@ -17,6 +17,10 @@ use crate::faults::{self, Fault};
 use crate::{MemberId, Members, Survey, is_majority};
 pub use spells::Spells;
 
+/// How long a substitute is usable before a voter loses its vote for it, unless the delay is
+/// shorter. When a zone is connected again, its spare may answer a moment before its voter does.
+const SETTLING: DurationMs = DurationMs(10_000);
+
 /// The part that the operator intends for a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Part {
@@ -154,8 +158,9 @@ impl Seats<'_> {
                 (_, Part::Voter) => {
                     let spare = self.spare_to_relieve(self.seats());
                     // The next leader measures the delay again, so a spare that leads hands over
-                    // at its start.
-                    let is_due = self.has_lasted(id) || spare == Some(self.survey.leader);
+                    // at its start. The vote of an unusable spare is of no use in the meantime.
+                    let is_urgent = |spare| spare == self.survey.leader || !self.is_eligible(spare);
+                    let is_due = self.has_lasted(id, self.delay) || spare.is_some_and(is_urgent);
                     (is_due.then_some(spare)?, Reason::Return)
                 }
                 (_, Part::Manual | Part::Spare) => return None,
@@ -179,9 +184,11 @@ impl Seats<'_> {
     /// Giving first would make four voters of three, one of them down, and the loss of the spare
     /// would then stop the cluster.
     fn take_over(&self) -> Option<Move> {
-        let mut voters = self.voters().into_iter();
-        let failed = voters.find(|id| !self.is_eligible(*id) && self.has_lasted(*id))?;
-        let whole = self.substitution(Some(failed))?;
+        let voters = self.voters().into_iter();
+        let failed = voters.filter(|id| !self.is_eligible(*id) && self.has_lasted(*id, self.delay));
+        let mut moves = failed.filter_map(|id| self.substitution(Some(id)));
+        let has_settled = |id| self.has_lasted(id, self.delay.min(SETTLING));
+        let whole = moves.find(|it| it.to.is_some_and(has_settled))?;
         if faults::is(Fault::SpareVotesFirst) && self.voters().len() <= self.seats() {
             return Some(Move {
                 from: None,
@@ -218,7 +225,8 @@ impl Seats<'_> {
             |id: &MemberId| matches!(self.intent(*id).part, Part::Spare | Part::Voter);
         let substitutes = self.candidates().filter(may_stand_in);
         // The last of equal elements wins, and the lowest ID should.
-        let substitute = substitutes.rev().max_by_key(|id| self.spells.length(*id))?;
+        let usable_for = |id: &MemberId| (self.spells.is_eligible(*id), self.spells.length(*id));
+        let substitute = substitutes.rev().max_by_key(usable_for)?;
         let substitution = Move {
             from,
             to: Some(substitute),
@@ -275,9 +283,9 @@ impl Seats<'_> {
             && (!self.barred.contains(&id) || faults::is(Fault::BarIgnored))
     }
 
-    /// Returns whether the member has been as eligible or ineligible as it is now for the delay.
-    fn has_lasted(&self, id: MemberId) -> bool {
-        self.spells.is_eligible(id) == self.is_eligible(id) && self.spells.length(id) >= self.delay
+    /// Returns whether the member has been as eligible or ineligible as it is now for this long.
+    fn has_lasted(&self, id: MemberId, time: DurationMs) -> bool {
+        self.spells.is_eligible(id) == self.is_eligible(id) && self.spells.length(id) >= time
     }
 
     fn seats(&self) -> usize {

@@ -5,7 +5,7 @@ use crate::{Keys, Member};
 
 const DELAY: i64 = 180;
 
-/// A cluster whose leader carries out the steps. Time is counted in ticks.
+/// A cluster whose leader carries out the steps. Time is counted in ticks of one second.
 #[derive(Clone, Debug)]
 struct Cluster {
     leader: MemberId,
@@ -81,14 +81,15 @@ impl Cluster {
 
     fn tick(&mut self) -> Option<Step> {
         let survey = self.survey();
-        self.spells.note(Millis(self.now), &survey, &self.barred);
+        self.spells
+            .note(Millis(self.now * 1_000), &survey, &self.barred);
         self.now += 1;
         let seats = Seats {
             survey: &survey,
             intents: &self.intents,
             barred: &self.barred,
             spells: &self.spells,
-            delay: DurationMs(DELAY),
+            delay: DurationMs(DELAY * 1_000),
         };
         let step = seats.next()?;
         match step {
@@ -158,6 +159,25 @@ fn flapping_link_moves_no_vote() {
             assert_eq!(cluster.run(DELAY - 1), []);
         }
     }
+}
+
+#[test]
+fn zone_that_returns_with_its_spare_first_keeps_its_voter() {
+    let mut cluster = Cluster::new("vvvs");
+    cluster.down = [3, 4].into();
+    assert_eq!(cluster.run(2 * DELAY), []);
+    cluster.down.remove(&4);
+    assert_eq!(cluster.run(5), []);
+    cluster.down.clear();
+    assert_eq!(cluster.run(2 * DELAY), []);
+}
+
+#[test]
+fn voter_does_not_wait_for_the_vote_of_an_unusable_spare() {
+    let mut cluster = Cluster::taken_over("s");
+    cluster.down = [4].into();
+    cluster.run(1);
+    assert_eq!(cluster.history, [[1, 2, 3].into()]);
 }
 
 #[test]
