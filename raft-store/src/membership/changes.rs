@@ -126,13 +126,14 @@ impl Node {
             let is_enough = |it: &Survey| it.check(member_id).is_ok() && it.can_change_to(&voters);
             let survey = self.probe(self.probe_timeout(), is_enough).await;
             self.check_learner(member_id, survey.as_ref(), Survey::check)?;
-            if let Some(objection) = self.objection(member_id) {
-                return refuse(format!("it {objection}"));
-            }
             let survey = survey.ok_or_else(|| self.not_leader())?;
             if !survey.can_change_to(&voters) {
                 self.refuse_without_quorum(member_id, &survey, &voters)?;
             }
+        }
+        // `force` accepts a risk to availability, but not a leader with other ACLs.
+        if let Some(objection) = self.objection(member_id) {
+            return refuse(format!("it {objection}"));
         }
         self.change_voters(voters, seated).await
     }

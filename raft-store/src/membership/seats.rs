@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::{Millis, marks};
-use caprock_quorum::seats::{Intent, Part, Seats, Spells, Step};
+use caprock_quorum::seats::{Intent, Part, Reason, Seats, Spells, Step};
 use caprock_quorum::{Members, Survey, revision};
 use openraft::ChangeMembers;
 
@@ -142,6 +142,9 @@ impl Node {
                 let voters = change.applied_to(&self.voters());
                 let part = |id, part| change.part_after(id, part);
                 self.change_voters(voters, part).await?;
+                let is_takeover = change.reason == Reason::Takeover;
+                marks::reach_if("spare_takes_over", is_takeover && change.to.is_some());
+                marks::reach_if("voter_gets_its_vote_back", change.reason == Reason::Return);
             }
             Step::Remove(id) => {
                 let removal = ChangeMembers::RemoveNodes(Members::from([id]));

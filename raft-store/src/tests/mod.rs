@@ -14,6 +14,7 @@ mod partition;
 mod recovery;
 mod revisions;
 mod rollback;
+mod seats;
 mod single;
 mod slow_link;
 mod suite;

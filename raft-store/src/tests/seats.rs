@@ -1,0 +1,137 @@
+//! Tests that the leaders carry out joins, replacements and takeovers. The simulator adds faults.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::testing::{Cluster, Member, free_address, until};
+use crate::{Enrollment, Intent, MemberId, Options, Part, Status, VoteGate};
+
+fn with_spares(options: &mut Options) {
+    options.revision = 10;
+    options.spare_delay_ms = 1_000;
+}
+
+/// Enrolls and starts a member with an empty disk at this address.
+async fn enroll(cluster: &mut Cluster, id: MemberId, address: String, enrollment: Enrollment) {
+    cluster
+        .change_members(async |store| store.enroll(id, address.clone(), enrollment).await)
+        .await;
+    cluster.addresses.insert(id, address);
+    cluster.dirs.insert(id, tempfile::tempdir().unwrap());
+    cluster.start(id).await;
+}
+
+/// Waits until a member knows exactly these voters and these members without a vote.
+async fn wait_for(member: &Member, voters: &[MemberId], others: &[MemberId]) {
+    let is_settled = |status: &Status| {
+        let members = status.members.iter().filter(|it| !it.vote_changes);
+        let ids = |votes| {
+            members
+                .clone()
+                .filter(move |it| it.voter == votes)
+                .map(|it| it.id)
+        };
+        status.members.len() == voters.len() + others.len()
+            && ids(true).eq(voters.iter().copied())
+            && ids(false).eq(others.iter().copied())
+    };
+    member.wait("the expected voters", is_settled).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn intents_outlast_a_snapshot_a_restart_and_a_move() {
+    let mut cluster = Cluster::started(3, with_spares).await;
+    enroll(&mut cluster, 4, free_address().await, Enrollment::Spare).await;
+    cluster.stop(3).await;
+    wait_for(&cluster.members[&4], &[1, 2, 4], &[3]).await;
+    for member in cluster.members.values() {
+        wait_for(member, &[1, 2, 4], &[3]).await;
+        member.store.take_snapshot().await;
+        let has_snapshot = |status: &Status| status.snapshot_index.0 > 0;
+        member.wait("a snapshot", has_snapshot).await;
+    }
+    cluster.stop_all().await;
+    cluster.addresses.insert(3, free_address().await);
+    for id in 1..=4 {
+        cluster.start(id).await;
+    }
+    wait_for(&cluster.members[&3], &[1, 2, 3], &[4]).await;
+    cluster.propose("a").await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn displaced_voter_is_replaced_at_its_own_address() {
+    let mut cluster = Cluster::started(3, with_spares).await;
+    enroll(&mut cluster, 4, free_address().await, Enrollment::Spare).await;
+    cluster.stop(3).await;
+    wait_for(&cluster.members[&4], &[1, 2, 4], &[3]).await;
+    let address = cluster.addresses.remove(&3).unwrap();
+    enroll(&mut cluster, 5, address, Enrollment::Replace(3)).await;
+    wait_for(&cluster.members[&5], &[1, 2, 5], &[4]).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pinned_cluster_refuses_every_enrollment() {
+    let pinned = |options: &mut Options| {
+        with_spares(options);
+        options.pinned_revision = Some(9);
+    };
+    let mut cluster = Cluster::started(1, pinned).await;
+    let store = cluster.members[&1].store.clone();
+    until("the revision", || store.common_revision() == 9).await;
+    cluster.leader().await;
+    for enrollment in [Enrollment::Voter, Enrollment::Spare, Enrollment::Replace(1)] {
+        let refusal = store.enroll(2, free_address().await, enrollment).await;
+        let refusal = refusal.unwrap_err().to_string();
+        assert!(refusal.contains("--pin-revision"), "{refusal}");
+    }
+    let intents = Vec::from_iter(store.status().members.iter().map(|it| it.intent));
+    assert_eq!(intents, [Intent::default()]);
+    cluster.stop_all().await;
+}
+
+/// Objects to every member while it is true.
+#[derive(Debug)]
+struct Gate(AtomicBool);
+
+impl VoteGate for Gate {
+    fn objection(&self, _member: MemberId) -> Option<String> {
+        let objects = self.0.load(Ordering::Relaxed);
+        objects.then(|| "has other ACLs".to_owned())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacement_of_the_only_voter_waits_for_the_gate() {
+    let mut cluster = Cluster::new(1).await;
+    cluster.change = with_spares;
+    let gate = Arc::new(Gate(AtomicBool::new(true)));
+    let mut options = cluster.options(1);
+    options.vote_gate = Some(gate.clone());
+    cluster.start_with(options).await;
+    enroll(
+        &mut cluster,
+        2,
+        free_address().await,
+        Enrollment::Replace(1),
+    )
+    .await;
+    let leader = cluster.members[&1].store.clone();
+    let is_stored = || leader.has_joined(2) && leader.usable_members().contains(&2);
+    until("the copy of the log", is_stored).await;
+
+    for force in [false, true] {
+        let refusal = leader.promote(2, force).await.unwrap_err().to_string();
+        assert!(refusal.contains("other ACLs"), "{refusal}");
+    }
+    let rival = leader.enroll(3, free_address().await, Enrollment::Replace(1));
+    let refusal = rival.await.unwrap_err().to_string();
+    assert!(refusal.contains("quorum remove 2"), "{refusal}");
+    assert_eq!(leader.status().members[1].intent.part, Part::Joining);
+
+    gate.0.store(false, Ordering::Relaxed);
+    wait_for(&cluster.members[&2], &[2], &[]).await;
+    cluster.stop_all().await;
+}
