@@ -50,6 +50,17 @@ groups:
             and do not restart any other master until then.
           runbook: docs/operating/troubleshooting.md#:~:text=The%20failure%20tolerance%20is%200
 
+      - alert: CaprockSpareVotes
+        expr: sum without (kind) (caprock_health_problems{kind="spare_votes"})
+        labels:
+          severity: warning
+        annotations:
+          summary: A spare has taken over the vote of a master
+          description: >-
+            `caprock quorum status` names the voter that has lost its vote. Start or replace it,
+            and the vote returns by itself.
+          runbook: docs/operating/members.md#spares
+
       - alert: CaprockMembersDiffer
         expr: sum without (kind) (caprock_health_problems{kind="state_differs"})
         labels:
@@ -211,6 +222,7 @@ groups:
             kind=~"member_stalled|member_lacks_key|ca_locked|snapshot_damaged|secrets_unreadable"}
           or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue|agents_unconfined"}
           or caprock_health_problems{kind=~"reload_refused|agents_reload_refused"}
+          or caprock_health_problems{kind=~"member_settings_differ|certificates_expiring"}
           or caprock_health_problems{kind=~"file_doubtful|agents_file_doubtful|agents_limited"}
           or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable"})
         for: 15m

@@ -232,6 +232,23 @@ tests:
               cluster="x", severity="warning"}
             value: 1
 
+  - name: a spare takes over, and the vote returns
+    interval: 1m
+    input_series:
+      - {series: 'caprock_master_elected{instance="a"}', values: '1x20'}
+      - series: 'caprock_health_problems{kind="spare_votes", instance="a"}'
+        values: '_x5 1x5 stale'
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="CaprockSpareVotes"}', eval_time: 3m, exp_samples: []}
+      - expr: ALERTS{alertname="CaprockSpareVotes"}
+        eval_time: 7m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="CaprockSpareVotes", alertstate="firing", instance="a",
+              severity="warning"}
+            value: 1
+      - {expr: 'ALERTS{alertname="CaprockSpareVotes"}', eval_time: 13m, exp_samples: []}
+
   - name: the leader finds a member whose state differs
     interval: 1m
     input_series:

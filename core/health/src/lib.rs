@@ -8,6 +8,7 @@ mod mismatch;
 mod names;
 mod quarantine;
 mod quorum;
+mod seats;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ pub use caprock_quorum::ReplicationState;
 pub use mismatch::Mismatch;
 pub use quarantine::Quarantined;
 pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
+pub use seats::describe_seat;
 pub use upkeep::{Backup, Certificates, Migration, StateSize};
 pub use verdict::{Alarm, Check, Problem, Status, Verdict};
 pub use work::{RECENT_MS, Work, is_degraded, is_troubled};

@@ -1,7 +1,7 @@
 //! Decides whether the master that answers at a member's address is that member. An address proves
 //! nothing: the member ID, the cluster ID and the epoch must all match.
 
-use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
+use caprock_proto::caprock::admin::{Member, MemberIntent, QuorumStatusResponse};
 
 use crate::NEVER_JOINED_ADVICE;
 
@@ -59,8 +59,13 @@ impl Mismatch {
     /// Describes what answers in place of this member, and what to do.
     pub fn explain(&self, member: &Member) -> String {
         let id = member.member_id;
-        // A voter's ID is bound to its disk, so it cannot start again with an empty directory.
+        let is_manual = member.intent() == MemberIntent::Manual;
+        // The ID of a voter or a spare is bound to its disk, so it cannot start with an empty one.
         let restart = match member.voter {
+            _ if !is_manual => format!(
+                "start member {id} with its own --data-dir, or replace it with `caprock token \
+                 create --replace {id}`"
+            ),
             true => format!(
                 "start member {id} with its own --id and --data-dir, or replace it with `caprock \
                  quorum replace`"
@@ -84,7 +89,7 @@ impl Mismatch {
                  --data-dir and a new --id"
                     .to_owned()
             }
-            Self::Member(_) if !member.voter => format!(
+            Self::Member(_) if is_manual && !member.voter => format!(
                 "run `caprock quorum remove {id}` if the address is wrong, or else start the new \
                  master there with --id {id}"
             ),

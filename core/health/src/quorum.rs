@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
+use caprock_proto::caprock::admin::{Member, MemberIntent, QuorumStatusResponse};
 use caprock_quorum::ReplicationState::{self, CatchingUp, Current, Snapshot, Stalled, Unreachable};
 
 use crate::Status::{Critical, Ok, Unknown, Warning};
-use crate::{Check, Problem};
+use crate::{Check, Problem, seats};
 
 /// What to do about secrets whose key is missing.
 pub const UNREADABLE_SECRETS_ADVICE: &str = "if --unlock-key-file has changed, give the masters \
@@ -101,6 +101,12 @@ impl Quorum {
         for member in members {
             self.check_member(member, tolerance, &mut check);
         }
+        seats::check(members, &mut check);
+        // In the middle of a takeover, there is one voter fewer than intended.
+        let is_intended = |it: &&Member| {
+            seats::is_displaced(it) || (it.voter && it.intent() != MemberIntent::Spare)
+        };
+        let count = count.max(members.iter().filter(is_intended).count());
         // One or two voters never tolerate a failure. A voter that lags for a moment is no problem.
         if tolerance == 0 && count > 2 {
             let status = if up < count { Warning } else { Ok };
@@ -136,7 +142,9 @@ impl Quorum {
 
     fn check_member(&self, member: &Member, tolerance: u32, check: &mut Check) {
         let id = member.member_id;
-        if member.voter && !self.answers(member) {
+        let is_relied_on =
+            member.voter || matches!(member.intent(), MemberIntent::Voter | MemberIntent::Spare);
+        if is_relied_on && !self.answers(member) {
             let mut message = format!("member {id} ({}) is down", member.address);
             if tolerance == 0 {
                 message += ", and one more failure would lose the quorum";
@@ -159,7 +167,7 @@ impl Quorum {
             CatchingUp | Snapshot => ("member_behind", Ok),
             Stalled => ("member_stalled", Warning),
             // A learner is not covered by `member_down`.
-            Unreachable if !member.voter => ("member_stalled", Warning),
+            Unreachable if !is_relied_on => ("member_stalled", Warning),
             Unreachable | Current => return,
         };
         let problem = Problem::new(kind, status, format!("member {id} {description}"));

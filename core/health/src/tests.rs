@@ -2,6 +2,7 @@
 
 mod kinds;
 mod reference;
+mod seats;
 
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Counts, State, Summary};
@@ -108,6 +109,13 @@ fn file_that_is_used_despite_a_mistake_is_a_warning() {
 fn agent_that_cannot_start_some_tasks_is_a_warning() {
     expect(Warning, "agents_limited", |it| {
         it.agents.as_mut().unwrap().launch_problems = vec![("a".to_owned(), "no".to_owned())];
+    });
+}
+
+#[test]
+fn firewall_that_blocks_published_ports_is_a_remark() {
+    expect(Ok, "agents_ports_blocked", |it| {
+        it.agents.as_mut().unwrap().blocked_ports = vec![("a".to_owned(), "no".to_owned())];
     });
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use caprock_master_driver::DriverHandle;
 use caprock_master_state::chores::restarting;
-use caprock_master_state::events::elections;
+use caprock_master_state::events::{elections, note_steps};
 use caprock_process::supervise;
 use tokio::task::JoinSet;
 
@@ -30,7 +30,8 @@ pub fn start(
     chores.spawn(supervise::restarting("leader health", monitor));
     chores.spawn(restarting("events", sources, |sources| async move {
         let elections = elections::run(&sources.store, &sources.admin.member);
-        tokio::join!(elections, alarm_checks::run(Arc::clone(&sources)));
+        let steps = note_steps(&sources.store);
+        tokio::join!(elections, steps, alarm_checks::run(Arc::clone(&sources)));
     }));
     chores.spawn(restarting("names", sources, |sources| async move {
         names::keep_resolved(&sources.store).await;

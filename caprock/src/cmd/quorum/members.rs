@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use caprock_client::{Admin, ClientError};
-use caprock_health::Mismatch;
+use caprock_health::{Mismatch, describe_seat};
 use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
 
 use super::status::vote_change;
@@ -34,7 +34,12 @@ pub fn print(format: Format, members: &[Member]) -> anyhow::Result<ExitCode> {
             (false, true) => "has a vote",
             (false, false) => "has no vote",
         };
-        println!("member {} at {} {vote}", member.member_id, member.address);
+        let seat = describe_seat(member, members);
+        let seat = seat.map(|it| format!("; it {it}")).unwrap_or_default();
+        println!(
+            "member {} at {} {vote}{seat}",
+            member.member_id, member.address
+        );
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -6,9 +6,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use caprock_client::{AccessProblem, ClientError};
-use caprock_health::{Mismatch, ReplicationState};
+use caprock_health::{Mismatch, ReplicationState, describe_seat};
 use caprock_model::sort;
-use caprock_proto::caprock::admin::{Member, MemberRole, QuorumStatusResponse, Replication};
+use caprock_proto::caprock::admin::{
+    Member, MemberIntent, MemberRole, QuorumStatusResponse, Replication,
+};
 use serde::Serialize;
 
 use super::survey::{self, Answer};
@@ -22,6 +24,10 @@ const DEPOSED: &str = "deposed";
 const LEADER: &str = "leader";
 /// How the table shows a leader that has lost its majority. In JSON, its role remains `leader`.
 const ISOLATED: &str = "isolated";
+/// The intent of a spare, and its role in the table while it has no vote. In JSON, that role is
+/// `learner`.
+const SPARE: &str = "spare";
+const LEARNER: &str = "learner";
 /// The role shown for an address at which another master than the expected one answers.
 const MISMATCH: &str = "mismatch";
 /// How long to wait for an elected leader to serve.
@@ -46,6 +52,17 @@ struct MemberRow {
     voter: Option<bool>,
     /// Whether a change that promotes or demotes it is in progress.
     vote_changes: bool,
+    /// What the operator intends for it: `voter`, `joining`, `spare` or `learner`.
+    intent: Option<&'static str>,
+    /// The member that it is about to replace.
+    replaces: Option<u64>,
+    /// Whether the quorum can rely on it, according to the leader.
+    usable: Option<bool>,
+    /// The flags for which it gets no vote, because they differ from the leader's.
+    differing_settings: Vec<String>,
+    /// How its vote relates to the intent, unless it is an ordinary voter or learner.
+    #[serde(skip)]
+    seat: Option<String>,
     /// How many entries it is behind the leader, if the leader knows.
     lag_entries: Option<u64>,
     /// How long ago it answered the leader.
@@ -103,6 +120,8 @@ impl Row for MemberRow {
         let shown = |n: &Option<u64>| n.map_or_else(|| "-".to_owned(), |n| n.to_string());
         let (role, leader_id) = if self.isolated && self.role == LEADER {
             (ISOLATED, None)
+        } else if self.role == LEARNER && self.intent == Some(SPARE) {
+            (SPARE, self.leader_id)
         } else {
             (self.role.as_str(), self.leader_id)
         };
@@ -124,6 +143,12 @@ impl Row for MemberRow {
 
 impl MemberRow {
     fn remark(&self) -> String {
+        let condition = Some(self.condition()).filter(|it| !it.is_empty());
+        let parts = Vec::from_iter(self.seat.clone().into_iter().chain(condition));
+        parts.join("; ")
+    }
+
+    fn condition(&self) -> String {
         if self.rolled_back {
             return "stopped because its disk was rolled back; replace this member".to_owned();
         }
@@ -146,9 +171,9 @@ impl MemberRow {
         }
         let remark = match (self.voter, self.vote_changes) {
             (Some(voter), true) => return vote_change(voter).to_owned(),
-            (Some(false), false) => "has no vote",
+            (Some(false), false) if self.seat.is_none() => "has no vote",
             (None, _) if self.leader_id.is_some() => "is not a member",
-            (Some(true) | None, _) => match &self.not_ready_reason {
+            _ => match &self.not_ready_reason {
                 Some(reason) => return format!("not ready: {reason}"),
                 None => "",
             },
@@ -321,6 +346,16 @@ fn add_members(rows: &mut [MemberRow], members: &[Member]) {
         row.member_id = Some(member.member_id);
         row.voter = Some(member.voter);
         row.vote_changes = member.vote_changes;
+        row.intent = Some(intent_name(member));
+        row.replaces = Some(member.replaces).filter(|id| *id != 0);
+        row.usable = member.usable;
+        row.differing_settings
+            .clone_from(&member.differing_settings);
+        row.seat = describe_seat(member, members);
+        // A replacement on the same machine is expected to answer at the old member's address.
+        if row.role == MISMATCH && members.iter().any(|it| it.replaces == member.member_id) {
+            row.error = None;
+        }
         row.rolled_back = member.rolled_back;
         row.state_differs = member.state_differs;
         if let Some(error) = row.error.as_mut().filter(|_| row.role != MISMATCH)
@@ -379,12 +414,21 @@ fn row(address: String, answer: Result<QuorumStatusResponse, ClientError>) -> Me
     }
 }
 
+fn intent_name(member: &Member) -> &'static str {
+    match member.intent() {
+        MemberIntent::Spare => SPARE,
+        MemberIntent::Joining => "joining",
+        MemberIntent::Manual if !member.voter => LEARNER,
+        MemberIntent::Manual | MemberIntent::Voter => "voter",
+    }
+}
+
 fn role_name(role: MemberRole) -> &'static str {
     match role {
         MemberRole::Follower => "follower",
         MemberRole::Candidate => "candidate",
         MemberRole::Leader => LEADER,
-        MemberRole::Learner => "learner",
+        MemberRole::Learner => LEARNER,
         MemberRole::Stopped => "stopped",
     }
 }

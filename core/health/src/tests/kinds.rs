@@ -22,7 +22,7 @@ pub const CRITICAL: &[Kind] = &[
         "A majority of the masters is down, or they cannot reach each other. Running tasks \
          continue, but nothing new starts.",
         "Start the masters that `caprock quorum status` cannot reach. If their disks are lost, \
-         [recover the cluster](../operating/backup.md#without-a-quorum).",
+         [recover the cluster](../operating/lost-quorum.md).",
     ),
     kind(
         "other_epoch",
@@ -70,7 +70,7 @@ pub const CRITICAL: &[Kind] = &[
 pub const WARNINGS: &[Kind] = &[
     kind(
         "member_down",
-        "A voting master has not answered the leader for 5 seconds.",
+        "A voter or a spare has not answered the leader for 5 seconds.",
         "Read the last lines of its log, and start it again. If its disk is full, free some \
          space.",
     ),
@@ -80,6 +80,19 @@ pub const WARNINGS: &[Kind] = &[
          remark.",
         "Start or replace the masters that are down or behind. Do not restart another one until \
          then.",
+    ),
+    kind(
+        "spare_votes",
+        "A [spare](master-failures.md#spares) has the vote of a voter that has failed.",
+        "Start that voter again, or [replace it](../operating/members.md#replacing-a-master). \
+         The vote then returns by itself.",
+    ),
+    kind(
+        "member_settings_differ",
+        "A new master or a spare gets no vote, because its ACLs, credentials or login settings \
+         differ from the leader's.",
+        "Copy the settings that the message names from the leader, and reload or restart that \
+         master.",
     ),
     kind(
         "member_not_ready",
@@ -119,6 +132,12 @@ pub const WARNINGS: &[Kind] = &[
          machine that is gone.",
     ),
     kind(
+        "certificates_expiring",
+        "The `--tls-cert` of a master, an agent or a gateway, or a CA that has issued it, has less \
+         than a quarter of its lifetime and less than 14 days left.",
+        "[Renew the files](../operating/security.md#using-your-own-pki). No restart is needed.",
+    ),
+    kind(
         "issuer_unusable",
         "A master cannot fetch the keys of an issuer in `--oidc`, or the provider refuses the \
          cluster's client. Tokens of known keys work until they expire.",
@@ -151,9 +170,9 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "snapshots_overdue",
-        "A master has written no scheduled snapshot for two intervals.",
+        "No scheduled snapshot of a master has succeeded for two intervals.",
         "Search its log for `scheduled snapshot failed`. Check the permissions and the free space \
-         of `--snapshot-dir`.",
+         of `--snapshot-dir`, and `--snapshot-command`.",
     ),
     kind(
         "state_half_full",
@@ -254,9 +273,19 @@ pub const WARNINGS: &[Kind] = &[
 
 pub const REMARKS: &[Kind] = &[
     kind(
+        "revision_pinned",
+        "A master has `--pin-revision`, which keeps the features of newer log revisions off.",
+        "Remove the pin when you no longer need a [way back](../operating/upgrading.md).",
+    ),
+    kind(
         "member_behind",
         "A master is catching up with the log.",
         "Wait. `caprock quorum status` shows its progress.",
+    ),
+    kind(
+        "member_joining",
+        "A new master does not have its place in the quorum yet.",
+        "Wait. If it will never start, remove it with `caprock quorum remove`.",
     ),
     kind(
         "names_unresolved",
@@ -274,6 +303,12 @@ pub const REMARKS: &[Kind] = &[
         "agents_draining",
         "Some agents are being drained.",
         "Wait, or see what the drain is waiting for with `caprock agent status AGENT`.",
+    ),
+    kind(
+        "agents_ports_blocked",
+        "The [firewall](../mesos/networks.md#nftables) of some agents drops connections to the \
+         published ports of their containers.",
+        "Add the rules that the message names, unless the firewall admits all intended clients.",
     ),
     kind(
         "volumes_unclaimed",

@@ -3,8 +3,11 @@
 use caprock_process::clock;
 use caprock_proto::caprock::registry::RecordUpdates;
 use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::event_details::Severity;
+use caprock_raft_store::{Move, Reason, Step};
+use tokio::sync::broadcast::error::RecvError;
 
-use super::Notice;
+use super::{Notice, notice};
 use crate::audit::{self, Kind, Requester};
 use crate::machine::RegistryStore;
 
@@ -49,4 +52,73 @@ pub async fn note_member(store: &RegistryStore, member: u64, change: MemberChang
     if let Err(error) = store.propose(audit::encode(store, entry)).await {
         tracing::warn!(%error, ?requester, change = %text, "audit record may have been lost");
     }
+}
+
+/// Records the changes that this member makes by itself while it leads.
+pub async fn note_steps(store: &RegistryStore) {
+    let mut steps = store.steps();
+    loop {
+        let notices = match steps.recv().await {
+            Ok(step) => describe_step(step),
+            Err(RecvError::Lagged(count)) => {
+                tracing::warn!(count, "events of membership changes were lost");
+                continue;
+            }
+            Err(RecvError::Closed) => return,
+        };
+        let records = Vec::from_iter(notices.into_iter().map(|it| it.record(None)));
+        if !records.is_empty()
+            && let Err(error) = notice::write(store, store.status().term, records).await
+        {
+            tracing::warn!(%error, "the event of a membership change may have been lost");
+        }
+    }
+}
+
+fn describe_step(step: Step) -> Vec<Notice> {
+    let notice = |action: &str, member: u64, cause: &str, words: &str| {
+        let message = format!("member {member} {words}");
+        let notice = Notice::new("member", action, message);
+        notice.with("member", &member).with("cause", cause)
+    };
+    let Move { from, to, reason } = match step {
+        Step::Move(change) => change,
+        Step::Remove(old) => {
+            let words = "was removed, because a new master has replaced it";
+            return vec![notice("removed", old, "replaced", words)];
+        }
+        // The next leader records its election.
+        Step::Transfer => return Vec::new(),
+    };
+    let (cause, loss, gain) = match reason {
+        Reason::Join => (
+            "join",
+            "lost its vote to a new master",
+            "has joined, and got a vote",
+        ),
+        Reason::Takeover => (
+            "takeover",
+            "lost its vote, because it has been unusable for --spare-delay",
+            "took over the vote of a member that has failed",
+        ),
+        Reason::Return => (
+            "return",
+            "is a spare without a vote again",
+            "is usable again, and got its vote back",
+        ),
+        Reason::Surplus => (
+            "surplus",
+            "lost a vote that is no longer needed",
+            "got a vote",
+        ),
+    };
+    let severity = if reason == Reason::Takeover {
+        Severity::Warning
+    } else {
+        Severity::Info
+    };
+    let demoted = from.map(|member| notice("demoted", member, cause, loss));
+    let promoted = to.map(|member| notice("promoted", member, cause, gain));
+    let notices = demoted.into_iter().chain(promoted);
+    notices.map(|it| it.severity(severity)).collect()
 }

@@ -31,7 +31,7 @@ use crate::audit::{self, KIND_PREFIX, Kind};
 use crate::machine::RegistryStore;
 pub use alarms::differing_members;
 pub use elections::announce_transfer;
-pub use members::{MemberChange, note_member};
+pub use members::{MemberChange, note_member, note_steps};
 pub use notice::Notice;
 
 /// Returns the names of all kinds of events, sorted.

@@ -1,0 +1,85 @@
+//! Describes spares, takeovers and unfinished joins, for the verdict and for `quorum status`.
+
+use caprock_proto::caprock::admin::{Member, MemberIntent};
+
+use crate::Status::{Ok, Warning};
+use crate::{Check, Problem};
+
+/// Describes how a member's vote relates to what the operator intends, as a phrase that follows its
+/// name. An ordinary voter or learner has none.
+pub fn describe_seat(member: &Member, members: &[Member]) -> Option<String> {
+    let replaces_it = |it: &&Member| it.replaces != 0 && it.replaces == member.member_id;
+    if let Some(new) = members.iter().find(replaces_it) {
+        return Some(format!("is being replaced by member {}", new.member_id));
+    }
+    if !member.differing_settings.is_empty() && !member.voter {
+        return Some(settings_phrase(member));
+    }
+    if member.replaces != 0 {
+        return Some(format!("is about to replace member {}", member.replaces));
+    }
+    let phrase = match (member.intent(), member.voter) {
+        (MemberIntent::Spare, true) => "is a spare that votes in place of a voter",
+        (MemberIntent::Spare, false) => "is a spare",
+        (MemberIntent::Joining, false) => "gets a vote once it is usable",
+        (MemberIntent::Voter, false) if member.usable() => {
+            "is usable again, and gets its vote back after --spare-delay"
+        }
+        (MemberIntent::Voter, false) => "has lost its vote until it is usable again",
+        (MemberIntent::Manual, _) | (MemberIntent::Joining | MemberIntent::Voter, true) => {
+            return None;
+        }
+    };
+    Some(phrase.to_owned())
+}
+
+fn settings_phrase(member: &Member) -> String {
+    format!(
+        "gets no vote while these settings differ from the leader's: {}",
+        member.differing_settings.join(", ")
+    )
+}
+
+/// Returns whether a member is meant to vote, and has lost its vote.
+pub(crate) fn is_displaced(member: &Member) -> bool {
+    member.intent() == MemberIntent::Voter && !member.voter
+}
+
+/// Adds the spares and their problems to the leader's check of the quorum.
+pub(crate) fn check(members: &[Member], check: &mut Check) {
+    let spares = members
+        .iter()
+        .filter(|it| it.intent() == MemberIntent::Spare);
+    let count = spares.clone().count();
+    if count > 0 {
+        let ready = spares.clone().filter(|it| !it.voter && it.usable());
+        check.mention(&format!("{} of {count} spares ready", ready.count()));
+    }
+    for spare in spares.filter(|it| it.voter) {
+        let id = spare.member_id;
+        let message = format!("the spare {id} votes {}", stands_in_for(members));
+        let problem = Problem::new("spare_votes", Warning, message);
+        check.report(problem.about(id).with_alarm());
+    }
+    for member in members.iter().filter(|it| !it.voter) {
+        let id = member.member_id;
+        if !member.differing_settings.is_empty() {
+            let message = format!("member {id} {}", settings_phrase(member));
+            let problem = Problem::new("member_settings_differ", Warning, message);
+            check.report(problem.about(id).with_alarm());
+        } else if member.intent() == MemberIntent::Joining || member.replaces != 0 {
+            let message = format!("member {id} is joining");
+            check.report(Problem::new("member_joining", Ok, message).about(id));
+        }
+    }
+}
+
+/// Says whose votes the spares have. A spare is not tied to one voter.
+fn stands_in_for(members: &[Member]) -> String {
+    let displaced = members.iter().filter(|it| is_displaced(it));
+    let names = Vec::from_iter(displaced.map(|it| format!("member {}", it.member_id)));
+    if names.is_empty() {
+        return "in place of a removed voter, until a new one joins".to_owned();
+    }
+    format!("until the vote returns to {}", names.join(" or "))
+}

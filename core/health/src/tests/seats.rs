@@ -1,0 +1,72 @@
+//! Spares, takeovers and joins.
+
+use caprock_proto::caprock::admin::MemberIntent;
+
+use super::*;
+
+/// Adds member 4, which is usable and has no vote.
+fn add(facts: &mut Facts, intent: MemberIntent) -> &mut Vec<Member> {
+    let members = &mut facts.quorum.own.members;
+    members.push(Member {
+        member_id: 4,
+        intent: intent.into(),
+        usable: Some(true),
+        last_contact_ms: Some(0),
+        ..Member::default()
+    });
+    members
+}
+
+/// Takes the vote from member 3, which is down.
+fn displace(facts: &mut Facts) -> &mut Vec<Member> {
+    let members = add(facts, MemberIntent::Spare);
+    members[2].set_intent(MemberIntent::Voter);
+    members[2].voter = false;
+    members[2].last_contact_ms = None;
+    members
+}
+
+#[test]
+fn spare_is_a_problem_only_if_it_is_down_or_cannot_vote() {
+    let ready = verdict(|it| _ = add(it, MemberIntent::Spare));
+    assert_eq!(ready.status, Ok);
+    assert!(ready.checks[0].detail.ends_with("1 of 1 spares ready"));
+    expect(Warning, "member_down!", |it| {
+        add(it, MemberIntent::Spare)[3].last_contact_ms = None;
+    });
+    expect(Warning, "member_settings_differ!", |it| {
+        add(it, MemberIntent::Spare)[3].differing_settings = vec!["--acls".to_owned()];
+    });
+    expect(Ok, "member_joining", |it| {
+        _ = add(it, MemberIntent::Joining);
+    });
+}
+
+#[test]
+fn takeover_is_a_warning_until_the_vote_has_returned() {
+    expect(Warning, "member_down! no_failure_tolerance", |it| {
+        displace(it);
+        it.quorum.own.failure_tolerance = Some(0);
+    });
+    expect(Warning, "member_down! spare_votes!", |it| {
+        displace(it)[3].voter = true;
+    });
+    expect(Warning, "spare_votes!", |it| {
+        let members = displace(it);
+        members[3].voter = true;
+        members[2].last_contact_ms = Some(0);
+    });
+}
+
+#[test]
+fn each_member_of_a_replacement_names_the_other() {
+    let mut facts = healthy();
+    let members = add(&mut facts, MemberIntent::Joining);
+    members[3].replaces = 3;
+    let phrases = Vec::from_iter(members.iter().filter_map(|it| describe_seat(it, members)));
+    let expected = [
+        "is being replaced by member 4",
+        "is about to replace member 3",
+    ];
+    assert_eq!(phrases, expected);
+}
