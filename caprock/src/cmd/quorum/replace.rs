@@ -2,7 +2,7 @@
 //! step follows from the current members, so running the command again resumes it.
 
 use anyhow::{Context, bail, ensure};
-use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
+use caprock_proto::caprock::admin::{Member, MemberIntent, QuorumStatusResponse};
 
 use super::members;
 use crate::cli::ReplaceFlags;
@@ -20,8 +20,16 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     }
     let old = find_old(&leader, &flags.old, (id, address))?;
     let voters = leader.members.iter().filter(|member| member.voter);
-    let has_vote = voters.clone().any(|member| member.member_id == id);
+    // The vote of a spare is temporary until the spare is promoted.
+    let is_spare = |member: &Member| member.intent() == MemberIntent::Spare;
+    let has_vote = voters.clone().any(|it| it.member_id == id && !is_spare(it));
     if let Some(old) = old {
+        ensure!(
+            !is_spare(old),
+            "member {0} is a spare, and this command would add a voter in its place; use `caprock \
+             token create --replace {0}`",
+            old.member_id
+        );
         let (old, at) = (old.member_id, &old.address);
         // The new member may already be a voter only if an earlier replacement was interrupted. In
         // that case the number of voters is even instead of odd.
