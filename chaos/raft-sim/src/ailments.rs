@@ -37,6 +37,7 @@ pub async fn run(world: World) -> turmoil::Result {
         Scenario::LongRoundTrips => ailments.lengthen_round_trips().await,
         Scenario::DifferingMember => ailments.make_a_state_differ().await,
         Scenario::DamagedSnapshot => ailments.damage_a_needed_snapshot().await?,
+        Scenario::LostSpare => ailments.lose_the_spares_midway().await?,
         Scenario::Faults
         | Scenario::SlowLinks
         | Scenario::Calm
@@ -70,6 +71,15 @@ impl Ailments {
         let ids = (1..=self.plan.members).filter(|id| !excluded.contains(id));
         let ids: Vec<MemberId> = ids.collect();
         self.rng.pick(&ids).expect("there are at least three")
+    }
+
+    /// Picks as many of the first members as the cluster can lose.
+    fn pick_minority(&mut self) -> Vec<MemberId> {
+        let mut picked = Vec::new();
+        while picked.len() as u64 != self.plan.members / 2 {
+            picked.push(self.pick_except(&picked));
+        }
+        picked
     }
 
     /// Sends a request to all first members, one of which leads, and returns whether it succeeded.
@@ -115,10 +125,7 @@ impl Ailments {
 
     /// Asks for a change that would often leave too few usable voters.
     async fn change_members_while_disks_hang(&mut self) {
-        let mut hung = Vec::new();
-        while hung.len() as u64 != self.plan.members / 2 {
-            hung.push(self.pick_except(&hung));
-        }
+        let mut hung = self.pick_minority();
         let request = if self.rng.chance(40) {
             let id = self.plan.members + 1;
             self.world.wish(OperatorRequest::Start(id));
@@ -166,6 +173,24 @@ impl Ailments {
 
     fn restart(&self, id: MemberId, down_ms: u64) {
         self.world.wish(OperatorRequest::Restart { id, down_ms });
+    }
+
+    /// The remaining voters are a bare majority, which must suffice at each step of a takeover.
+    async fn lose_the_spares_midway(&mut self) -> anyhow::Result<()> {
+        let heal_at_ms = self.plan.heal_at_ms;
+        for id in self.pick_minority() {
+            self.restart(id, heal_at_ms);
+        }
+        while !self.world.are_votes_moving() {
+            anyhow::ensure!(self.world.now_ms() < heal_at_ms, "no spare takes over");
+            self.pause(1, 1).await;
+        }
+        self.pause(0, 400).await;
+        let spares = (1..=self.plan.spares).map(|nth| self.plan.members + nth);
+        for id in spares.filter(|id| self.world.disk(*id).is_some()) {
+            self.restart(id, heal_at_ms.saturating_sub(self.world.now_ms()));
+        }
+        Ok(())
     }
 
     /// Makes the quorum depend on a member that needs the leader's snapshot.

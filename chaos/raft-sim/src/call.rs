@@ -55,8 +55,30 @@ pub enum Request {
     Remove {
         id: MemberId,
     },
+    /// Add a member that the leaders give its part by themselves.
+    Enroll {
+        id: MemberId,
+        purpose: Purpose,
+    },
+    /// Succeeds if this enrolled member has its part, and the one that it replaces is removed.
+    HasJoined {
+        id: MemberId,
+        replaces: Option<MemberId>,
+    },
+    /// Succeeds if this member has lost its vote.
+    HasNoVote {
+        id: MemberId,
+    },
     Transfer,
     Snapshot,
+}
+
+/// See `caprock_raft_store::Enrollment`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Purpose {
+    Voter,
+    Spare,
+    Replace(MemberId),
 }
 
 /// A member's response.

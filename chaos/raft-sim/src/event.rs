@@ -1,5 +1,6 @@
 //! The events of a run, as seen by the oracles and the trace.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use caprock_raft_store::{LogIndex, MemberId, Role};
@@ -73,6 +74,13 @@ pub enum What {
     Refused { member: MemberId },
     /// This member is being removed, so it may stop by itself.
     Leaves { member: MemberId },
+    /// The operator of a cluster with spares wants these members from now on.
+    Intends {
+        voters: BTreeSet<MemberId>,
+        spares: BTreeSet<MemberId>,
+    },
+    /// This new member has other settings than the leader until this time.
+    Barred { member: MemberId, until_ms: u64 },
     /// This member lost its disk: it has to be replaced.
     Wiped { member: MemberId },
     /// A leader has found that this member's state differs from that of a majority.
@@ -148,6 +156,15 @@ impl fmt::Display for What {
             Self::Answered { key, answer } => write!(f, "{key} <- {answer}"),
             Self::Refused { member } => write!(f, "m{member} leads, but refuses a write"),
             Self::Leaves { member } => write!(f, "m{member} is to be removed"),
+            Self::Intends { voters, spares } => {
+                write!(
+                    f,
+                    "the operator intends the voters {voters:?} and the spares {spares:?}"
+                )
+            }
+            Self::Barred { member, until_ms } => {
+                write!(f, "m{member} has other settings until {until_ms}")
+            }
             Self::Wiped { member } => write!(f, "m{member} loses its disk"),
             Self::Differs { member } => write!(f, "m{member} is found to differ"),
             Self::Forked => f.write_str("a rollback that no member can detect loses entries"),

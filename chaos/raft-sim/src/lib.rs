@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!   seed ──► plan ──► run ──► nemesis: cuts, crashes, slow disks, lost disks ──┐
-//!                      │      operator: add, promote, remove, transfer ────────┤
+//!                      │      operator: add, join, remove, transfer ───────────┤
 //!                      │      clients: launches, updates, weights, reads ──────┤
 //!                      │                                                       ▼
 //!                      │      member: Store<Registry> on turmoil ◄──► other members

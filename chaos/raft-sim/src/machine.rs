@@ -1,6 +1,8 @@
 //! The real registry as the state machine, with its events recorded.
 
 use bytes::{Bytes, BytesMut};
+use caprock_model::Millis;
+use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{Entry, SnapshotChunk};
 use caprock_raft_store::{ApplyError, Committed, FrozenState, MemberId, StateMachine};
 use caprock_registry::{Limits, Outcome, Registry};
@@ -115,6 +117,17 @@ impl StateMachine for Machine {
         let outcomes = outcomes.collect();
         self.publish();
         outcomes
+    }
+
+    fn revision(&self) -> u32 {
+        self.registry.revision()
+    }
+
+    fn raise_command(&self, revision: u32) -> Option<Bytes> {
+        let mut entry = caprock_registry::entry(Millis(0), Command::RaiseRevision(revision));
+        // The oracles identify a command by its key.
+        entry.idempotency_key = format!("revision-{revision}");
+        Some(entry.encode_to_vec().into())
     }
 
     fn freeze(&self) -> Box<dyn FrozenState> {

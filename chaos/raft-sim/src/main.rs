@@ -90,6 +90,9 @@ fn main() -> anyhow::Result<ExitCode> {
             if let Some(scenario) = choices.scenario.and_then(|it| it.to_possible_value()) {
                 arguments.push(format!("--scenario={}", scenario.get_name()));
             }
+            if choices.spares {
+                arguments.push("--spares".to_owned());
+            }
             if let Some(fault) = &fault {
                 arguments.extend(["--fault".to_owned(), fault.clone()]);
             }

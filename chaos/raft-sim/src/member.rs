@@ -4,20 +4,21 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_model::Role as ResourceRole;
 use caprock_raft_store::{
-    Finding, MemberError, MemberId, Options, ProposeError, Status, Store, TransferError,
+    Enrollment, Finding, MemberError, MemberId, MemberStatus, Options, Part, ProposeError, Status,
+    Store, TransferError,
 };
 use futures::stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::call::{CLIENT_PORT, PEER_PORT, Request, Response, address, receive, send};
+use crate::call::{CLIENT_PORT, PEER_PORT, Purpose, Request, Response, address, receive, send};
 use crate::event::{View, What};
 use crate::large_entries;
 use crate::machine::{Machine, Shared, first_of, rejection_of};
@@ -98,6 +99,13 @@ pub fn options(id: MemberId, world: &World) -> Options {
         max_command_bytes: usize::try_from(plan.max_command_bytes).unwrap_or(usize::MAX),
         propose_timeout_ms: 1_200,
         install_snapshot_timeout_ms: 5_000,
+        revision: if plan.spares > 0 {
+            caprock_registry::REVISION
+        } else {
+            0
+        },
+        spare_delay_ms: plan.spare_delay_ms,
+        vote_gate: Some(Arc::new(world.clone())),
         world: Some(world.surroundings(id)),
         ..Options::default()
     }
@@ -128,7 +136,13 @@ async fn watch_status(member: MemberId, life: u64, store: Store<Machine>, world:
     let mut watch = store.watch();
     let mut before = None;
     loop {
-        let view = view(&watch.borrow_and_update());
+        let status = watch.borrow_and_update().clone();
+        if status.is_leader() {
+            let voters = status.members.iter().filter(|it| it.voter).count();
+            let is_joint = status.members.iter().any(|it| it.vote_changes);
+            world.set_votes_moving(is_joint || voters < 3);
+        }
+        let view = view(&status);
         if before.as_ref() != Some(&view) {
             before = Some(view.clone());
             world.record(What::Status { member, life, view });
@@ -194,6 +208,21 @@ async fn answer(store: &Store<Machine>, registry: &Shared, request: Request) -> 
         Request::AddLearner { id } => changed(store.add_learner(id, address(id)).await),
         Request::Promote { id } => changed(store.promote(id, false).await),
         Request::Remove { id } => changed(store.remove(id, false).await),
+        Request::Enroll { id, purpose } => {
+            let enrollment = match purpose {
+                Purpose::Voter => Enrollment::Voter,
+                Purpose::Spare => Enrollment::Spare,
+                Purpose::Replace(old) => Enrollment::Replace(old),
+            };
+            changed(store.enroll(id, address(id), enrollment).await)
+        }
+        Request::HasJoined { id, replaces } => {
+            let is_replaced = replaces.is_none_or(|old| store.removed_members().contains(&old));
+            confirm(store, id, |it| {
+                it.intent.part != Part::Joining && is_replaced
+            })
+        }
+        Request::HasNoVote { id } => confirm(store, id, |member| !member.voter),
         Request::Snapshot => {
             store.take_snapshot().await;
             Response::Done
@@ -206,6 +235,23 @@ async fn answer(store: &Store<Machine>, registry: &Shared, request: Request) -> 
             Err(error) => Response::Refused(error.to_string()),
         },
     }
+}
+
+/// Succeeds if this member leads, and the condition holds for a member whose vote is not changing.
+fn confirm(
+    store: &Store<Machine>,
+    id: MemberId,
+    condition: impl Fn(&MemberStatus) -> bool,
+) -> Response {
+    let status = store.status();
+    if !status.has_quorum_lease {
+        return Response::NotLeader(status.leader.map(|leader| leader.member_id));
+    }
+    let mut members = status.members.iter();
+    if members.any(|it| it.id == id && !it.vote_changes && condition(it)) {
+        return Response::Done;
+    }
+    Response::Refused("not yet".to_owned())
 }
 
 async fn write(store: &Store<Machine>, entry: Bytes) -> Response {

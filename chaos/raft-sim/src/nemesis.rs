@@ -71,6 +71,8 @@ pub struct Nemesis {
     /// The member whose disk was copied for a later rollback.
     imaged: Option<MemberId>,
     leader: Option<MemberId>,
+    /// The voters according to that leader.
+    voters: BTreeSet<MemberId>,
     /// The last term that each member has reported.
     terms: BTreeMap<MemberId, u64>,
     outage: Option<outage::Outage>,
@@ -100,6 +102,7 @@ impl Nemesis {
             to_cut_off: None,
             slow_links_until_ms: None,
             leader: None,
+            voters: BTreeSet::new(),
             terms: BTreeMap::new(),
             outage: None,
             witnesses: witnesses::Witnesses::default(),
@@ -133,6 +136,8 @@ impl Nemesis {
             self.terms.insert(*member, view.term);
             if view.ready && !self.world.is_frozen(*member) {
                 self.leader = Some(*member);
+                let voters = view.members.iter().filter(|(_, votes)| *votes);
+                self.voters = voters.map(|(id, _)| *id).collect();
             }
         }
         if self.witnesses.is_fork(&event.what, self.up()) {
@@ -354,10 +359,17 @@ impl Nemesis {
         }
     }
 
+    /// Returns whether the cluster would survive the permanent loss of a member. In the middle of a
+    /// takeover it would not, because it is still recovering from the first failure.
+    fn is_settled(&self) -> bool {
+        let is_taking_over = self.plan.spares > 0 && self.world.are_votes_moving();
+        self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole() && !is_taking_over
+    }
+
     /// Makes a member lose its disk or part of its log, once per run. The others always keep
     /// theirs.
     fn wipe(&mut self, sim: &Sim<'_>) {
-        let settled = self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole();
+        let settled = self.is_settled();
         let founders = self.up().into_iter();
         let founders: Vec<MemberId> = founders.filter(|id| *id <= self.plan.members).collect();
         let Some(victim) = self.rng.pick(&founders).filter(|_| settled) else {
@@ -385,8 +397,7 @@ impl Nemesis {
             }
             return Ok(());
         };
-        let settled = self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole();
-        if now_ms >= due_ms && settled && self.to_cut_off.is_none() {
+        if now_ms >= due_ms && self.is_settled() && self.to_cut_off.is_none() {
             self.next_rollback_ms = None;
             self.aim.clear();
             if self.plan.scenario == Scenario::Outage {

@@ -1,6 +1,8 @@
 //! A simulated operator, who grows and shrinks the quorum, replaces members that lost their disks,
 //! transfers leadership and requests snapshots.
 
+mod joins;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -34,6 +36,9 @@ pub async fn run(world: World) -> turmoil::Result {
         next_id: plan.members + 1,
         world,
     };
+    if plan.spares > 0 {
+        return Box::pin(joins::Joins::run(operator)).await;
+    }
     loop {
         let pause = operator.rng.between(200, 2_500);
         tokio::time::sleep(Duration::from_millis(pause)).await;

@@ -32,6 +32,8 @@ pub enum Scenario {
     DifferingMember,
     /// The leader's snapshot is damaged when the quorum needs it
     DamagedSnapshot,
+    /// A minority is down, and the spares are lost while they take over; implies --spares
+    LostSpare,
     /// A member is recovered, rightly or by mistake; no seed chooses this by itself
     Recovery,
 }
@@ -55,6 +57,9 @@ pub struct Choices {
     /// Kind of run; by default each seed chooses it
     #[arg(long, global = true, value_enum)]
     pub scenario: Option<Scenario>,
+    /// Add one or two spares, and let the leaders carry out all joins and replacements
+    #[arg(long, global = true)]
+    pub spares: bool,
 }
 
 /// The settings of one run.
@@ -102,6 +107,10 @@ pub struct Plan {
     pub bytes_per_second: Option<u64>,
     /// The size limit of an entry.
     pub max_command_bytes: u64,
+    /// The number of spares that the operator adds at the start.
+    pub spares: u64,
+    /// The delay of a takeover; see `caprock_raft_store::Options`.
+    pub spare_delay_ms: u64,
 }
 
 impl Plan {
@@ -111,6 +120,7 @@ impl Plan {
         let slow_network = rng.chance(25);
         let lossy = rng.chance(30);
         let slow_disk = rng.chance(25);
+        let mut spares_rng = Rng::new(seed).fork(7);
         let plan = Self {
             seed,
             members: if rng.chance(70) { 3 } else { 5 },
@@ -141,6 +151,8 @@ impl Plan {
             scenario: Scenario::Faults,
             bytes_per_second: None,
             max_command_bytes: 1 << 20,
+            spares: u64::from(choices.spares) * spares_rng.between(1, 2),
+            spare_delay_ms: spares_rng.between(0, 1_200),
         };
         // A cluster of three survives the loss of only one disk.
         let rollback_from_ms = plan
@@ -149,6 +161,7 @@ impl Plan {
         let scenario = match rng.between(0, 99) {
             // Timers that were asked for must not be replaced by those of a scenario.
             _ if choices.timers.is_some() => Scenario::Faults,
+            0..6 if choices.spares => Scenario::LostSpare,
             0..39 => Scenario::Faults,
             39..41 => Scenario::LongRoundTrips,
             41..43 => Scenario::StalledFollowers,
@@ -227,6 +240,14 @@ impl Plan {
             },
             Scenario::HungDisk | Scenario::DifferingMember => Self {
                 changes_members: false,
+                ..self.undisturbed()
+            },
+            // The run is longer, so that a cluster that stops is noticed before the members return.
+            Scenario::LostSpare => Self {
+                changes_members: false,
+                spares: self.spares.max(1),
+                heal_at_ms: self.heal_at_ms + 4_000,
+                workload_end_ms: self.workload_end_ms + 4_000,
                 ..self.undisturbed()
             },
             Scenario::DamagedSnapshot => Self {

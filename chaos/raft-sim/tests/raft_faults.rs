@@ -5,6 +5,7 @@
 use std::process::Command;
 
 const PROGRESS: &str = "a usable majority commits";
+const WITH_SPARES: &str = "--spares --scenario=faults";
 
 /// Runs seeds with the fault until one fails, which must violate the given property.
 fn finds(fault: &str, choices: &str, property: &str) {
@@ -92,10 +93,39 @@ fn old_quorum_that_resumes_after_a_recovery_is_found() {
 }
 
 #[test]
+fn survivors_that_ignore_each_other_are_found() {
+    finds(
+        "RivalsIgnored",
+        "--scenario=recovery --from=37",
+        "one of two recovered survivors continues",
+    );
+}
+
+#[test]
 fn damaged_snapshot_that_is_kept_is_found() {
     finds(
         "DamagedSnapshotKept",
         "--scenario=damaged-snapshot",
         PROGRESS,
     );
+}
+
+#[test]
+fn spare_that_votes_beside_the_unusable_voter_is_found() {
+    finds("SpareVotesFirst", WITH_SPARES, "is an additional voter");
+}
+
+#[test]
+fn spare_whose_loss_stops_the_cluster_is_found() {
+    finds("SpareVotesFirst", "--scenario=lost-spare", PROGRESS);
+}
+
+#[test]
+fn voter_that_never_gets_its_vote_back_is_found() {
+    finds("SeatForgotten", WITH_SPARES, "has no vote");
+}
+
+#[test]
+fn vote_despite_other_settings_is_found() {
+    finds("BarIgnored", WITH_SPARES, "although its settings differ");
 }

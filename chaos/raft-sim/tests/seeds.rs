@@ -90,6 +90,16 @@ fn recovery_stops_the_old_members_unless_they_work() {
     assert!(output.status.success(), "{text}");
 }
 
+#[test]
+fn joins_and_spares_violate_no_property() {
+    let mut command = Command::new(PROGRAM);
+    command.args(["run", "--seeds=10", "--spares"]);
+    let output = command.output().expect("the simulator can be started");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+    assert!(text.contains("spare_takes_over"), "{text}");
+}
+
 /// Runs seeds with these timers until one fails, and returns the output.
 fn run_with_timers(timers: &str, seeds: &str) -> (bool, String) {
     let mut command = Command::new(PROGRAM);

@@ -3,6 +3,7 @@
 //! One member is cut off while the other two commit entries. All lose power, and one of the two
 //! returns on an older disk. It forms a quorum with the member that was cut off, so committed
 //! entries are lost. The third member returns last, and must not keep its different state silently.
+//! The same holds for the spares, which have the lost entries too.
 
 use caprock_raft_store::MemberId;
 use turmoil::Sim;
@@ -30,6 +31,9 @@ impl Nemesis {
     /// Cuts off a follower, and schedules the outage. No other faults follow.
     pub(super) fn prepare_outage(&mut self, sim: &Sim<'_>, rolled_back: MemberId, now_ms: u64) {
         let mut others = self.others(rolled_back);
+        if self.plan.spares > 0 {
+            others.retain(|id| self.voters.contains(id));
+        }
         others.sort_by_key(|id| Some(*id) == self.leader);
         let [behind, witness] = others[..] else {
             return;
@@ -62,5 +66,9 @@ impl Nemesis {
         self.doom(sim, outage.rolled_back, Loss::RolledBack, DOWN_MS);
         self.doom(sim, outage.behind, Loss::Unsynced, DOWN_MS);
         self.doom(sim, outage.witness, Loss::Unsynced, WITNESS_DOWN_MS);
+        let voters = [outage.rolled_back, outage.behind, outage.witness];
+        for spare in self.up().into_iter().filter(|id| !voters.contains(id)) {
+            self.doom(sim, spare, Loss::Unsynced, WITNESS_DOWN_MS);
+        }
     }
 }

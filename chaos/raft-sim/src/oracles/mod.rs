@@ -14,6 +14,7 @@ mod monotone;
 mod one_leader;
 mod progress;
 mod replaced;
+mod seats;
 mod sound;
 mod stable_leader;
 #[cfg(test)]
@@ -55,6 +56,7 @@ pub struct Oracles {
     history: History,
     leaders: one_leader::OneLeader,
     liveness: liveness::Liveness,
+    seats: seats::Seats,
     bounded_log: bounded_log::BoundedLog,
     /// Whether committed entries were lost, which leaves only the promises of `converged`.
     is_forked: bool,
@@ -74,6 +76,7 @@ impl Oracles {
             history: History::default(),
             leaders: one_leader::OneLeader::default(),
             liveness: liveness::Liveness::default(),
+            seats: seats::Seats::new(plan),
             bounded_log: bounded_log::BoundedLog::new(plan),
             is_forked: false,
             others: vec![
@@ -102,7 +105,8 @@ impl Oracles {
     }
 
     fn all(&mut self) -> (impl Iterator<Item = &mut dyn Oracle>, &History) {
-        let special: [&mut dyn Oracle; 2] = [&mut self.leaders, &mut self.liveness];
+        let special: [&mut dyn Oracle; 3] =
+            [&mut self.leaders, &mut self.liveness, &mut self.seats];
         let others = self.others.iter_mut().map(|oracle| &mut **oracle as _);
         (special.into_iter().chain(others), &self.history)
     }
@@ -135,7 +139,9 @@ impl Oracles {
     /// Returns why the cluster is not idle yet, if it is not.
     pub fn why_not_idle(&self, up: &[MemberId]) -> Option<String> {
         let history = (!self.is_forked).then_some(&self.history);
-        self.liveness.why_not_idle(up, history)
+        let why_not = self.liveness.why_not_idle(up, history);
+        // The lost entries may include those that the operator has made.
+        why_not.or_else(|| self.seats.why_not_idle().filter(|_| !self.is_forked))
     }
 
     /// Returns which log is still too long, if any.
