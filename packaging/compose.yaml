@@ -10,14 +10,14 @@ x-cluster: &cluster
   image: caprock:0.8.0
   restart: unless-stopped
   environment: &environment
-    # A master that has lost its volume needs a new ID here: see docs/operating/members.md.
+    # This only forms the cluster. To replace a master, see docs/operating/installing.md.
     CAPROCK_QUORUM: 1=master-1:5050,2=master-2:5050,3=master-3:5050
     CAPROCK_MASTERS: master-1:5050,master-2:5050,master-3:5050
     CAPROCK_TLS: require
 
 x-master: &master
   <<: *cluster
-  # 0 selects the entry of this container in CAPROCK_QUORUM.
+  # 0 selects the ID in the volume, or else the entry of this container in CAPROCK_QUORUM.
   command: [master, --id=0]
   environment:
     <<: *environment
@@ -76,12 +76,25 @@ services:
     volumes: ["master-1:/var/lib/caprock:ro", "tokens:/run/tokens"]
     depends_on: [master-1, master-2, master-3]
 
+  # Stores a token from standard input, with which a master on an empty volume joins. See
+  # docs/operating/installing.md.
+  admit:
+    <<: *setup
+    profiles: [admit]
+    command:
+      - |
+        grep ^caprock-member- >/tmp/token || { echo "no token for a master was given" >&2; exit 1; }
+        cat /tmp/token >/run/secrets/token
+    volumes: ["secrets:/run/secrets"]
+
   agent:
     <<: *cluster
     environment:
       <<: *environment
       # The login for commands that `docker compose exec` runs in this container.
       CAPROCK_IDENTITY: /run/tokens/operator
+      # Count swap against the memory limits of tasks.
+      CAPROCK_CGROUPS_LIMIT_SWAP: "true"
     command: [agent, --hostname=agent, --join-token-file=/run/tokens/agent]
     volumes: ["agent:/var/lib/caprock", "tokens:/run/tokens:ro"]
     depends_on: &after-tokens

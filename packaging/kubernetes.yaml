@@ -48,8 +48,8 @@ spec:
   selector:
     matchLabels: {app: caprock-master}
 ---
-# The ID of each master. A pod that has lost its volume needs a new one: see "Replacing a master" in
-# docs/operating/members.md. A change of this list restarts no pod.
+# The masters that form the cluster. Later ones join with a token, and need no entry here: see
+# docs/operating/installing.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -68,7 +68,7 @@ metadata:
   namespace: caprock
   labels: {app: caprock-master}
 spec:
-  # For five masters, also add two entries to caprock-quorum and run `caprock quorum add`.
+  # To add a master, run packaging/kubernetes-admit, and then update this number.
   replicas: 3
   ordinals: {start: 1}
   serviceName: caprock-masters
@@ -109,7 +109,13 @@ spec:
             - --credentials=/etc/caprock/credentials
             - --tls-extra-names=caprock.caprock.svc
           env:
-            # 0 selects the entry of this pod.
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            # The IP address of a pod changes when it is replaced.
+            - name: CAPROCK_ADVERTISE
+              value: $(POD).caprock-masters.caprock.svc:5050
+            # 0 selects the ID in the volume, or else the entry of this pod.
             - name: CAPROCK_ID
               value: "0"
             - name: CAPROCK_QUORUM
@@ -187,6 +193,7 @@ spec:
             - --work-dir=/var/lib/caprock/agent
             # No task outlives the pod, so a new pod may offer other resources.
             - --reconfiguration-policy=any
+            - --cgroups-limit-swap=true
             - --tls=require
             - --join-token-file=/etc/caprock/token
           env:

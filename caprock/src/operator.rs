@@ -2,6 +2,7 @@
 //! login` stored. On a master's machine, commands for tokens and certificates may also use the
 //! master's certificate.
 
+use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
@@ -24,6 +25,8 @@ use crate::{bearer, block_on, contexts};
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The data directory of a master that was installed from a package.
 pub const MASTER: &str = "/var/lib/caprock/master";
+/// The default data directory of a master in the container image.
+const MASTER_IN_IMAGE: &str = "/var/lib/caprock/caprock-master";
 
 /// The principal that this process authenticates as.
 static PRINCIPAL: OnceLock<String> = OnceLock::new();
@@ -75,7 +78,11 @@ fn of_master() -> anyhow::Result<Option<LocalCertificate>> {
     if is_anonymous() || Connection::current().context.is_some() {
         return Ok(None);
     }
-    let master = caprock_master::pki::directory_in(MASTER.as_ref());
+    let mut data_dirs = [MASTER, MASTER_IN_IMAGE].into_iter().map(Path::new);
+    let Some(data_dir) = data_dirs.find(|it| it.exists()) else {
+        return Ok(None);
+    };
+    let master = caprock_master::pki::directory_in(data_dir);
     match master.load() {
         Ok(own) => Ok(own.filter(|own| own.is_valid(SystemTime::now()))),
         // The certificate belongs to another user.
@@ -129,6 +136,7 @@ pub fn share() -> anyhow::Result<()> {
     let tls = tls(own.as_ref())?;
     let shared = caprock_client::tls::share(tls.clone());
     shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))?;
+    crate::cmd::login::expiry::warn(own.as_ref().filter(|_| sends_certificate()), &tls);
     let principal = match Connection::current().password()? {
         Some((principal, secret)) => {
             caprock_client::credentials::share(principal, &secret);

@@ -1,6 +1,6 @@
 """Runs the services of a compose file or the pods of Kubernetes manifests in a sandbox, with runc.
 
-As a program, it stands in for the subcommands of kubectl that kubernetes-install uses:
+As a program, it stands in for the subcommands of kubectl that the scripts in packaging/ use:
 containers.py SANDBOX_DIRECTORY --namespace NAME SUBCOMMAND...
 """
 
@@ -53,15 +53,30 @@ class Engine:
         """Starts the containers whose names have this prefix, in the order of the file."""
         for service in self._services():
             name = service.name
-            if not name.startswith(prefix):
+            if service.is_manual or not name.startswith(prefix):
                 continue
             if name.endswith("agent"):
                 self._provide_image(name)
-            command = ["runc", "run", f"--bundle={self._directory / name}", name]
-            entry = [*self._cgroup.entry(), *self._sandbox.entry()]
-            process = Host().start([*entry, *command], self._directory / f"{name}.log")
+            process = Host().start(self.command_of(name), self._directory / f"{name}.log")
             if service.entrypoint:
                 assert process.wait(Host.deadline_seconds) == 0, f"{name} has failed"
+
+    def command_of(self, name: str) -> list[str]:
+        """Returns the command that runs a container in the foreground."""
+        command = ["runc", "run", f"--bundle={self._directory / name}", name]
+        return [*self._cgroup.entry(), *self._sandbox.entry(), *command]
+
+    def remove(self, name: str) -> None:
+        """Kills a container if it runs, and keeps its volumes."""
+        self._sandbox.attempt(["runc", "kill", name, "KILL"])
+        wait_until(f"{name} to exit", lambda: not self._sandbox.succeeds(["runc", "state", name]))
+
+    def lose_volume(self, name: str, volume: str) -> None:
+        """Empties a volume, and starts its container again, as its restart policy would."""
+        self.remove(name)
+        for directory in (self.volumes / volume).iterdir():
+            shutil.rmtree(directory)
+        self.start(name)
 
     def _provide_image(self, agent: str) -> None:
         """Makes the agent's own image available to its tasks."""
@@ -95,6 +110,15 @@ def kubectl(engine: Engine, arguments: list[str]) -> None:
             engine.start(secret.removesuffix("s"))
         case ["rollout", "status", *_]:
             wait_until("the masters", lambda: all(engine.probe(it, "/ready") for it in (1, 2, 3)))
+        case ["patch", "secret", secret, "--patch-file", file]:
+            for name, value in json.loads(Path(file).read_text())["stringData"].items():
+                (engine.volumes / secret / name).write_text(value)
+        case ["delete", "pod", pod]:
+            engine.remove(pod)
+            engine.start(pod)
+        case ["exec", "service/caprock", "--", *command]:
+            ready = next(it for it in (1, 2, 3) if engine.probe(it, "/ready"))
+            print(engine.container(f"caprock-master-{ready}").run(command))
         case ["exec", pod, "--", *command]:
             print(engine.container(pod).run(command))
         case _:

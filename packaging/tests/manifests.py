@@ -48,7 +48,7 @@ def main(caprock: str) -> None:
     known = {
         "CAPROCK_" + flag[2:].replace("-", "_").upper() for flag in set().union(*flags.values())
     }
-    known.add("CAPROCK_IDENTITY")
+    known |= {"CAPROCK_IDENTITY", "POD"}
     for service in yaml.safe_load(COMPOSE.read_text())["services"].values():
         for port in service.get("ports", []):
             if not port.startswith("127.0.0.1:"):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import pathlib
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -25,6 +26,8 @@ class Service:
     read_only: set[str]
     # Replaces the entrypoint of the image. Such a service runs once, before the following ones.
     entrypoint: list[str] | None = None
+    # It starts only with `docker compose run`.
+    is_manual: bool = False
 
 
 def read(path: pathlib.Path, addresses: list[str]) -> list[Service]:
@@ -48,6 +51,7 @@ def of_compose(services: dict[str, Any]) -> Iterator[Service]:
             volumes={target: source for source, target, *_ in volumes},
             read_only={target for _, target, *options in volumes if "ro" in options},
             entrypoint=service.get("entrypoint"),
+            is_manual="profiles" in service,
         )
 
 
@@ -63,7 +67,8 @@ def of_kubernetes(resources: list[Any], addresses: Iterator[str]) -> Iterator[Se
             for ordinal in range(first, first + spec["replicas"]):
                 pod = f"{name}-{ordinal}"
                 next(addresses)
-                yield of_pod(pod, [f"{pod}.{domain}"], spec["template"]["spec"], settings)
+                fields = {**settings, "metadata.name": pod}
+                yield of_pod(pod, [f"{pod}.{domain}"], spec["template"]["spec"], fields)
         elif resource["kind"] == "DaemonSet":
             fields = {"status.hostIP": next(addresses), "spec.nodeName": "node"}
             yield of_pod(name, [], spec["template"]["spec"], fields)
@@ -81,14 +86,16 @@ def of_pod(name: str, aliases: list[str], pod: dict[str, Any], fields: dict[str,
     security = {**pod.get("securityContext", {}), **container["securityContext"]}
     secrets = {it["name"]: it["secret"]["secretName"] for it in pod["volumes"] if "secret" in it}
     mounts = container["volumeMounts"]
+    environment: dict[str, str] = {}
+    for variable in container["env"]:
+        value = variable.get("value") or fields[source_of(variable["valueFrom"])]
+        # A value may refer to earlier variables.
+        environment[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda it: environment[it[1]], value)
     return Service(
         name=name,
         aliases=aliases,
         arguments=container["args"],
-        environment={
-            variable["name"]: variable.get("value") or fields[source_of(variable["valueFrom"])]
-            for variable in container["env"]
-        },
+        environment=environment,
         user=security["runAsUser"],
         privileged=security.get("privileged", False),
         volumes={it["mountPath"]: secrets.get(it["name"], f"{name}-{it['name']}") for it in mounts},

@@ -13,7 +13,7 @@ import pytest
 from common import HERE, check_documents
 from containers import Container, Engine
 from harness import network
-from harness.host import CHECKOUT, Host
+from harness.host import CHECKOUT, Host, wait_until
 from harness.sandbox import sandbox, workspace
 
 COMPOSE, MANIFESTS = HERE.with_name("compose.yaml"), HERE.with_name("kubernetes.yaml")
@@ -64,6 +64,17 @@ def check_unprivileged(engine: Engine, names: list[str]) -> None:
         assert engine.container(name).run(["id", "-u"]) == "5050", f"{name} has another user"
 
 
+def wait_for_replacement(client: Container, address: str) -> None:
+    """Waits until member 4 has taken the place and the address of member 3."""
+
+    def voters() -> dict[int, str]:
+        rows = client.json(["caprock", "quorum", "status", "-o", "json"])
+        return {it["member_id"]: it["address"] for it in rows if it["voter"] and it["ready"]}
+
+    wait_until("member 4 to vote", lambda: voters().keys() == {1, 2, 4})
+    assert voters()[4] == address
+
+
 def test_image_has_its_documents_and_the_version_of_both_files(image: Image) -> None:
     check_documents(image.unpacked / "rootfs/usr")
     for file in COMPOSE, MANIFESTS:
@@ -82,6 +93,15 @@ def test_services_of_the_compose_file_run_tasks(image: Image) -> None:
         check_unprivileged(engine, ["master-1", "master-2", "master-3", "gateway"])
         assert engine.probe(2, "/health")
         assert not engine.probe(2, "/state"), "a master answers an anonymous client"
+
+        engine.lose_volume("master-3", "master-3")
+        assert not Host().succeeds(engine.command_of("admit")), "an empty token is stored"
+        create = ["caprock", "token", "create", "--replace", "master-3"]
+        token = engine.container("master-1").run(create)
+        Host().run(engine.command_of("admit"), stdin=token)
+        engine.remove("master-3")
+        engine.start("master-3")
+        wait_for_replacement(agent, "master-3:5050")
 
 
 def test_pods_of_the_manifests_run_tasks(image: Image) -> None:
@@ -112,3 +132,8 @@ def test_pods_of_the_manifests_run_tasks(image: Image) -> None:
         for number in 1, 2, 3:
             assert engine.probe(number, "/health"), f"the liveness probe of master {number} fails"
             assert not engine.probe(number, "/state"), f"master {number} answers anonymous clients"
+
+        engine.lose_volume(masters[2], f"{masters[2]}-data")
+        admit = HERE.with_name("kubernetes-admit")
+        Host().run(["env", *variables, admit, "--replace", masters[2]], seconds=300)
+        wait_for_replacement(client, f"{masters[2]}.caprock-masters.caprock.svc:5050")
