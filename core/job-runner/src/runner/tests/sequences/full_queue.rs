@@ -12,6 +12,7 @@ use proptest::prelude::*;
 
 use super::command;
 use crate::runner::Action;
+use crate::runner::tests::forced_updates::force;
 use crate::runner::tests::rollouts::{deploy, web};
 use crate::runner::tests::rules::index_of;
 use crate::runner::tests::volumes::stateful;
@@ -30,8 +31,8 @@ enum Kind {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Submits a version with this command and this number of CPUs.
-    Submit(&'static str, u32),
+    /// Submits a version with this command and this number of CPUs, and may force it.
+    Submit(&'static str, u32, bool),
     Act(Action),
     Crash(usize),
     /// Lets a batch task finish, which makes room for an update or for a move.
@@ -122,12 +123,16 @@ impl Model {
     fn apply(&mut self, number: usize, step: Step) -> Result<(), TestCaseError> {
         let now = self.world.now;
         match step {
-            Step::Submit(command, cpus) => {
+            Step::Submit(command, cpus, is_forced) => {
                 let mut spec = self.spec.clone();
                 // Leading zeros make the command of each version unique.
                 spec.command = command.replace(' ', &format!(" 0{}", "0".repeat(number)));
                 spec.cpus = cpus.into();
-                self.world.submit_all(vec![spec]).unwrap();
+                if is_forced {
+                    force(&mut self.world, spec).unwrap();
+                } else {
+                    self.world.submit_all(vec![spec]).unwrap();
+                }
             }
             // The action may not apply, for example if there is nothing to roll back.
             Step::Act(action) => drop(self.world.act(self.id, action)),
@@ -227,10 +232,8 @@ impl Model {
             let found = self.world.agents.iter().find(|it| machine(it.0) == name);
             found.map(|(_, host)| host.state)
         };
-        let has_to_leave = |name: &str| match state_of(name) {
-            Some(AgentState::Active) => false,
-            Some(_) => self.kind != Kind::WithVolume,
-            None => true,
+        let has_to_leave = |name: &str| {
+            self.kind != Kind::WithVolume && state_of(name) != Some(AgentState::Active)
         };
         let lost = self.had.extract_if(.., |_, it| has_to_leave(&it.0));
         self.displaced.extend(lost.map(|(index, _)| index));
@@ -308,7 +311,8 @@ fn step() -> impl Strategy<Value = Step> {
     let commands = prop::sample::select(vec!["ok 90000", "ok 90000", "fail 3", "sick 90000"]);
     let actions = prop::sample::select(vec![Action::Rollback(None), Action::Restart]);
     prop_oneof![
-        4 => (commands, 1u32..4).prop_map(|(command, cpus)| Step::Submit(command, cpus)),
+        4 => (commands, 1u32..4, prop::bool::weighted(0.3))
+            .prop_map(|(command, cpus, is_forced)| Step::Submit(command, cpus, is_forced)),
         2 => actions.prop_map(Step::Act),
         4 => (0usize..8).prop_map(Step::Crash),
         2 => (0usize..8).prop_map(Step::Finish),
