@@ -394,6 +394,30 @@ fn spread_is_restored_after_a_failed_canary_is_rolled_back() {
     model.converge().unwrap();
 }
 
+#[test]
+fn update_that_interrupts_a_rollback_runs_no_third_version_of_an_instance() {
+    let pauses = [0, 1, 2, 7, 13];
+    for (first, second) in pauses
+        .iter()
+        .flat_map(|it| pauses.map(|other| (*it, other)))
+    {
+        let model = Model::new(Settings {
+            count: 1,
+            parallel: 1,
+            canaries: 0,
+            stop_first: false,
+        });
+        let steps = [
+            (Step::Submit("ok", 2), first),
+            (Step::Act(Action::Scale(2)), 0),
+            (Step::Act(Action::Rollback(None)), second),
+            (Step::Submit("ok", 2), 0),
+        ];
+        let result = model.play(steps);
+        assert!(result.is_ok(), "{first} s, {second} s: {result:?}");
+    }
+}
+
 proptest! {
     #[test]
     fn every_sequence_of_changes_keeps_the_rules_of_a_service(

@@ -52,6 +52,10 @@ impl<'a> Lineup<'a> {
             };
             of_proven.is_some_and(takes_over)
                 || (is_ready && task.version == version)
+                // An update that interrupts a rollback must not run three versions of an instance.
+                || (version != proven
+                    && ![version, proven].contains(&task.version)
+                    && of_proven.is_some_and(Live::may_serve))
                 // A service that never becomes ready must not hold up a drain forever.
                 || (task.draining && !task.may_serve() && goal.is_some())
                 // A lost instance must not keep running beside its successor if its agent returns.
