@@ -152,6 +152,36 @@ impl Accounts {
         self.book.tree.compare_roles(one, other)
     }
 
+    /// Does the same as if the first role had given back some amounts.
+    pub fn order_without(&mut self, (one, amounts): (&Role, &Quantities), other: &str) -> Ordering {
+        self.book.shift_share(one, amounts, -1);
+        let order = self.order(one, other);
+        self.book.shift_share(one, amounts, 1);
+        order
+    }
+
+    /// Raises the limits that apply to a role, and the free amounts from which all guarantees are
+    /// met, or takes that back.
+    pub fn shift_quota(
+        &mut self,
+        role: &Role,
+        (limits, free): (&Quantities, &Quantities),
+        is_added: bool,
+    ) {
+        let sign = if is_added { 1 } else { -1 };
+        let top = Role::from(role.top_level());
+        if let Some(quota) = self.roles.get_mut(&top).and_then(|it| it.quota.as_mut()) {
+            for (name, limit) in &mut quota.limits {
+                limit.0 += sign * limits.of(name).0;
+            }
+            self.book.set_quota(&top, Some(quota));
+        }
+        let mut free = self.book.dimensions.vector(free);
+        free.iter_mut().for_each(|amount| *amount *= sign);
+        self.book.quotas.change_free(&free);
+        self.book.quotas.prepare(&self.book.dimensions);
+    }
+
     /// Returns whether any of these amounts would go towards a guarantee that is not met.
     pub fn is_owed(&self, role: &str, wanted: &Quantities) -> bool {
         self.book.is_owed(role, wanted)

@@ -35,6 +35,8 @@ caprock_model::declare_faults! {
     RollBackEarly,
     /// The resources of an instance are free for others as soon as its task has ended.
     ForgetPlaces,
+    /// An update may exceed the limit of its role, as a drain does.
+    UpdateBeyondLimit,
     /// The surplus instances of a service keep running.
     KeepSurplus,
     /// The job runner does not tell the leader that it no longer needs what it has booked.

@@ -290,7 +290,9 @@ impl Simulation {
             }
         }
         self.runner.queue.wake();
+        let grants = self.runner.queue.requests.grants;
         self.runner.tick(now);
+        changed |= self.runner.queue.requests.grants != grants;
         let mut updates = self.grant_claims();
         let kills = std::mem::take(&mut self.runner.outbox.calls)
             .into_iter()

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `rule` | what an instance holds, and when it gives that up |
 //! | `tenancy` | gathers the facts for that rule, and applies it |
-//! | `successor` | finds room for the next task of an instance, and starts it there |
+//! | `successor` | starts the next task of an instance in its place |
 //! | `holders` | tells users which services keep resources |
 //!
 //! The unused part of a place is taken out of the supply, here and by the leader, so no other code
@@ -81,7 +81,7 @@ impl Places {
     /// Returns the agent on which the next task of a run has its room.
     pub fn secured_on(&self, run: RunId) -> Option<&AgentId> {
         let next = self.tenancies.get(&run)?.next.as_ref()?;
-        next.is_secured.then_some(&next.agent)
+        Some(&next.agent)
     }
 
     /// Returns the ports, by agent, that the next task of an instance prefers as automatic ones.
@@ -176,7 +176,7 @@ impl Jobs {
             let used = tenancy.used.get(agent).cloned().unwrap_or_default();
             let held = place.as_ref().map(|it| &it.held);
             let held = held.filter(|held| !used.contains(held));
-            match held.is_some() || place.as_ref().is_some_and(|it| !used.contains(&it.wanted)) {
+            match held.is_some() {
                 true => places.unused.insert(key.clone()),
                 false => places.unused.remove(&key),
             };

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `launch` | runs a round when one is due, and carries out its decisions |
 //! | `round` | one pass over the queue: it starts runs, books later starts, and chooses victims |
+//! | `requests` | the successors that need room before their predecessors may stop |
 //! | `pace` | spaces out costly rounds |
 //! | `backfill_memory` | keeps those bookings steady between rounds |
 //! | `need` | what the task of a run needs from an agent |
@@ -21,6 +22,7 @@ mod launch;
 pub(super) mod need;
 pub(super) mod outlook;
 mod pace;
+mod requests;
 pub(super) mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,6 +44,7 @@ use classes::{Class, Classes};
 use estimates::Estimates;
 use lanes::Lanes;
 use pace::Pace;
+use requests::Requests;
 
 /// The resources by which a round tells that an agent is full.
 const BOUNDED: [&str; 2] = ["cpus", "mem"];
@@ -56,6 +59,7 @@ pub(crate) struct Queue {
     pub delayed: BTreeSet<(Millis, JobId, Index)>,
     /// The batch jobs with runs in `ready`, by the role that they name. A view shares them.
     pub(crate) batch: BTreeMap<Option<String>, Arc<BatchJobs>>,
+    pub(crate) requests: Requests,
     pub(crate) estimates: Estimates,
     pub(crate) backfill_memory: BackfillMemory,
     /// Whether the runner is subscribed and knows its tasks.
@@ -320,9 +324,10 @@ impl Jobs {
         }
     }
 
+    /// Returns the services with a run that is ready, or with a request.
     pub(crate) fn ready_services(&self) -> impl Iterator<Item = &Job> {
         let ids = self.services.ids().iter();
-        ids.filter(|id| self.queue.has_ready(**id))
+        ids.filter(|id| self.queue.is_waiting(**id))
             .map(|id| &self.jobs[id])
     }
 

@@ -25,13 +25,17 @@ struct Model<'a> {
     bookings: Vec<&'a Use>,
     /// The bookings that are behind an equal run of their role.
     followers: Vec<&'a Use>,
+    /// The roles of all starts so far, in order.
+    starts: Vec<usize>,
 }
 
-/// Checks each step of a plan against those before it. `waiting` has the tasks of each job.
+/// Checks each step of a plan against those before it. `waiting` has the tasks of each job, and
+/// `starts` the roles of the earlier starts.
 pub fn check<'a>(
     moment: Moment<'a>,
     plan: &'a [Step],
     (waiting, senior): (&[u32], Option<usize>),
+    starts: &[usize],
     is_fresh: bool,
 ) -> TestCaseResult {
     let (case, now) = (moment.case, moment.now);
@@ -41,6 +45,7 @@ pub fn check<'a>(
         moment,
         bookings: Vec::new(),
         followers: Vec::new(),
+        starts: starts.to_vec(),
     };
     let mut first_role = senior
         .filter(|it| waiting[*it] > 0)
@@ -95,9 +100,13 @@ impl<'a> Model<'a> {
         match role == served {
             true => key(job) < key(step.job),
             false => {
+                let last = |role| self.starts.iter().rposition(|it| Some(*it) == role);
+                let has_turn =
+                    jobs[job].priority >= jobs[step.job].priority && last(role) < last(served);
+                let order = moment.share(role).total_cmp(&moment.share(served));
                 step.from == moment.now
                     && served != first_role
-                    && moment.share(role) < moment.share(served)
+                    && (order.is_lt() || (order.is_eq() && has_turn))
             }
         }
     }
@@ -113,7 +122,7 @@ impl<'a> Model<'a> {
         let shares = [own, other].map(|it| moment.share(Some(it.role)));
         let follows = self.followers.iter().any(|it| std::ptr::eq(*it, booking));
         let passes = match is_unknown {
-            true => follows || (starts && shares[0] <= shares[1]),
+            true => follows || starts,
             false => follows && shares[0] < shares[1],
         };
         !passes && own.priority <= other.priority
@@ -148,6 +157,7 @@ impl<'a> Model<'a> {
 
     fn enter(&mut self, step: &'a Step) {
         if step.from == self.moment.now {
+            self.starts.push(self.moment.case.jobs[step.job].role);
             return self.moment.tasks.extend(&step.tasks);
         }
         let shape = |job: usize| {

@@ -29,6 +29,8 @@ struct Simulation<'a> {
     tasks: BTreeMap<(i64, String), Use>,
     /// The number of tasks that each submitted job has yet to start.
     waiting: Vec<u32>,
+    /// The roles of all starts so far, in order.
+    starts: Vec<usize>,
     /// The first waiting job, and the start that was announced for it.
     promise: Option<(usize, i64)>,
 }
@@ -106,6 +108,7 @@ pub fn run(case: &Case, has_model: bool) -> TestCaseResult {
         now: 0,
         tasks: BTreeMap::new(),
         waiting: Vec::new(),
+        starts: Vec::new(),
         promise: None,
     };
     let mut next = Some(0);
@@ -195,10 +198,13 @@ impl Simulation<'_> {
                 let senior = self.queue.jobs.senior().map(position);
                 // Bookings are compared with other agents only once in each second.
                 let is_fresh = std::mem::take(&mut is_first);
-                model::check(self.moment(), &self.plan, (&self.waiting, senior), is_fresh)?;
+                let queue = (&self.waiting[..], senior);
+                model::check(self.moment(), &self.plan, queue, &self.starts, is_fresh)?;
             }
             let started = self.queue.place(now).unwrap();
             self.check_that_the_plan_was_followed(&started)?;
+            let due = self.plan.iter().filter(|step| step.from == self.now);
+            (self.starts).extend(due.map(|step| self.case.jobs[step.job].role));
             if started.is_empty() && self.queue.jobs.next_tick(now).is_none_or(|at| at > now) {
                 return Ok(());
             }

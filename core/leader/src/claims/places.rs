@@ -28,8 +28,6 @@ pub struct InstancePlace {
     /// Set if the agent was removed with the instance's volumes: its host name, and the persistence
     /// ID of one of them. The place then belongs on the agent that brings them back.
     pub awaited_volume: Option<(String, String)>,
-    /// What its next task needs. It is collected as it becomes free, after all that is `held`.
-    pub wanted: Resources,
 }
 
 /// The part of a place that the tasks of its instance do not use.
@@ -62,36 +60,24 @@ pub(super) fn divide(
     used_by: impl Fn(Instance) -> Resources,
     mut free: Resources,
 ) -> Vec<Kept> {
-    let mut fill = |kept: &mut Kept, most: Resources| {
-        let part = &most - &(&most - &free);
-        free -= &part;
-        kept.missing -= &part;
-        kept.taken += part;
-    };
     let mut all = Vec::new();
     for (instance, place) in places {
         let used = used_by(*instance);
-        if used.contains(&place.held) && used.contains(&place.wanted) {
+        if used.contains(&place.held) {
             continue;
         }
-        let (whole, occupied) = (
-            &place.wanted - &place.held + &place.held,
-            used.unallocated(),
-        );
-        let by_role = (&whole - &used).allocations().into_iter();
-        let mut kept = Kept {
+        let unused = footprint(&place.held) - &used.unallocated();
+        let missing = &unused - &free;
+        let taken = unused - &missing;
+        free -= &taken;
+        let by_role = (&place.held - &used).allocations().into_iter();
+        all.push(Kept {
             instance: *instance,
             used,
-            taken: Resources::new(),
-            missing: footprint(&whole) - &occupied,
+            taken,
+            missing,
             charged: by_role.map(|(role, it)| (role, it.charged())).collect(),
-        };
-        fill(&mut kept, footprint(&place.held) - &occupied);
-        all.push(kept);
-    }
-    for kept in &mut all {
-        let missing = kept.missing.clone();
-        fill(kept, missing);
+        });
     }
     all
 }

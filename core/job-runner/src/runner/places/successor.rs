@@ -1,98 +1,50 @@
-//! Finds room for the next task of an instance, and starts it there before any other run.
+//! Starts the next task of an instance in its place, before any other run.
 //!
-//! The room comes from the first of these that suffices: the instance's own place together with
-//! vacant resources, offers, tasks that it may evict, and tasks that will end by themselves.
+//! If the place does not suffice, and the rest is not vacant, a round has to find it: see
+//! `queue::round::successors`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_allocator::{Accounts, Booked, Holder, Vacancy};
 use caprock_jobs::spec::Spec;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::quota_allows;
-use caprock_model::{AgentId, Millis, Quantities, Resources, Role};
+use caprock_leader::{Kept, quota_allows};
+use caprock_model::{AgentId, Millis, Resources};
 
 use super::RunId;
 use super::rule::keepable;
 use super::tenancy::{Next, resources_of};
 use crate::cluster::Host;
-use crate::job::Eviction;
-use crate::runner::queue::need::{Need, Penalty, used_by_batch};
-use crate::runner::queue::round::{self, Start};
+use crate::runner::queue::need::{Need, Penalty};
+use crate::runner::queue::round::{Credit, Kind, Start};
 use crate::runner::{Jobs, runs_of};
-
-type Evictions = Vec<(RunId, Eviction)>;
 
 /// The search for one task.
 struct Successor<'a> {
     jobs: &'a Jobs,
     need: Need<'a>,
-    /// The resources of the run's tasks that exit first, in allocated form.
-    leaving: BTreeMap<AgentId, Resources>,
-    /// Those and what the run keeps, in unallocated form, and what both are charged.
-    own: BTreeMap<AgentId, Resources>,
-    charged: Vec<(Role, Quantities)>,
+    own: Credit,
     accounts: Accounts,
+    /// Whether it may use vacant resources. A larger task competes for them like any new one.
+    takes_vacant: bool,
     /// The agent that an earlier search has chosen.
     chosen: Option<&'a AgentId>,
 }
 
 impl<'a> Successor<'a> {
-    /// Begins a search. If the task `replaces` those of its run, it can count on their resources.
-    fn new(jobs: &'a Jobs, run: RunId, spec: &'a Spec, replaces: bool) -> Self {
-        let (job, places) = (&jobs.jobs[&run.0], &jobs.places);
-        let mut need = Need::for_spec(jobs, job, run.1, spec);
-        let tasks = jobs.jobs[run].tasks();
-        let tasks = tasks.filter(|it| replaces && !places.is_leaving(job, it));
-        let mut leaving = resources_of(job, tasks);
-        if replaces {
+    fn new(jobs: &'a Jobs, run: RunId, spec: &'a Spec, kind: Kind) -> Self {
+        let mut need = Need::for_spec(jobs, &jobs.jobs[&run.0], run.1, spec);
+        if kind == Kind::Requested {
             need.forget_own_tasks(&jobs.hosts);
-        }
-        let (mut own, mut charged) = (BTreeMap::<AgentId, Resources>::new(), Vec::new());
-        let tenancy = places.tenancies.get(&run);
-        for (agent, resources) in &mut leaving {
-            // What the leader has seen them free is already kept.
-            if tenancy.is_some_and(|it| it.used.contains_key(agent)) {
-                *resources -= &*resources - &places.used(agent, run);
-            }
-            own.insert(agent.clone(), resources.unallocated());
-            let by_role = resources.allocations().into_iter();
-            charged.extend(by_role.map(|(role, it)| (role, it.charged())));
-        }
-        let (mut supply, instance) = (Arc::clone(&jobs.hosts.supply), (run.0.0, run.1.0));
-        let next = tenancy.and_then(|it| it.next.as_ref());
-        for agent in BTreeSet::from_iter(tenancy.iter().flat_map(|it| it.agents())) {
-            let mut kept = jobs.hosts.supply.kept_on(agent).iter();
-            let Some(kept) = kept.find(|it| it.instance == instance) else {
-                continue;
-            };
-            *own.entry(agent.clone()).or_default() += &kept.taken;
-            // What it only collects is charged as well, but quota has yet to allow it.
-            let place = tenancy
-                .and_then(|it| it.place_on(agent))
-                .unwrap_or_default();
-            let held = (&place.held - &kept.used).allocations().into_iter();
-            let held: BTreeMap<_, _> = held.map(|(role, it)| (role, it.charged())).collect();
-            if !place.wanted.is_empty() {
-                let supply = Arc::make_mut(&mut supply);
-                supply.release(agent, |it| it == instance);
-                for (role, amounts) in &held {
-                    supply.free -= amounts;
-                    if let Some(usage) = supply.roles.get_mut(role) {
-                        usage.charged += amounts;
-                    }
-                }
-            }
-            charged.extend(held);
         }
         Self {
             jobs,
             need,
-            leaving,
-            own,
-            charged,
-            accounts: supply.accounts(),
-            chosen: next.map(|it| &it.agent),
+            own: jobs.credit(run, kind),
+            accounts: jobs.hosts.supply.accounts(),
+            takes_vacant: jobs.is_no_larger(&jobs.jobs[&run.0], run.1, spec),
+            chosen: jobs.places.secured_on(run),
         }
     }
 
@@ -100,7 +52,7 @@ impl<'a> Successor<'a> {
         let (need, places) = (&self.need, self.jobs.places.by_agent.get(host.id));
         let is_promised_to_sibling = || {
             let mut instances = places.iter().flat_map(|it| it.keys());
-            !self.own.contains_key(host.id) && instances.any(|it| it.0 == need.job.id.0)
+            !self.own.room.contains_key(host.id) && instances.any(|it| it.0 == need.job.id.0)
         };
         host.is_usable()
             && need.suits(host)
@@ -111,7 +63,7 @@ impl<'a> Successor<'a> {
     /// Returns the suitable agents, the best first. Its own ones usually end the search.
     fn hosts(&self) -> impl Iterator<Item = Host<'a>> {
         let (need, hosts) = (&self.need, &self.jobs.hosts);
-        let own = self.chosen.into_iter().chain(self.own.keys());
+        let own = self.chosen.into_iter().chain(self.own.room.keys());
         let own = own.filter_map(|id| hosts.get(id));
         let ideal = own.filter(|it| self.suits(*it) && need.penalty(*it) == Penalty::default());
         let ranked = std::iter::once_with(move || {
@@ -124,7 +76,7 @@ impl<'a> Successor<'a> {
                     need.penalty(*host),
                     (
                         self.chosen != Some(host.id),
-                        !self.own.contains_key(host.id),
+                        !self.own.room.contains_key(host.id),
                     ),
                     strands_gpus || host.stock.maintenance.is_some(),
                     -host.stock.vacancy.unused.cpus().0,
@@ -137,14 +89,14 @@ impl<'a> Successor<'a> {
 
     /// Returns what the task could use of a vacancy and of its own resources.
     fn room(&self, host: Host<'_>, mut vacancy: Vacancy) -> Resources {
-        if let Some(own) = self.own.get(host.id) {
+        if let Some(own) = self.own.room.get(host.id) {
             vacancy.give(own, Holder::Jobs);
         }
         vacancy.regular(&self.need.role)
     }
 
     /// Chooses the task's resources in a room: its own ones first, and then vacant ones.
-    fn select(&self, host: Host<'_>, room: &Resources, accounts: &Accounts) -> Option<Next> {
+    fn select(&self, host: Host<'_>, room: &Resources) -> Option<Next> {
         let need = &self.need;
         if !need.lack(room).is_empty() {
             return None;
@@ -162,75 +114,50 @@ impl<'a> Successor<'a> {
             rest.ports = rest.ports.minus(&part.ports());
             all += part;
         }
-        quota_allows(accounts, (&need.role, &all.charged()), &self.charged).then(|| Next {
+        let wanted = (&need.role, &all.charged());
+        quota_allows(&self.accounts, wanted, &self.own.charged).then(|| Next {
             agent: host.id.clone(),
             resources: all.allocated_to(&need.role),
-            is_secured: false,
             is_requested: false,
         })
     }
 
-    /// Returns the room for the task, and the tasks that have to be evicted for it.
-    fn find(&self, now: Millis) -> Option<(Next, Evictions)> {
-        let among = |vacancy: fn(Host<'a>) -> Vacancy| {
-            let fit = |host| self.select(host, &self.room(host, vacancy(host)), &self.accounts);
-            self.hosts().find_map(fit)
-        };
-        if let Some(mut next) = among(|host| host.stock.vacancy.clone()) {
-            next.is_secured = true;
-            return Some((next, Vec::new()));
+    /// Returns what the task could use without a round.
+    fn present_room(&self, host: Host<'_>) -> Resources {
+        let mut vacancy = host.stock.vacancy.clone();
+        if !self.takes_vacant {
+            // Volumes are never part of a place, although they belong to their instance.
+            vacancy.unused = vacancy.unused.persistent_volumes();
         }
-        let offered = among(Host::unused).map(|next| (next, Vec::new()));
-        offered.or_else(|| self.find_after_exits(now))
+        self.room(host, vacancy)
     }
 
-    fn find_after_exits(&self, now: Millis) -> Option<(Next, Evictions)> {
-        let jobs = self.jobs;
-        let (services, mut accounts) = (
-            jobs.services.used_by_agent(&jobs.jobs),
-            self.accounts.clone(),
-        );
-        for host in jobs.hosts.iter().filter(|host| host.is_usable()) {
-            let staying = services.get(host.id.as_str()).cloned().unwrap_or_default();
-            for (role, part) in (&host.stock.used_by_jobs - &staying).allocations() {
-                accounts.change(&role, &part, Holder::Jobs, false);
-            }
-            for offer in &host.stock.offers {
-                accounts.change(&offer.role, &offer.resources, Holder::Offer, false);
-            }
-        }
-        let fit = |host: Host<'_>| {
-            let (stock, kept) = (host.stock, jobs.hosts.supply.kept_on(host.id));
-            let mut vacancy = host.unused();
-            // The tasks of frameworks may be services, unless one has ended on this agent.
-            if stock.released_at.is_some() {
-                let taken: Resources = kept.iter().map(|it| &it.taken).sum();
-                vacancy.unused = host.empty().unused - &stock.used_by_jobs.unallocated() - &taken;
-            }
-            vacancy.give(&used_by_batch(host, &services), Holder::Jobs);
-            let instance = (self.need.job.id.0, self.need.index.0);
-            for earlier in kept.iter().filter(|it| it.instance < instance) {
-                vacancy.unused -= &earlier.missing;
-            }
-            self.select(host, &self.room(host, vacancy), &accounts)
-        };
-        let chosen = self.chosen.and_then(|id| jobs.hosts.get(id));
-        let chosen = chosen.filter(|host| self.suits(*host));
-        let collected = chosen.into_iter().chain(self.hosts()).find_map(fit)?;
-        let freed = round::evict_for_successor(jobs, now, &self.need, &self.leaving);
-        let freed = freed.filter(|(host, _)| self.suits(*host));
-        let freed = freed.and_then(|(host, evictions)| Some((fit(host)?, evictions)));
-        freed.or(Some((collected, Vec::new())))
+    fn find(&self) -> Option<Next> {
+        let mut hosts = self.hosts();
+        hosts.find_map(|host| self.select(host, &self.present_room(host)))
+    }
+
+    /// Returns whether its place will suffice once the tasks that still use a part have exited.
+    fn awaits_place(&self) -> bool {
+        let run = (self.need.job.id, self.need.index);
+        self.jobs.kept_by(run).any(|(agent, kept)| {
+            let host = self.jobs.hosts.get(agent).filter(|it| self.suits(*it));
+            host.is_some_and(|host| {
+                let mut vacancy = Vacancy::default();
+                vacancy.give(&kept.missing, Holder::Jobs);
+                self.select(host, &self.room(host, vacancy)).is_some()
+            })
+        })
     }
 
     /// Returns the start of the task, if it needs nothing that others have.
     fn start(&self) -> Option<Start> {
         let need = &self.need;
         let task = self.hosts().find_map(|host| {
-            let room = self.room(host, host.stock.vacancy.clone());
+            let room = self.present_room(host);
             let allotment = need.allot(need.index, host, &room)?;
             let wanted = (&need.role, &allotment.claimed.charged());
-            let is_allowed = quota_allows(&self.accounts, wanted, &self.charged);
+            let is_allowed = quota_allows(&self.accounts, wanted, &self.own.charged);
             is_allowed.then(|| (need.index, host.id.clone(), allotment))
         })?;
         Some(Start {
@@ -238,14 +165,58 @@ impl<'a> Successor<'a> {
             role: need.role.clone(),
             tasks: vec![task],
             takes_any_offer: false,
+            successor: Some(Kind::Returning),
         })
     }
 }
 
 impl Jobs {
+    /// Returns what the supply keeps for a run on each agent.
+    fn kept_by(&self, run: RunId) -> impl Iterator<Item = (&AgentId, &Kept)> {
+        let tenancy = self.places.tenancies.get(&run);
+        let agents = BTreeSet::from_iter(tenancy.into_iter().flat_map(|it| it.agents()));
+        agents.into_iter().filter_map(move |agent| {
+            let mut all = self.hosts.supply.kept_on(agent).iter();
+            Some((agent, all.find(|it| it.instance == (run.0.0, run.1.0))?))
+        })
+    }
+
+    /// Returns the room and the quota that only the next task of a run can count on.
+    pub(crate) fn credit(&self, run: RunId, kind: Kind) -> Credit {
+        let mut credit = Credit::default();
+        if kind == Kind::Plain {
+            return credit;
+        }
+        let (job, places) = (&self.jobs[&run.0], &self.places);
+        let tasks = self.jobs[run].tasks().filter(|task| match kind {
+            Kind::Requested => !places.is_leaving(job, task),
+            Kind::Drained => task.may_serve(),
+            Kind::Plain | Kind::Returning => false,
+        });
+        let tenancy = places.tenancies.get(&run);
+        for (agent, mut resources) in resources_of(job, tasks) {
+            // What the leader has seen them free is already kept.
+            if tenancy.is_some_and(|it| it.used.contains_key(&agent)) {
+                resources -= &resources - &places.used(&agent, run);
+            }
+            let by_role = resources.allocations().into_iter();
+            (credit.charged).extend(by_role.map(|(role, it)| (role, it.charged())));
+            if kind == Kind::Requested {
+                credit
+                    .room
+                    .insert(agent, resources.unallocated().non_revocable());
+            }
+        }
+        for (agent, kept) in self.kept_by(run).filter(|_| kind != Kind::Drained) {
+            *credit.room.entry(agent.clone()).or_default() += &kept.taken;
+            credit.charged.extend(kept.charged.iter().cloned());
+        }
+        credit
+    }
+
     /// Secures the resources and the quota with which a run can start `spec` once its tasks have
-    /// exited, and returns whether it has them. Otherwise it evicts or collects what it can, for as
-    /// long as each evaluation of the service asks again.
+    /// exited, and returns whether it has them. Otherwise it asks the queue for them, for as long
+    /// as each evaluation of the service asks again.
     pub(crate) fn secure_place(
         &mut self,
         now: Millis,
@@ -253,34 +224,35 @@ impl Jobs {
         index: Index,
         spec: &Arc<Spec>,
     ) -> bool {
-        self.reserve(now, (id, index), spec, true) == Some(true)
-    }
-
-    /// Returns whether the room for a run's next task is secured, or `None` if there is none.
-    fn reserve(
-        &mut self,
-        now: Millis,
-        run: RunId,
-        spec: &Spec,
-        is_requested: bool,
-    ) -> Option<bool> {
-        let used = resources_of(&self.jobs[&run.0], self.jobs[run].tasks());
+        let run = (id, index);
+        let used = resources_of(&self.jobs[&id], self.jobs[run].tasks());
         self.change_tenancy(run, |tenancy| tenancy.used = used);
-        let (mut next, evictions) = Successor::new(self, run, spec, true).find(now).unzip();
-        let is_secured = next.as_ref().map(|it| it.is_secured);
+        let found = Successor::new(self, run, spec, Kind::Requested).find();
+        let is_secured = found.is_some();
+        let is_granted = self.queue.requests.is_granted(now, run);
         self.change_tenancy(run, |tenancy| {
-            if let Some(next) = &mut next {
-                // Secured room stays so while the supply has yet to show the exit that frees it.
-                let place = tenancy.place_on(&next.agent);
-                next.is_secured |= place.is_some_and(|it| it.held.contains(&next.resources));
-                next.is_requested = is_requested;
+            tenancy.next = found.or(tenancy.next.take().filter(|_| is_granted));
+            if let Some(next) = &mut tenancy.next {
+                next.is_requested = true;
             }
-            tenancy.next = next;
         });
-        for (victim, eviction) in evictions.unwrap_or_default() {
-            self.evict_with_gang(now, victim, &eviction);
+        if self.places.secured_on(run).is_none() {
+            self.queue.requests.insert(run, spec);
         }
         is_secured
+    }
+
+    /// Adds the room that a round has found for a request to the place of its instance.
+    pub(crate) fn grant_place(&mut self, now: Millis, start: &Start) {
+        let (index, agent, allotment) = &start.tasks[0];
+        let next = Next {
+            agent: agent.clone(),
+            resources: keepable(&allotment.claimed.allocated_to(&start.role)),
+            is_requested: true,
+        };
+        self.change_tenancy((start.job, *index), |tenancy| tenancy.next = Some(next));
+        self.queue.note_grant(now, (start.job, *index));
+        self.wake_service(start.job);
     }
 
     /// Starts the queued instances that have a place. Returns what they have taken from the
@@ -291,16 +263,28 @@ impl Jobs {
         let mut taken = Vec::new();
         for run in self.returning() {
             let spec = Arc::clone(self.jobs[&run.0].target(run.1).0);
-            if let Some(start) = Successor::new(self, run, &spec, false).start() {
-                match self.sizes.may_launch_now(&self.jobs[&run.0], run.1) {
-                    true => taken.push(self.launch_in_place(now, run, start)),
-                    false => drop(self.places.waiting.insert(run)),
+            let successor = Successor::new(self, run, &spec, Kind::Returning);
+            let Some(start) = successor.start() else {
+                let is_down = self.jobs[run].kept().next().is_none();
+                let chosen = successor.chosen.and_then(|agent| self.hosts.get(agent));
+                if is_down && successor.awaits_place() {
+                    self.places.waiting.insert(run);
+                } else if is_down && chosen.is_some_and(Host::is_usable) {
+                    // That room was secured for another version.
+                    self.change_tenancy(run, |tenancy| tenancy.next = None);
                 }
-            } else if self.jobs[run].kept().next().is_none()
-                && self.reserve(now, run, &spec, false).is_some()
-            {
+                continue;
+            };
+            if !self.sizes.may_launch_now(&self.jobs[&run.0], run.1) {
                 self.places.waiting.insert(run);
+                continue;
             }
+            let (agent, claimed) = self.launch_in_place(now, start);
+            let supply = Arc::make_mut(&mut self.hosts.supply);
+            let serial = supply.serial;
+            supply.change(&agent, &claimed, Holder::Jobs, true);
+            supply.serial = serial;
+            taken.push((agent, claimed));
         }
         taken
     }
@@ -322,17 +306,16 @@ impl Jobs {
         runs
     }
 
-    fn launch_in_place(&mut self, now: Millis, run: RunId, start: Start) -> (AgentId, Resources) {
-        let (_, agent, allotment) = &start.tasks[0];
+    /// Launches a task whose resources become part of its place first. Returns them.
+    pub(crate) fn launch_in_place(&mut self, now: Millis, start: Start) -> (AgentId, Resources) {
+        let (index, agent, allotment) = &start.tasks[0];
+        let run = (start.job, *index);
         let (agent, claimed) = (agent.clone(), allotment.claimed.allocated_to(&start.role));
         let beside = resources_of(&self.jobs[&run.0], self.jobs[run].tasks()).remove(&agent);
         let used = beside.unwrap_or_default() + &claimed;
         self.launch_alone(now, start);
         let supply = Arc::make_mut(&mut self.hosts.supply);
         supply.release(&agent, |it| it == (run.0.0, run.1.0));
-        let serial = supply.serial;
-        supply.change(&agent, &claimed, Holder::Jobs, true);
-        supply.serial = serial;
         if let Some(reported) = self.places.reported.get_mut(&agent) {
             reported.retain(|it| it.instance != (run.0.0, run.1.0));
         }
@@ -340,7 +323,6 @@ impl Jobs {
             tenancy.next = Some(Next {
                 agent: agent.clone(),
                 resources: keepable(&used),
-                is_secured: true,
                 is_requested: false,
             });
             tenancy.is_launching = true;

@@ -34,13 +34,11 @@ pub(super) struct Tenancy {
     pub awaited_volume: Option<(String, String)>,
 }
 
-/// The room for the next task of an instance.
+/// The room that is secured for the next task of an instance.
 #[derive(Clone, Debug)]
 pub(super) struct Next {
     pub agent: AgentId,
     pub resources: Resources,
-    /// Whether all of it, and its quota, was available. Until then it is being collected.
-    pub is_secured: bool,
     /// Whether the current evaluation of the service has asked for it.
     pub is_requested: bool,
 }
@@ -54,10 +52,8 @@ impl Tenancy {
     pub fn place_on(&self, agent: &AgentId) -> Option<InstancePlace> {
         let mut place = InstancePlace::default();
         place.held += self.holding.held.get(agent).cloned().unwrap_or_default();
-        match self.next.as_ref().filter(|next| next.agent == *agent) {
-            Some(next) if next.is_secured => place.held = union(&place.held, &next.resources),
-            Some(next) => place.wanted = next.resources.clone(),
-            None => {}
+        if let Some(next) = self.next.as_ref().filter(|next| next.agent == *agent) {
+            place.held = union(&place.held, &next.resources);
         }
         (place != InstancePlace::default()).then(|| InstancePlace {
             awaited_volume: self.awaited_volume.clone(),
@@ -165,7 +161,7 @@ impl Jobs {
     }
 
     /// Returns whether a run holds resources beyond those of the tasks that keep running.
-    pub(super) fn has_place(&self, id: RunId) -> bool {
+    pub(crate) fn has_place(&self, id: RunId) -> bool {
         self.places.tenancies.get(&id).is_some_and(|tenancy| {
             let staying = resources_of(&self.jobs[&id.0], self.jobs[id].kept());
             let mut held = tenancy.holding.held.iter();
@@ -236,11 +232,9 @@ impl Jobs {
             home: home.map(|it| it.agent.as_str().into()),
         };
         tenancy.holding = next_holding(tenancy.holding, &facts);
-        let is_queued = self.queue.ready.contains(&(job.id, index));
         let awaits_task = matches!(standing, Standing::Leaving | Standing::Down);
         tenancy.next.take_if(|next| {
-            let is_due = awaits_task && (next.is_secured || is_queued);
-            !(std::mem::take(&mut next.is_requested) || is_due) || !is_possible(&next.agent)
+            !(std::mem::take(&mut next.is_requested) || awaits_task) || !is_possible(&next.agent)
         });
         tenancy.is_launching = false;
         let holds_more = tenancy.holding.was_down || tenancy.next.is_some();
@@ -268,19 +262,6 @@ impl Jobs {
                 *sum = union(sum, &resources);
             }
         }
-    }
-}
-
-impl Job {
-    /// Returns whether a queued run replaces an instance that is down or has to leave its agent.
-    /// With `every_agent`, the instance for an agent that has just joined counts too.
-    pub(crate) fn is_displaced(&self, index: Index) -> bool {
-        self.runs.get(index.position()).is_some_and(|run| {
-            let has_run = run.attempts.last().is_some() || run.tasks().next().is_some();
-            (has_run || self.spec.every_agent)
-                && run.kept().all(|it| it.draining || !it.may_serve())
-                && !self.keeps_crashing(run)
-        })
     }
 }
 

@@ -12,6 +12,9 @@ use caprock_model::{AgentId, DurationMs, Millis, Role};
 /// How long a new leader keeps a job senior whose agents may not have attached yet.
 const ATTACH_GRACE: DurationMs = DurationMs::from_secs(15);
 
+/// Maximum number of roles whose last start is remembered.
+const ROLES_MAX: usize = 1_000;
+
 /// The room that a waiting run has booked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Booking {
@@ -58,6 +61,8 @@ pub(crate) struct BackfillUpdate {
     pub outbid: BTreeSet<JobId>,
     /// The jobs that have taken such offers, and so begin to wait again.
     pub rescinding: BTreeSet<JobId>,
+    /// For each role, the number of tasks that the round had started after its last one.
+    pub last_starts: BTreeMap<Role, u64>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -69,6 +74,9 @@ pub(crate) struct BackfillMemory {
     /// Until when no round replaces the senior job of the previous leader.
     inherited_until: Option<Millis>,
     outbid_since: BTreeMap<JobId, Millis>,
+    /// The number of all starts, and what it was after the last one of each role.
+    starts: u64,
+    last_starts: BTreeMap<Role, u64>,
 }
 
 impl BackfillMemory {
@@ -78,6 +86,13 @@ impl BackfillMemory {
 
     pub fn senior(&self) -> Option<JobId> {
         self.senior
+    }
+
+    /// Returns a number that is higher the more recently a role has started a task, also in the
+    /// current round.
+    pub fn last_start(&self, role: &Role, update: &BackfillUpdate) -> u64 {
+        let in_round = update.last_starts.get(role).map(|it| self.starts + it);
+        in_round.unwrap_or_else(|| self.last_starts.get(role).copied().unwrap_or(0))
     }
 
     /// Continues with the senior job of the previous leader.
@@ -108,5 +123,15 @@ impl BackfillMemory {
             self.senior = update.senior;
         }
         self.memos.extend(update.memos);
+        let before = self.starts;
+        for (role, number) in update.last_starts {
+            self.starts = self.starts.max(before + number);
+            self.last_starts.insert(role, before + number);
+        }
+        if self.last_starts.len() > ROLES_MAX {
+            let mut numbers = Vec::from_iter(self.last_starts.values().copied());
+            let (_, median, _) = numbers.select_nth_unstable(ROLES_MAX / 2);
+            self.last_starts.retain(|_, it| *it >= *median);
+        }
     }
 }

@@ -16,7 +16,7 @@ use caprock_registry::Feature;
 
 use super::need::Allotment;
 use super::pace::Cause;
-use super::round::{self, Start};
+use super::round::{self, Kind, Start};
 use crate::cluster::Silence;
 use crate::faults::{self, Fault};
 use crate::runner::Jobs;
@@ -48,9 +48,7 @@ impl Jobs {
 
     /// Returns whether waiting runs have not seen this supply.
     pub(crate) fn waits_for(&self, supply: &Supply) -> bool {
-        self.queue.is_open()
-            && !self.queue.ready.is_empty()
-            && supply.serial != self.hosts.supply.serial
+        self.queue.is_open() && !self.queue.is_empty() && supply.serial != self.hosts.supply.serial
     }
 
     /// Places the queue if anything has changed since the last round.
@@ -63,7 +61,7 @@ impl Jobs {
             return;
         }
         self.queue.pace.note_round(now, DurationMs::ZERO);
-        if self.queue.ready.is_empty() && self.evictions.lowest_priority().is_none() {
+        if self.queue.is_empty() && self.evictions.lowest_priority().is_none() {
             self.queue.set_due(false);
             return self.announce(BTreeMap::new(), true);
         }
@@ -158,9 +156,16 @@ impl Jobs {
     fn launch_all(&mut self, now: Millis, starts: Vec<Start>) -> bool {
         let mut claims = Claims::default();
         let is_complete = starts.into_iter().all(|start| {
+            if start.successor == Some(Kind::Requested) {
+                self.grant_place(now, &start);
+                return true;
+            }
             let first = self.jobs.get(&start.job).zip(start.tasks.first());
             let fits = first.is_some_and(|(job, task)| self.sizes.may_launch_now(job, task.0));
-            if fits {
+            if fits && matches!(start.successor, Some(Kind::Drained | Kind::Returning)) {
+                // The leader allows the quota of a place, even beyond a limit.
+                self.launch_in_place(now, start);
+            } else if fits {
                 self.launch(now, start, &mut claims);
             }
             fits

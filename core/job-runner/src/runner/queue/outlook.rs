@@ -67,13 +67,14 @@ impl<'a> Outlooks<'a> {
     /// Returns only what the order of the queue says about a job.
     fn without_forecast(&self, id: JobId) -> Option<Outlook> {
         let (jobs, now) = (self.jobs, self.jobs.clock.now());
-        let (_, index) = jobs.queue.ready.range(runs_of(id)).next()?;
-        let job: &'a Job = &jobs.jobs[&id];
-        let role = jobs.roles.role_of(job.target(*index).0);
+        let ready = jobs.queue.ready.range(runs_of(id)).next().map(|it| it.1);
+        let job: &'a Job = jobs.jobs.get(&id)?;
+        let index = ready.or_else(|| Some(jobs.queue.requests.of(job).next()?.0))?;
+        let role = jobs.roles.role_of(job.target(index).0);
         let (mut keys, mut orders) = (self.keys.borrow_mut(), self.orders.borrow_mut());
         let keys = keys.get_or_insert_with(|| round::Keys::new(jobs, now));
         let order = orders.entry(role).or_insert_with(|| keys.order_of(role));
-        let own = keys.of(job, *index).of_job();
+        let own = keys.of(job, index).of_job();
         Some(Outlook {
             position: 1 + order.partition_point(|key| *key < own),
             expected_start: None,

@@ -8,6 +8,8 @@
 //! 3. It *books* the earliest room that it gets when tasks end (`booking`, `choice`, `limited`,
 //!    `profile`, `ends`).
 //!
+//! That includes the room that the next task of an instance lacks (`successors`).
+//!
 //! Later runs of all roles respect this plan (`backfill`), and so do frameworks (`frameworks`,
 //! `guarantees`). It is not stored: each round derives it again, so a booking ends with its cause.
 //!
@@ -39,7 +41,7 @@ mod prospects;
 mod rejections;
 mod remainder;
 mod search;
-mod successor;
+mod successors;
 mod turns;
 mod unplanned;
 mod victims;
@@ -73,7 +75,7 @@ use prospects::Prospects;
 use rejections::Rejections;
 use remainder::Remainder;
 use search::{Reach, Search};
-pub(crate) use successor::evict_for_successor;
+pub(crate) use successors::{Credit, Kind};
 use turns::Turns;
 use unplanned::Unplanned;
 use victims::Future;
@@ -95,6 +97,7 @@ pub(crate) struct Start {
     pub tasks: Vec<(Index, AgentId, Allotment)>,
     /// Whether all offers yield to them.
     pub takes_any_offer: bool,
+    pub successor: Option<Kind>,
 }
 
 /// The decisions of a round.
@@ -157,6 +160,10 @@ struct Round<'a> {
     has_guarantees: bool,
     /// Whether any run could not start.
     has_waiting: bool,
+    /// The number of successors that have yet to be served.
+    successors: usize,
+    /// The roles whose runs have all been served.
+    finished: BTreeSet<&'a Role>,
     /// The first job that waits for agents, and the last round's senior job until it starts a run.
     first: Option<JobId>,
     incumbent: Option<JobId>,
@@ -236,6 +243,8 @@ impl<'a> Round<'a> {
             accounts,
             has_guarantees,
             has_waiting: false,
+            successors: 0,
+            finished: BTreeSet::new(),
             first: None,
             incumbent: jobs.queue.backfill_memory.senior(),
             has_rival_roles: false,
@@ -300,6 +309,7 @@ impl<'a> Round<'a> {
             key,
             length: self.jobs.queue.estimates.length(job),
             is_owed: false,
+            goes_first: false,
         };
         Search::new(need, party)
     }
@@ -371,7 +381,7 @@ impl<'a> Round<'a> {
         let may_borrow = may_borrow
             || self.jobs.evictions.claimants.contains(&job.id)
             || lowest.is_some_and(|lowest| lowest < search.need.spec.priority);
-        for form in job.forms() {
+        for form in search.need.forms() {
             if *form == Form::Borrowed && !may_borrow {
                 if self.would_fit(search, *form, Reach::Yielding) {
                     return Verdict::Borrows;

@@ -37,7 +37,9 @@ impl Jobs {
     /// is evaluated at the next tick.
     pub(crate) fn advance_rollouts(&mut self, now: Millis) {
         for id in self.services.take_due(now) {
+            let requests = self.queue.requests.take(id);
             let Some(job) = self.jobs.get_mut(&id) else {
+                self.queue.review_requests(id, &requests);
                 continue;
             };
             job.progress.wake_at = None;
@@ -70,6 +72,7 @@ impl Jobs {
                     self.changed.insert(Key::Job(id));
                 }
             }
+            self.queue.review_requests(id, &requests);
             self.review_places(id);
             self.report_readiness(now, id);
         }

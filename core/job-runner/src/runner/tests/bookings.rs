@@ -1,5 +1,7 @@
 //! Waiting jobs book room from a predicted time, and whatever does not delay them may start.
 
+mod successors;
+
 use caprock_jobs::spec::{Port, Span, Spec};
 use caprock_jobs::view::State;
 use caprock_jobs::{JobId, Order, Rules};
@@ -149,6 +151,57 @@ fn only_jobs_that_state_their_length_pass_one_that_waits_for_a_task_without_a_li
         [0, 1, 1]
     );
     assert_eq!(outlook(&world, gang).expected_start, None);
+}
+
+#[test]
+fn other_roles_pass_a_gang_that_waits_for_a_task_without_an_end_but_only_once() {
+    let mut world = World::new(&[4, 4]);
+    world.submit("notebook", "ok 100", |spec| spec.cpus = 0.1);
+    world.run(1);
+    world.submit("gang", "ok 900", |spec| {
+        (spec.gang, spec.count, spec.cpus) = (true, 2, 4.0);
+    });
+    world.run(2);
+    world.submit("report", "ok 30", |spec| {
+        (spec.count, spec.role) = (100, Some("shop".to_owned()));
+    });
+    world.run(2);
+    assert_eq!(world.starts("report"), 7);
+    world.run(130);
+    assert_eq!(world.starts("gang"), 2);
+}
+
+#[test]
+fn roles_with_equal_shares_take_turns_when_tasks_end_together() {
+    let mut world = World::new(&[4, 4]);
+    let roles = ["a", "b", "c"];
+    for role in roles {
+        limited(&mut world, role, 5, |spec| {
+            (spec.count, spec.cpus, spec.role) = (100, 4.0, Some(role.to_owned()));
+        });
+    }
+    world.run(180);
+    let starts = roles.map(|it| world.starts(it));
+    let (least, most) = (starts.iter().min().unwrap(), starts.iter().max().unwrap());
+    assert!(*least >= 15 && most - least <= 1, "{starts:?}");
+}
+
+#[test]
+fn no_start_is_announced_that_a_lower_share_keeps_moving_back() {
+    let mut world = World::new(&[8]);
+    limited(&mut world, "long", 9_000, |spec| spec.cpus = 5.0);
+    limited(&mut world, "stream", 6, |spec| {
+        (spec.count, spec.role) = (500, Some("lab".to_owned()));
+    });
+    world.run(2);
+    let next = limited(&mut world, "next", 60, |_| {});
+    for _ in 0..30 {
+        world.run(1);
+        assert_eq!(outlook(&world, next).expected_start, None);
+    }
+    assert_eq!(world.starts("next"), 0);
+    world.jobs.cancel(world.now, "stream").unwrap();
+    assert!(outlook(&world, next).expected_start.is_some());
 }
 
 #[test]

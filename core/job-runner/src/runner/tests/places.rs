@@ -190,7 +190,8 @@ fn larger_version_collects_its_room_while_the_old_one_runs() {
     for task in ["batch.2.0.1", "batch.2.1.1"] {
         world.run(10);
         assert_eq!(world.commands("web"), [LONG]);
-        world.finish(task);
+        // A success would give the batch job an estimate, by which it could backfill.
+        world.crash(task);
     }
     world.run(15);
     assert_eq!(
@@ -361,7 +362,7 @@ fn instance_on_every_agent_waits_for_its_silent_agent_until_that_is_lost() {
         assert_eq!(has_record(&world), is_kept);
         world.agent("a1").silent_since = None;
         world.run(5);
-        assert_eq!(world.serving("web").len(), usize::from(is_kept));
+        assert_eq!(world.serving("web").len(), 1);
     }
 }
 

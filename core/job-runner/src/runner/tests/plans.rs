@@ -192,7 +192,7 @@ fn roles_with_full_queues_start_tasks_in_the_ratio_of_their_weights() {
 }
 
 #[test]
-fn lower_shares_pass_an_unknown_start_until_it_waits_only_for_them() {
+fn other_roles_pass_an_unknown_start_until_it_waits_only_for_them() {
     let mut site = Site::new(&[FOUR, FOUR, "cpus:1;mem:4096"]);
     site.submit([on("h2", job("a", (1, 1.0), 0))]);
     let notebook = site.submit([job("a", (1, 0.1), 0)]);
@@ -202,10 +202,11 @@ fn lower_shares_pass_an_unknown_start_until_it_waits_only_for_them() {
     }]);
     site.now += DurationMs::from_secs(5);
     let passed = site.submit(["a", "b", "c"].map(|role| job(role, (9, 2.0), 0)));
-    assert_eq!(ids(&passed), [5, 6]);
+    assert_eq!(ids(&passed), [5, 6, 5]);
     assert_eq!(site.finish(&notebook[0]).len(), 0);
     assert_eq!(site.finish(&passed[0]).len(), 0);
-    assert_eq!(ids(&site.finish(&passed[1])), [3, 3]);
+    assert_eq!(site.finish(&passed[1]).len(), 0);
+    assert_eq!(ids(&site.finish(&passed[2])), [3, 3]);
 }
 
 #[test]

@@ -157,7 +157,7 @@ fn adding_a_health_check_does_not_replace_all_instances_at_once() {
 }
 
 #[test]
-fn update_without_capacity_is_reported_and_blocks_nothing() {
+fn update_without_capacity_is_reported_and_lets_limited_jobs_pass() {
     let mut world = World::new(&[4]);
     let large = |command| Spec {
         cpus: 2.0,
@@ -167,7 +167,7 @@ fn update_without_capacity_is_reported_and_blocks_nothing() {
     let id = deploy(&mut world, large("ok 9000"));
     deploy(&mut world, large("ok 9001"));
     assert!(world.reason(id).contains("no agent has room"));
-    world.submit("small", "ok 1", |_| {});
+    world.submit("small", "ok 1", |it| it.time_limit = Some(Span::secs(5)));
     world.run(2);
     assert_eq!(world.starts("small"), 1);
     world.run(600);

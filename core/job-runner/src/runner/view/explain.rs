@@ -202,6 +202,7 @@ impl<'a> Explainer<'a> {
         let is_special = (spec.one_per_agent && !spec.gang)
             || spec.every_agent
             || self.jobs.places.has_any((job.id, *index));
+        let is_special = is_special || need.may_exceed_limit(self.jobs);
         if is_special || spec.resource_pool.is_some() || !need.without_its_ports.is_empty() {
             return Some(self.describe(job, self.examine(&need)));
         }
@@ -464,7 +465,9 @@ impl<'a> Explainer<'a> {
         let total = need.total();
         let wanted = reserved.fold(total.clone(), |wanted, it| wanted - &it);
         let shortages = accounts.shortages(role, &wanted, &accounts.yielding(role, &total));
-        let limit = shortages.iter().filter(|it| it.is_limit).find_map(|it| {
+        let mut limits =
+            (shortages.iter()).filter(|it| it.is_limit && !need.may_exceed_limit(self.jobs));
+        let limit = limits.find_map(|it| {
             let (name, limit) = accounts.quota(role)?.limits.get_key_value(&it.name)?;
             let text = format!(
                 "the quota of role '{}' limits {name} to {limit}: {} in use, {} needed",

@@ -38,6 +38,8 @@ pub(super) struct Party<'a> {
     pub length: Length,
     /// Whether it is within its role's guarantee.
     pub is_owed: bool,
+    /// Whether it is a successor that goes before all shares and priorities.
+    pub goes_first: bool,
 }
 
 /// The role and the priority of a run, whether it is owed, and whether it is preemptible. Nothing
@@ -54,13 +56,13 @@ impl Party<'_> {
     pub fn outranks(&self, other: &Party<'_>) -> bool {
         self.job.is_service()
             // A run that can only borrow is served late, but keeps its place.
-            || (self.key < other.key && self.role == other.role)
+            || (self.key < other.key && self.role == other.role && !other.goes_first)
             || (self.is_owed && !other.is_owed)
     }
 
     /// Returns whether its priority lets it take free room that the other run waits for.
     pub fn is_more_urgent(&self, other: &Party<'_>) -> bool {
-        !other.is_owed && self.priority() > other.priority()
+        !other.is_owed && !other.goes_first && self.priority() > other.priority()
     }
 
     fn priority(&self) -> i32 {
@@ -206,10 +208,7 @@ impl<'a> Round<'a> {
             return self.passes_follower(run, &booking.party, booking.from);
         }
         let booker = &booking.party;
-        booking.is_open_ended
-            && !booker.is_owed
-            && run.role != booker.role
-            && self.accounts.order(&run.role, &booker.role).is_le()
+        booking.is_open_ended && !booker.is_owed && !booker.goes_first && run.role != booker.role
     }
 
     /// Does the same for a run that waits behind an equal one, or has no booking.

@@ -3,6 +3,9 @@
 //! A booking has three steps. It *chooses* a time and agents (`choice`), *records* them in the plan
 //! for the later runs, and *announces* them to readers, to frameworks and to the next round.
 
+use std::collections::BTreeSet;
+
+use caprock_jobs::spec::Spec;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 
@@ -12,7 +15,7 @@ use super::backfill::{Entry, Pool, Reserved, UNKNOWN};
 use super::choice::Room;
 use super::effort::BUDGET;
 use super::ends::guess;
-use super::profile::{Ask, Profile};
+use super::profile::{Ask, Profile, own_amounts};
 use super::search::Search;
 use crate::cluster::Host;
 use crate::job::Job;
@@ -67,7 +70,16 @@ pub(super) enum Unbooked {
 
 impl<'a> Round<'a> {
     pub(super) fn shape(&self, job: &'a Job, index: Index) -> Shape<'a> {
-        let spec = job.target(index).0;
+        let is_tied = self.jobs.pin(job, index).is_some();
+        self.shape_with(job, job.target(index).0, is_tied.then_some(index))
+    }
+
+    pub(super) fn shape_of(&self, need: &Need<'a>) -> Shape<'a> {
+        let is_tied = need.only.is_some() || need.own.as_ref().is_some_and(|it| !it.is_empty());
+        self.shape_with(need.job, need.spec, is_tied.then_some(need.index))
+    }
+
+    fn shape_with(&self, job: &Job, spec: &'a Spec, tied: Option<Index>) -> Shape<'a> {
         let is_special = job.is_service() || Class::is_special(job);
         Shape {
             role: self.jobs.roles.role_of(spec),
@@ -77,7 +89,7 @@ impl<'a> Round<'a> {
             whole: Amounts::whole(spec),
             constraints: &spec.constraints,
             launch: task::LaunchNeeds::of(spec),
-            special: is_special.then(|| (job.id, self.jobs.pin(job, index).map(|_| index))),
+            special: is_special.then_some((job.id, tied)),
         }
     }
 
@@ -162,10 +174,14 @@ impl<'a> Round<'a> {
             margin: profile.at(from) - amounts,
         };
         for ((host, tasks), profile) in room.choice.agents.iter().zip(&room.profiles) {
-            let amounts = ask.demand.times(*tasks);
+            // The profile of a successor includes its own room, which no other run has.
+            let own = own_amounts(need, host.id);
+            let amounts = (ask.demand.times(*tasks) - own).positive();
             self.charge_agent((party, ask.form), (*host, from), |_| amounts);
+            let mut entry = entry(amounts, profile);
+            entry.margin -= own;
             let entries = self.backfill.agents.entry(host.id.as_str()).or_default();
-            entries.push(entry(amounts, profile));
+            entries.push(entry);
         }
         let total = ask.demand.times(need.tasks);
         if ask.form == Form::Regular {
@@ -216,9 +232,13 @@ impl<'a> Round<'a> {
         let last = memo.booking.within_role.as_deref().unwrap_or(&memo.booking);
         let gathers = memo.gathers.then_some(Obstacle::Frameworks);
         let start = last.from.filter(|_| !room.is_contested);
+        let start = start.filter(|at| !self.may_be_overtaken(search, room, *at));
         self.foretell(search, start, room.cause.clone().or(gathers));
         if room.has_agents {
-            self.nominate(need);
+            // Seniority would extend that precedence to all of its role.
+            if !search.party.goes_first {
+                self.nominate(need);
+            }
             if self.has_rival_roles || !self.jobs.hosts.supply.frameworks.is_empty() {
                 let shares = (self.with_bookings).get_or_insert_with(|| self.accounts.clone());
                 shares.expect(&need.role, &need.total());
@@ -229,6 +249,36 @@ impl<'a> Round<'a> {
         }
         let memos = &mut self.decisions.backfill_update.memos;
         memos.insert((need.job.id, need.index), memo);
+    }
+
+    /// Returns whether a forecast has to withhold the start of a run, because another role keeps
+    /// getting its agents first.
+    ///
+    /// The plan lets the roles take turns, but free room goes to the lowest share. For example, a
+    /// team whose services use most of the cluster is booked behind a few short tasks of another
+    /// team. When those start, that team is still the first, and the booking moves back.
+    fn may_be_overtaken(&mut self, search: &Search<'a>, room: &Room<'a>, at: Millis) -> bool {
+        let (run, id) = (&search.party, search.need.job.id);
+        let is_asked = (self.forecast.as_ref()).is_some_and(|it| !it.starts.contains_key(&id));
+        if !is_asked || run.is_owed || run.goes_first || self.incumbent == Some(id) {
+            return false;
+        }
+        let mut rivals = BTreeSet::new();
+        for (host, _) in &room.choice.agents {
+            for entry in self.entries_on(*host) {
+                let other = &self.backfill.bookings[entry.booking].party.role;
+                if *other != run.role
+                    && !rivals.contains(other)
+                    && (!self.finished.contains(other) || self.has_unplanned(other, *host))
+                {
+                    rivals.insert(other.clone());
+                }
+            }
+        }
+        rivals.iter().any(|other| {
+            let released = self.ends.released_by(&run.role, at).quantities();
+            (self.accounts.order_without((&run.role, &released), other)).is_ge()
+        })
     }
 
     /// Lets no later batch run of the role use an agent that this one could use.

@@ -146,7 +146,7 @@ impl<'a> Round<'a> {
             self.accounts
                 .shortages(&need.role, &need.total(), &search.yielding)
         };
-        let borrows = need.job.forms().contains(&Form::Borrowed)
+        let borrows = need.forms().contains(&Form::Borrowed)
             && !shortages().is_empty()
             && *(self.lends).get_or_init(|| hosts.any(|it| it.stock.vacancy.lending.lends_idle));
         if borrows {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::{DurationMs, Millis, Resources};
 
+use super::amounts::Amounts;
 use super::backfill::{NEVER, Party, UNKNOWN};
 use crate::cluster::Host;
 use crate::job::{Job, Live};
@@ -46,6 +47,8 @@ pub(super) struct Ends<'a> {
     /// The running tasks. They are sorted by agent when a run first books room.
     running: OnceCell<BTreeMap<&'a str, Vec<Occupant<'a>>>>,
     new: BTreeMap<&'a str, Vec<Occupant<'a>>>,
+    /// For each role, the ends of its running tasks, each with all that is free by then.
+    released: OnceCell<BTreeMap<&'a str, Vec<(Millis, Amounts)>>>,
 }
 
 impl<'a> Ends<'a> {
@@ -55,6 +58,7 @@ impl<'a> Ends<'a> {
             now,
             running: OnceCell::new(),
             new: BTreeMap::new(),
+            released: OnceCell::new(),
         }
     }
 
@@ -65,6 +69,25 @@ impl<'a> Ends<'a> {
 
     pub fn all(&self) -> impl Iterator<Item = &Occupant<'a>> {
         self.running().values().chain(self.new.values()).flatten()
+    }
+
+    /// Returns what the running tasks of a role have given back by a time.
+    pub fn released_by(&self, role: &str, time: Millis) -> Amounts {
+        let released = self.released.get_or_init(|| {
+            let mut tasks = Vec::from_iter(self.running().values().flatten());
+            tasks.sort_by_key(|task| task.end);
+            let mut all: BTreeMap<&'a str, Vec<(Millis, Amounts)>> = BTreeMap::new();
+            for task in tasks {
+                let role = self.jobs.roles.role_of(&task.job.spec);
+                let ends = all.entry(role).or_default();
+                let before = ends.last().map(|it| it.1).unwrap_or_default();
+                ends.push((task.end, before + Amounts::sum(task.resources.iter())));
+            }
+            all
+        });
+        let ends = released.get(role).map_or(&[][..], Vec::as_slice);
+        let past = &ends[..ends.partition_point(|(end, _)| *end <= time)];
+        past.last().map(|it| it.1).unwrap_or_default()
     }
 
     /// Adds a task that the round has placed.

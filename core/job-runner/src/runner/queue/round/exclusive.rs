@@ -49,7 +49,7 @@ impl<'a> Round<'a> {
     }
 
     fn sizes_for(&mut self, need: &Need<'a>) -> Rc<BySize<'a>> {
-        let shape = self.shape(need.job, need.index);
+        let shape = self.shape_of(need);
         let known = self.agent_sizes.0.entry(shape).or_insert_with(|| {
             let mut sizes = BySize::new();
             for host in self.nodes.partitions.hosts(&need.spec.constraints) {

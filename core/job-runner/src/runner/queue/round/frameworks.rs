@@ -7,6 +7,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::{AgentId, DurationMs, Quantities, Role};
 
 use super::amounts::Amounts;
+use super::profile::own_amounts;
 use super::search::Search;
 use super::{Round, Verdict};
 use crate::faults::{self, Fault};
@@ -111,7 +112,8 @@ impl<'a> Round<'a> {
             .memo(need.job.id, need.index);
         let is_new = before.is_none_or(|it| it.weight != Weight::Firm);
         let restarts = is_retry && self.jobs.evictions.claimants.contains(&need.job.id);
-        let is_firm = memo.gathers || (restarts && memo.booking.from.is_some());
+        let is_firm =
+            memo.gathers || search.party.goes_first || (restarts && memo.booking.from.is_some());
         for (role, is_behind) in self.frameworks(&need.role, &need.demand, memo.weight) {
             if is_behind || is_firm {
                 memo.ahead.remove(&role);
@@ -122,6 +124,7 @@ impl<'a> Round<'a> {
         }
         for (agent, tasks) in &memo.booking.agents {
             let amounts = (0..*tasks).fold(Quantities::new(), |sum, _| sum + &need.demand);
+            let amounts = amounts - &own_amounts(need, agent).quantities();
             let part = headroom.zip(Amounts::of(&amounts), i64::min);
             headroom -= part;
             let booked = Booked {

@@ -5,7 +5,7 @@
 //! Otherwise a role or a user who is slightly behind would get all free resources.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Role};
@@ -13,6 +13,7 @@ use caprock_model::{DurationMs, Role};
 use super::booking::{Purpose, Shape, Unbooked};
 use super::keys::Key;
 use super::search::Search;
+use super::successors::{Kind, Successor, successors_of};
 use super::{Attempt, PLAN_DEPTH, Round, Verdict};
 use crate::job::Job;
 use crate::runner::Jobs;
@@ -55,7 +56,8 @@ type Cursors<'a> = BTreeMap<(bool, Key), Box<Cursor<'a>>>;
 #[derive(Clone, Copy)]
 pub(super) struct Precedence {
     pub rank: [bool; 5],
-    pub tie: (Reverse<i32>, JobId),
+    /// The priority, the role's last start, and the job.
+    pub tie: (Reverse<i32>, u64, JobId),
 }
 
 /// The waiting runs of one role.
@@ -69,8 +71,8 @@ pub(super) struct Line<'a> {
     /// The claimants, and the senior job, that have not been served yet.
     claimants: BTreeSet<JobId>,
     senior: Option<JobId>,
-    /// The services with an instance that has lost its place, until they have been served.
-    displaced: BTreeSet<JobId>,
+    /// They are served before the cursors, which skip them.
+    successors: VecDeque<Successor<'a>>,
     /// The numbers of bookings: for each shape, for batch runs and instances, and the firm ones.
     shapes: BTreeMap<Shape<'a>, usize>,
     bookings: [usize; 2],
@@ -108,17 +110,28 @@ impl<'a> Line<'a> {
     pub fn new(round: &mut Round<'a>, role: &'a Role, services: BTreeSet<JobId>) -> Self {
         let (jobs, order) = (round.jobs, round.jobs.rules().order);
         let is_here = |id: &JobId| {
-            let job = jobs.jobs.get(id).filter(|_| jobs.queue.has_ready(*id));
+            let job = jobs.jobs.get(id).filter(|_| jobs.queue.is_waiting(*id));
             job.is_some_and(|job| jobs.roles.role_of(&job.spec) == role.as_str())
         };
-        let is_displaced = |id: &JobId| {
-            let job = &jobs.jobs[id];
-            jobs.startable(job, role).any(|at| job.is_displaced(at))
-        };
+        let successors = services.iter().map(|id| &jobs.jobs[id]);
+        let mut successors =
+            Vec::from_iter(successors.flat_map(|it| successors_of(jobs, it, role)));
+        successors.sort_by_key(|it| {
+            let has_evicted = jobs.evictions.claimants.contains(&it.job.id);
+            let is_drained = it.kind == Kind::Drained;
+            (
+                !has_evicted,
+                !it.goes_first,
+                !is_drained,
+                Reverse(it.spec.priority),
+            )
+        });
+        round.successors += successors.len();
+        let queued = successors.iter().filter(|it| it.kind != Kind::Requested);
         let mut line = Self {
             role,
             cursors: BTreeMap::new(),
-            served: BTreeSet::new(),
+            served: queued.map(|it| (it.job.id, it.index)).collect(),
             borrowers: BTreeMap::new(),
             claimants: jobs
                 .evictions
@@ -128,7 +141,7 @@ impl<'a> Line<'a> {
                 .filter(is_here)
                 .collect(),
             senior: jobs.queue.backfill_memory.senior().filter(is_here),
-            displaced: services.iter().copied().filter(is_displaced).collect(),
+            successors: successors.into(),
             shapes: BTreeMap::new(),
             firm: 0,
             unbooked: BTreeMap::new(),
@@ -203,26 +216,48 @@ impl<'a> Line<'a> {
     }
 
     /// Returns `None` if the line is empty. Jobs for which room is being freed go first, then the
-    /// runs ahead of such jobs, then guarantees, services that have lost their place, and the
-    /// senior job. By shares alone, long tasks of other roles would fill an agent that returns from
-    /// a drain, and the database whose data it has would stay down.
+    /// runs ahead of such jobs, then guarantees, the successors that go first, and the senior job.
     pub fn precedence(&self, round: &Round<'a>) -> Option<Precedence> {
-        let ((_, key), head) = self.cursors.first_key_value()?;
-        let demand = || task::demand(head.job.target(head.index).0);
-        let is_owed = round.has_guarantees && round.accounts.is_owed(self.role, &demand());
+        let (job, spec, goes_first) = match self.next_successor() {
+            Some(it) => (it.job, it.spec, it.goes_first),
+            None => {
+                let (_, head) = self.cursors.first_key_value()?;
+                (head.job, &**head.job.target(head.index).0, false)
+            }
+        };
+        let is_owed =
+            round.has_guarantees && round.accounts.is_owed(self.role, &task::demand(spec));
         let rank = [
-            !self.claimants.contains(&head.job.id),
+            !self.claimants.contains(&job.id),
             self.claimants.is_empty(),
             !is_owed,
-            self.displaced.is_empty() || !head.job.is_service(),
+            !goes_first,
             self.senior.is_none(),
         ];
-        let tie = (key.priority, key.job);
+        let memory = &round.jobs.queue.backfill_memory;
+        let last_start = memory.last_start(self.role, &round.decisions.backfill_update);
+        let tie = (Reverse(spec.priority), last_start, job.id);
         Some(Precedence { rank, tie })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.cursors.is_empty() && self.successors.is_empty()
+    }
+
+    /// Returns the next successor, unless it could take room that was freed for another job.
+    fn next_successor(&self) -> Option<Successor<'a>> {
+        self.successors.front().copied().filter(|it| {
+            self.claimants.is_empty()
+                || self.claimants.contains(&it.job.id)
+                || self.cursors.is_empty()
+        })
     }
 
     /// Returns false if the first run certainly cannot start.
     pub fn may_start(&self, round: &mut Round<'a>) -> bool {
+        if self.next_successor().is_some() {
+            return true;
+        }
         self.cursors.first_key_value().is_some_and(|(_, head)| {
             !head.is_stuck() && (self.may_evict(round, head.job) || round.may_fit(head.job))
         })
@@ -235,6 +270,9 @@ impl<'a> Line<'a> {
 
     /// Serves the first run of the line.
     pub fn serve(&mut self, round: &mut Round<'a>, may_borrow: bool) {
+        if let Some(successor) = self.next_successor() {
+            return self.serve_successor(round, successor);
+        }
         let Some(((is_late, key), mut cursor)) = self.cursors.pop_first() else {
             return;
         };
@@ -293,7 +331,33 @@ impl<'a> Line<'a> {
         let next = self.cursors.first_key_value().map(|((_, key), _)| key.job);
         if next != Some(job.id) {
             self.claimants.remove(&job.id);
-            self.displaced.remove(&job.id);
+        }
+        self.senior.take_if(|id| *id == job.id);
+    }
+
+    fn serve_successor(&mut self, round: &mut Round<'a>, successor: Successor<'a>) {
+        let (jobs, Successor { job, index, .. }) = (round.jobs, successor);
+        let count = self.successors.len();
+        self.successors.pop_front();
+        let mut key = round.keys.of(job, index);
+        key.priority = Reverse(successor.spec.priority);
+        let verdict = round.decide_successor(self, successor, key);
+        round.has_waiting |= verdict != Verdict::Placed;
+        if verdict == Verdict::Waits && successor.kind == Kind::Returning {
+            // It may still be able to borrow.
+            self.served.remove(&(job.id, index));
+        }
+        let is_alike = |it: &Successor<'_>| {
+            it.kind == Kind::Plain
+                && std::ptr::eq(it.spec, successor.spec)
+                && jobs.pin(job, it.index).is_none()
+        };
+        if verdict == Verdict::Waits && is_alike(&successor) {
+            self.successors.retain(|it| !is_alike(it));
+        }
+        round.successors -= count - self.successors.len();
+        if self.successors.front().is_none_or(|it| it.job.id != job.id) {
+            self.claimants.remove(&job.id);
         }
         self.senior.take_if(|id| *id == job.id);
     }
@@ -304,8 +368,9 @@ impl<'a> Line<'a> {
             return;
         }
         let attempt = Attempt::Start { may_borrow: true };
-        self.served.insert((job.id, index));
-        if round.decide(self, (job, index, key), attempt) == Verdict::Placed {
+        if !self.served.insert((job.id, index))
+            || round.decide(self, (job, index, key), attempt) == Verdict::Placed
+        {
             self.push_next(round, cursor);
         }
     }
@@ -327,7 +392,7 @@ impl<'a> Line<'a> {
         // Where no job can start, the plan matters only to readers, to frameworks and to the order
         // of the roles.
         if is_hopeless && round.forecast.is_none() {
-            let weight = self.weight(round, job, index);
+            let weight = self.weight(job, &round.shape(job, index));
             if !round.concerns_frameworks(self.role, (job, index), weight) {
                 let has_frameworks = !round.jobs.hosts.supply.frameworks.is_empty();
                 let continues = Self::seeks_first(round, job, index)
@@ -342,7 +407,8 @@ impl<'a> Line<'a> {
         if !(is_hopeless || has_no_room || cursor.is_stuck() || obstacle.is_some()) {
             return Some(round.decide(self, run, Attempt::Start { may_borrow }));
         }
-        if !self.may_book(round, run) {
+        let shape = round.shape(job, index);
+        if !self.may_book(round, run, shape) {
             return Some(Verdict::Waits);
         }
         Some(round.decide(self, run, Attempt::Book(obstacle.flatten())))
@@ -361,8 +427,8 @@ impl<'a> Line<'a> {
         round.first.is_none()
     }
 
-    fn weight(&self, round: &Round<'a>, job: &'a Job, index: Index) -> Weight {
-        match self.shapes.contains_key(&round.shape(job, index)) {
+    fn weight(&self, job: &Job, shape: &Shape<'a>) -> Weight {
+        match self.shapes.contains_key(shape) {
             true => Weight::Follows,
             false if job.is_service() || self.firm < FIRM_SHAPES => Weight::Firm,
             false => Weight::Leads,
@@ -370,13 +436,14 @@ impl<'a> Line<'a> {
     }
 
     /// Returns whether the plan may have a place for a run. One that is cut off is entered as such.
-    fn may_book(&self, round: &mut Round<'a>, run: (&'a Job, Index, Key)) -> bool {
-        let (job, index, _) = run;
-        // An instance that is being replaced still runs, and the update can stop it to make room.
-        if (job.runs.get(index.position())).is_some_and(|it| !it.previous().is_empty()) {
-            return false;
-        }
-        let (shape, kind) = (round.shape(job, index), usize::from(job.is_service()));
+    fn may_book(
+        &self,
+        round: &mut Round<'a>,
+        run: (&'a Job, Index, Key),
+        shape: Shape<'a>,
+    ) -> bool {
+        let job = run.0;
+        let kind = usize::from(job.is_service());
         let is_rare = self.shapes.get(&shape).is_none_or(|it| *it < SHAPE_DEPTH);
         let depth = DEPTHS[kind] * if is_rare { 2 } else { 1 };
         let is_full = self.bookings[kind] >= depth || round.is_over_budget(job);
@@ -398,10 +465,11 @@ impl<'a> Line<'a> {
     ) -> Verdict {
         let (job, index) = (search.need.job, search.need.index);
         let run = (job, index, search.party.key);
-        if !self.may_book(round, run) {
+        let shape = round.shape_of(&search.need);
+        if !self.may_book(round, run, shape.clone()) {
             return Verdict::Waits;
         }
-        let (shape, weight) = (round.shape(job, index), self.weight(round, job, index));
+        let weight = self.weight(job, &shape);
         let before = round.effort.steps();
         let booked = round.book(search, purpose, weight);
         round.spent_on_bookings += round.effort.steps() - before;

@@ -101,6 +101,19 @@ impl<'a> Node<'a> {
         vacancy
     }
 
+    /// Makes the resources of a successor's instance vacant, for the search of that successor.
+    pub fn add_own(&mut self, own: &Resources) {
+        self.vacancy.unused += own;
+        self.measure();
+    }
+
+    /// Takes them back. What the successor has taken, or was promised, comes from them first.
+    pub fn remove_own(&mut self, own: &Resources, before: &Self) {
+        self.vacancy.unused = common(&before.vacancy.unused, &self.vacancy.unused);
+        self.promised = &self.promised - &before.promised - own + &before.promised;
+        self.measure();
+    }
+
     /// Takes resources for a task, and what the vacancy lacks from the offers of `yielding` roles.
     /// Returns those parts.
     pub fn take(

@@ -175,7 +175,8 @@ impl<'a> Round<'a> {
     /// Returns the same without what services use, which costs more to find out.
     pub(super) fn attainable_beside_services(&self, need: &Need<'_>, host: Host<'_>) -> Amounts {
         let services = self.services().get(host.id.as_str());
-        self.attainable(need, host) - services.map_or_else(Amounts::default, |it| regular(need, it))
+        let services = services.map_or_else(Amounts::default, |it| regular(need, it));
+        self.attainable(need, host) - services + own_amounts(need, host.id)
     }
 
     /// Returns whether a task of a run fits on an agent without its batch tasks.
@@ -221,7 +222,7 @@ impl<'a> Round<'a> {
         if !total.covers(ask.demand) {
             return None;
         }
-        profile.free += total - foreign;
+        profile.free += total - foreign + own_amounts(need, host.id);
         if let Some(since) = self.turnover(host).filter(|_| !foreign.is_zero()) {
             profile.step(guess(since), foreign, Obstacle::Frameworks);
         }
@@ -266,9 +267,11 @@ impl<'a> Round<'a> {
     fn awaits_ports(&self, profile: &mut Profile, ask: &Ask<'_, 'a>, host: Host<'a>) -> bool {
         let wanted = &ask.need.fixed_ports;
         let unused = host.unused().regular(&ask.need.role).ports();
-        let mut ports = unused.union(&host.stock.used_by_jobs.ports());
+        let own = ask.need.own_on(host.id).map(Resources::ports);
+        let own = own.unwrap_or_default();
+        let mut ports = unused.union(&host.stock.used_by_jobs.ports()).union(&own);
         for task in self.ends.on(host) {
-            let held = task.resources.ports();
+            let held = task.resources.ports().minus(&own);
             if held.overlaps(wanted) && !self.is_evictable(ask.party, task) {
                 profile.wait_until(task.end, Obstacle::Running(task.job.id));
             }
@@ -480,6 +483,12 @@ impl<'a> Round<'a> {
         let role = self.jobs.roles.role_of(&task.job.spec);
         role.split('/').next().unwrap_or(role)
     }
+}
+
+/// Returns what a successor already has on an agent.
+pub(super) fn own_amounts(need: &Need<'_>, agent: &str) -> Amounts {
+    let own = need.own_on(agent);
+    own.map_or_else(Amounts::default, |it| regular(need, it))
 }
 
 /// Returns the part of some resources that a run could use without borrowing.

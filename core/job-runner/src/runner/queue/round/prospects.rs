@@ -64,7 +64,7 @@ impl<'a> Round<'a> {
     }
 
     fn viewpoint(&self, ask: &Ask<'_, 'a>) -> Viewpoint<'a> {
-        let mut shape = self.shape(ask.need.job, ask.need.index);
+        let mut shape = self.shape_of(ask.need);
         (shape.demand, shape.constraints) = (ask.demand.among(shape.whole), &[]);
         // Such bookings bind only their own role.
         let sees_more = self.backfill.bookings.iter().any(|it| {

@@ -77,6 +77,7 @@ impl<'a> Round<'a> {
         let evictions = &self.jobs.evictions;
         self.forecast.is_none()
             && self.first.is_some()
+            && self.successors == 0
             && self.jobs.hosts.supply.frameworks.is_empty()
             && evictions.claimants.is_empty()
             && evictions.lowest_priority().is_none()

@@ -122,7 +122,11 @@ impl<'a> Search<'a> {
         let has_guarantee = !round.guarantee_of(&self.need.role).is_zero();
         self.party.is_owed =
             has_guarantee && round.is_within_guarantee(&self.need.role, &self.need.total());
-        self.yielding = round.accounts.yielding(&self.need.role, &self.need.demand);
+        self.yielding = if self.party.goes_first {
+            round.accounts.holders().iter().cloned().collect()
+        } else {
+            round.accounts.yielding(&self.need.role, &self.need.demand)
+        };
         if !round.accounts.holders().is_empty() {
             round
                 .effort
@@ -319,6 +323,13 @@ impl<'a> Round<'a> {
             let node = &round.nodes[node];
             node.may_have(&need.demand) && need.is_apart(node.host)
         };
+        if candidates.position == 0 && need.only.is_none() {
+            // The index of the nodes does not know the room that only a successor has.
+            for agent in need.own.iter().flat_map(|it| it.keys()) {
+                let node = self.nodes.find(agent);
+                (candidates.nodes).extend(node.filter(|it| need.suits(self.nodes[*it].host)));
+            }
+        }
         candidates.nodes.retain(|node| is_possible(self, *node));
         loop {
             if ranked.len() == candidates.nodes.len() {
@@ -341,7 +352,10 @@ impl<'a> Round<'a> {
             }
             let at = candidates.nodes[ranked.len()];
             let (node, is_service) = (&self.nodes[at], need.job.is_service());
-            let load = (node.load * 1e9) as i64;
+            let load = match need.own_on(node.host.id) {
+                Some(_) => -1,
+                None => (node.load * 1e9) as i64,
+            };
             let rank = (
                 need.penalty(node.host),
                 (node.has_gpus && need.spec.gpus == 0)
@@ -437,6 +451,8 @@ impl<'a> Round<'a> {
             tasks.push((task.index, host.id.clone(), task.allotment));
         }
         self.started += tasks.len();
+        let last_starts = &mut self.decisions.backfill_update.last_starts;
+        last_starts.insert(need.role.clone(), self.started as u64);
         self.incumbent.take_if(|id| *id == need.job.id);
         if let Some(forecast) = &mut self.forecast {
             forecast.bookings.push(Booking {
@@ -451,6 +467,7 @@ impl<'a> Round<'a> {
             role: need.role.clone(),
             tasks,
             takes_any_offer: false,
+            successor: None,
         });
     }
 }

@@ -1,7 +1,8 @@
 //! The order of the roles.
 //!
-//! Free room goes to the role with the lowest share. For bookings, what a role has booked counts
-//! towards its share too, so that the roles also take turns in the future.
+//! Free room goes to the role with the lowest share, and among equals to the one whose last start
+//! was longest ago. For bookings, what a role has booked counts towards its share too, so that the
+//! roles also take turns in the future.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,6 +63,9 @@ impl<'a> Turns<'a> {
     pub fn serve(&mut self, round: &mut Round<'a>, at: usize, may_borrow: bool) {
         let (started, booked) = (round.started, round.backfill.bookings.len());
         self.lines[at].serve(round, may_borrow);
+        if self.lines[at].is_empty() {
+            round.finished.insert(self.lines[at].role);
+        }
         let mut changed = vec![at];
         if (started, booked) != (round.started, round.backfill.bookings.len()) {
             // A start may have taken the offers of other roles.

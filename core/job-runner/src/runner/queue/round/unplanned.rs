@@ -94,6 +94,7 @@ impl<'a> Round<'a> {
             key,
             length,
             is_owed: false,
+            goes_first: false,
         });
         self.unplanned.by_constraints = all;
     }

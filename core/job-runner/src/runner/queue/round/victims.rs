@@ -9,7 +9,6 @@ use std::ops::Range;
 
 use caprock_allocator::{Accounts, Holder, Vacancy};
 use caprock_jobs::{Index, JobId};
-use caprock_leader::Supply;
 use caprock_model::{DurationMs, Quantities, Resource, Resources, Role};
 
 use super::Round;
@@ -80,11 +79,6 @@ impl<'a> Round<'a> {
     /// Finds the victims, and what exiting tasks free. That is all that jobs use on an agent except
     /// for the tasks that stay, so it is right even if the supply has not seen an exit yet.
     fn foresee(&mut self) {
-        self.foresee_on(&self.jobs.hosts.supply);
-    }
-
-    /// Does the same if instances keep what they do in this supply.
-    pub(super) fn foresee_on(&mut self, supply: &Supply) {
         if self.future.is_some() {
             return;
         }
@@ -122,7 +116,7 @@ impl<'a> Round<'a> {
             for (role, part) in leaving.allocations() {
                 accounts.change(&role, &part, Holder::Jobs, false);
             }
-            let kept = supply.kept_on(self.nodes[node].host.id).iter();
+            let kept = jobs.hosts.supply.kept_on(self.nodes[node].host.id).iter();
             let collected: Resources = kept.map(|it| &it.missing).sum();
             self.nodes.change(node).leaving = leaving.unallocated() - &collected;
         }
@@ -159,7 +153,7 @@ impl<'a> Round<'a> {
     /// Promises a run room, with as few evictions as possible. Returns false if it does not fit.
     pub(super) fn promise(&mut self, search: &mut Search<'a>) -> bool {
         self.foresee();
-        let forms = search.need.job.forms().iter();
+        let forms = search.need.forms().iter();
         // Borrowing costs no work, so it goes before any eviction.
         let mut ways = [false, true]
             .into_iter()
