@@ -6,6 +6,7 @@ use caprock_model::faults;
 
 use crate::case::Case;
 use crate::jobs::{Request, TOO_MANY_PORTS, full_queue};
+use crate::operator::Operation;
 use crate::oracle::property;
 use crate::run::run_case;
 use crate::sizes::Sizing;
@@ -83,6 +84,7 @@ pub fn all() -> Vec<Mutant> {
         ("RollBackEarly", "was accepted, but"),
         ("KeepSurplus", "the instances are"),
         ("ForgetPlaces", "room that it had"),
+        ("UpdateBeyondLimit", "without a drain"),
         ("KeepAgents", "the runner keeps agent"),
         ("IgnoreRefusedClaims", "its claim was refused"),
         ("ChargeWholeAgents", "a job that fits"),
@@ -150,6 +152,10 @@ fn may_expose(fault: &str, case: &Case) -> bool {
             let is_limited = service.is_some_and(|it| it.parallel < old.count.min(new.count));
             new.is_stateful() && is_limited && new.command != old.command
         }),
+        "UpdateBeyondLimit" => case
+            .operations
+            .iter()
+            .any(|it| matches!(it.what, Operation::SetQuota { role: "jobs", .. })),
         "GrowUnchecked" => specs.iter().any(|spec| spec.team.is_some()),
         "IgnoreHolds" => case
             .job_requests
@@ -198,7 +204,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     for seed in (0..seeds).map(|offset| (likely_seed(mutant) + offset) % seeds) {
         let case = match mutant.fault {
             "OverlapWriters" | "ShutDownAtOnce" => Case::of_maintenance(seed),
-            "ForgetPlaces" => Case::of(full_queue::FIRST_SEED + seed),
+            "ForgetPlaces" | "UpdateBeyondLimit" => Case::of(full_queue::FIRST_SEED + seed),
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             "LaunchUnasked" => Case::of(crate::lost_machines::seed(seed)),

@@ -4,10 +4,12 @@
 //! promises about canaries and persistent volumes, `sharing` those about a full cluster, and
 //! `gangs` those about gangs. `rollbacks` decides whether an update may be rolled back, and
 //! `arrays` checks the requests for single tasks, and `teams` that two teams stay apart.
-//! `planning` has the promises about holds, constraints and time limits.
+//! `planning` has the promises about holds, constraints and time limits, and `limits` that about
+//! the quota of successors.
 
 mod arrays;
 mod gangs;
+mod limits;
 mod places;
 mod planning;
 mod rollbacks;
@@ -78,6 +80,7 @@ pub struct JobHistory {
     given_up: BTreeSet<String>,
     stops: stops::Stops,
     places: places::Places,
+    limits: limits::Limits,
     updates: rollbacks::Updates,
     tasks: arrays::Tasks,
     retries: arrays::Retries,
@@ -251,6 +254,7 @@ impl World {
         self.judge_fairness(member, call);
         self.judge_holds_and_constraints(member, call);
         self.judge_teams_of_tasks(call);
+        self.note_claims_beyond_limits(member, call);
         if let JobCall::Demand(demand) = call
             && let Some(agent) = demand
                 .booked

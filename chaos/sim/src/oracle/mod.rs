@@ -126,6 +126,7 @@ impl World {
             }
             self.note_harm(&entry.command);
             self.judge_places(member);
+            self.judge_limits(member);
             self.judge_sizes(member, &entry.command);
             self.observe_certificates(member, &entry.command, outcome);
             if !matches!(outcome, Outcome::Rejected(_)) {
