@@ -192,6 +192,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         ("IgnoreParentGuarantee", _) | ("IgnoreStateQuota", "was admitted") => 39,
         ("ChargeWholeAgents", _) => 150,
         ("KeepSurplus", _) => 223,
+        ("UpdateBeyondLimit", _) => 279,
         ("IgnoreParallel", _) => 705,
         _ => 0,
     }
