@@ -115,7 +115,7 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
         "\nDone: member {} is the only member of the cluster, in epoch {}, continuing at index \
          {}.\nCopy of the previous directory: {}\nStart the member as usual. It revokes the \
          certificates of the dropped members, and they stop if\nthey return. Add their machines \
-         with an empty --data-dir, a new --id and `caprock quorum add`.",
+         with an empty --data-dir and `caprock token create --voter`.",
         recovered.member_id,
         recovered.epoch,
         recovered.index,
