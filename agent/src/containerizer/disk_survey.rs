@@ -176,8 +176,8 @@ fn deleted_files(pids: &BTreeSet<u32>, disk: &StatVfs) -> Space {
     let (mut space, mut counted) = (Space::default(), BTreeSet::new());
     let both = |path: PathBuf| Some((path.symlink_metadata().ok()?, path.metadata().ok()?));
     for (link, file) in paths.filter_map(both) {
-        // The link has the user of the process and the mode of the descriptor. A task is not charged
-        // for a file of another user that it only reads, such as a log that was rotated away.
+        // The link has the user of the process and the mode of the descriptor. A task is not
+        // charged for a file of another user that it only reads, such as a rotated log.
         let is_own = link.mode() & 0o200 != 0 || link.uid() == file.uid();
         if is_own && file.nlink() == 0 && counted.insert((file.dev(), file.ino())) {
             space.bytes += file.blocks() * 512;
