@@ -1,20 +1,18 @@
 //! Property: no instance on a healthy agent waits for room that it had. After every log entry, the
-//! resources of its last task are unused until it has another, and in the end it runs again.
+//! resources of its last task are unused until it has another, and in the end it runs again. For
+//! an instance with volumes, that also holds through maintenance.
 //!
 //! Only the scenario with a full queue is judged, in which no service is scaled or cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, Resources, TaskId, marks};
+use caprock_model::{AgentId, Resource, Resources, TaskId, marks};
 use caprock_proto::mesos::v1::TaskState;
 
 use super::{JOBS, Slot, parse};
 use crate::agent::AgentHost;
 use crate::world::World;
-
-/// The number of failures after which the manual lets an instance lose its place.
-const FAILURES: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Places {
@@ -23,7 +21,10 @@ pub(super) struct Places {
     /// Those of them that have run a working version since they last lost their place. The others
     /// have had room only for a broken version, and their rollback may need more.
     proven: BTreeSet<Slot>,
-    failed: BTreeMap<Slot, BTreeSet<TaskId>>,
+    /// The persistence ID of each instance's volume.
+    volumes: BTreeMap<Slot, String>,
+    /// The instances whose volume no agent has. The operator may have wiped it during maintenance.
+    away: BTreeSet<Slot>,
     /// Whether the user has begun to cancel all jobs.
     pub is_closed: bool,
 }
@@ -43,9 +44,6 @@ impl World {
         for task in runner.tasks.values() {
             let instance = parse(&task.id).filter(|it| !["long", "short"].contains(&it.0));
             let Some((_, slot)) = instance else { continue };
-            if task.latest_state == TaskState::TaskFailed {
-                (places.failed.entry(slot).or_default()).insert(task.id.clone());
-            }
             if is_terminal(task.latest_state) {
                 continue;
             }
@@ -60,14 +58,38 @@ impl World {
                     resources.unallocated(),
                 );
                 places.had.insert(slot, place);
+                let volume = task.resources.iter().find_map(Resource::persistence_id);
+                places
+                    .volumes
+                    .extend(volume.map(|id| (slot, id.to_owned())));
             }
         }
         places.had.retain(|slot, (_, agent, _)| {
-            let is_healthy = registry.agent(agent).is_some_and(|it| it.may_be_offered())
-                && !self.oracles.harm.may_lose(agent, true)
-                && !self.oracles.jobs.stops.had_maintenance(agent);
-            is_healthy && places.failed.get(slot).is_none_or(|it| it.len() < FAILURES)
+            let (stops, harm) = (&self.oracles.jobs.stops, &self.oracles.harm);
+            match (registry.agent(agent), places.volumes.get(slot)) {
+                (Some(it), Some(_)) => it.is_reachable() && !harm.may_lose(agent, true),
+                (Some(it), None) => {
+                    it.may_be_offered()
+                        && !harm.may_lose(agent, true)
+                        && !stops.had_maintenance(agent)
+                }
+                (None, Some(volume)) if stops.was_vacated(agent) => {
+                    let is_volume = |it: &Resource| it.persistence_id() == Some(volume.as_str());
+                    if let Some(back) = registry.agents().find(|it| it.total.iter().any(is_volume))
+                    {
+                        marks::reach("place_returns_after_maintenance");
+                        *agent = back.id.clone();
+                    }
+                    true
+                }
+                (None, _) => false,
+            }
         });
+        let away = places
+            .had
+            .iter()
+            .filter(|it| registry.agent(&it.1.1).is_none());
+        places.away = away.map(|(slot, _)| *slot).collect();
         places.proven.retain(|slot| places.had.contains_key(slot));
         for (slot, (task, ..)) in &places.had {
             if !places.proven.contains(slot) && serving(&self.agents).any(|it| it == task.as_str())
@@ -94,7 +116,8 @@ impl World {
     pub(super) fn check_places(&self) -> Result<(), String> {
         let serving = serving(&self.agents).filter_map(|it| Some(parse(it)?.1));
         let (serving, places) = (BTreeSet::from_iter(serving), &self.oracles.jobs.places);
-        let mut down = places.had.iter().filter(|it| !serving.contains(it.0));
+        let down = places.had.iter().filter(|it| !serving.contains(it.0));
+        let mut down = down.filter(|it| !places.away.contains(it.0));
         marks::reach_if(
             "rollback_waits_for_room_that_it_never_had",
             down.clone().count() > 0,

@@ -39,6 +39,11 @@ impl Stops {
         }
     }
 
+    /// Returns whether maintenance has removed an agent to which nothing else has happened.
+    pub fn was_vacated(&self, agent: &str) -> bool {
+        self.vacated.contains_key(agent)
+    }
+
     pub fn had_maintenance(&self, agent: &str) -> bool {
         self.down_since.contains_key(agent)
     }
