@@ -4,7 +4,7 @@ use anyhow::Result;
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::{Value, json};
 
-use crate::cli::stderr;
+use crate::cli::{caprock, stderr};
 use crate::jobs::{job, try_job};
 
 fn submit(cluster: &Cluster, spec: &Value) -> Result<()> {
@@ -48,6 +48,34 @@ async fn drain_waits_for_the_replacement_of_a_service_across_a_failover() -> Res
     })
     .await;
     assert_eq!(std::fs::read_to_string(events)?, "start\nstart\nstop\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn forced_update_without_room_keeps_the_place_for_its_rollback() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let mut spec = web("sleep 900");
+    spec["cpus"] = json!(0.5);
+    submit(&cluster, &spec)?;
+    spec["mem"] = json!("900GB");
+    let file = cluster.dir.path().join("larger.json");
+    std::fs::write(&file, spec.to_string())?;
+    job(
+        &cluster,
+        &["submit", "--force", &file.display().to_string()],
+    );
+
+    let masters = format!("--masters={}", cluster.addresses());
+    let kept = eventually("the kept resources", async || {
+        let output = caprock(&["usage", "--now", "-o=json", &masters]);
+        let usage: Value = serde_json::from_slice(&output.stdout).map_err(|_| stderr(&output))?;
+        usage["kept"].get(0).cloned().ok_or(usage.to_string())
+    })
+    .await;
+    assert_eq!(kept["name"], "web");
+    assert_eq!(kept["amounts"]["cpus"], 0.5);
+    job(&cluster, &["rollback", "web", "--wait"]);
+    assert_eq!(instance(&cluster)["state"], "running");
     Ok(())
 }
 
