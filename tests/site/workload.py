@@ -54,7 +54,7 @@ class Start:
 
 
 class Workload:
-    def __init__(self, site: Site) -> None:
+    def __init__(self, site: Site, lost_after: str | None = None) -> None:
         self._site = site
         for name in "starts", "exits", "requests":
             (site.shared / name).touch()
@@ -62,7 +62,8 @@ class Workload:
         (site.shared / "task").chmod(0o755)
         site.laptop.run("caprock job submit -", stdin=SERVICE)
         script = Path(__file__).resolve().with_name("laptop") / "clients.py"
-        self._clients = site.laptop.start([sys.executable, script], site.directory / "clients.log")
+        command = [sys.executable, str(script), *([lost_after] if lost_after else [])]
+        self._clients = site.laptop.start(command, site.directory / "clients.log")
         # A fault may end the tasks on its machine. Each check adds those that it has ended.
         self._killed: set[Start] = set()
         self._judged_launches: set[str] = set()
@@ -84,6 +85,8 @@ class Workload:
 
     def _is_alive(self, start: Start) -> bool:
         machine = self._site.machines[start.machine]
+        if not machine.is_on():
+            return False
         # After a boot, another process may have the ID.
         return machine.succeeds(f"grep -qzx MESOS_EXECUTOR_ID={start.id} /proc/{start.pid}/environ")
 
@@ -170,6 +173,8 @@ class Workload:
         def results() -> dict[str, dict[str, Any]]:
             return {it["name"]: it for it in self._requests("result")}
 
+        # The masters wait for a machine that is off for much longer than a test does.
+        launches = [it for it in launches if self._site.machines[it["machine"]].is_on()]
         steps = {it["name"] for it in launches if it["name"].startswith("step")}
         self._wait("the results of all launches", lambda: steps - results().keys())
         known = results()

@@ -1,11 +1,13 @@
 """Submits a stream of jobs and runs a framework, until it is killed or meets an error.
 
 It records what the masters have accepted and reported, as lines of JSON in /shared/requests.
+Its optional argument is the `lost_after` of the jobs.
 """
 
 import itertools
 import json
 import os
+import sys
 import threading
 import time
 import traceback
@@ -15,6 +17,8 @@ import caprock
 
 PAUSE_SECONDS = 0.5
 CPUS, MEM = 0.01, 32
+# Without a limit, the framework launches faster than it reads updates on a busy machine.
+LIVE_PER_AGENT = 3
 LIVE = {"TASK_STAGING", "TASK_STARTING", "TASK_RUNNING"}
 # A busy machine must not look like a cluster that has stopped.
 PATIENCE_SECONDS = 90
@@ -33,6 +37,8 @@ def submit_jobs() -> None:
             job["command"] = "/shared/task $CAPROCK_JOB_NAME.$CAPROCK_JOB_INDEX sleep 1"
             job["cpus"] = CPUS
             job["mem"] = MEM
+            if len(sys.argv) > 1:
+                job["lost_after"] = sys.argv[1]
             sent = time.time()
             (accepted,) = jobs.submit(job)
             record("job", name=job["name"], id=accepted, sent=sent)
@@ -61,6 +67,9 @@ class Framework:
 
     def _launch(self, offer: dict[str, Any]) -> None:
         agent = offer["agent_id"]["value"]
+        if list(self._live.values()).count(agent) >= LIVE_PER_AGENT:
+            self._scheduler.decline([offer["id"]], refuse_seconds=2 * PAUSE_SECONDS)
+            return
         has_keeper = any(it.startswith("keeper") and at == agent for it, at in self._live.items())
         kind, seconds = ("step", "1") if has_keeper else ("keeper", "infinity")
         name = f"{kind}-{next(self._numbers)}"
