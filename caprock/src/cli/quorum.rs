@@ -39,6 +39,8 @@ pub enum QuorumCommand {
     /// --quorum that lists the current members and itself. `caprock token create --role master`
     /// prints these flags. The member gets a vote once it has the log and the encryption keys. If
     /// the command is interrupted, run it again to resume.
+    ///
+    /// With `caprock token create --voter`, a master joins without this command and without an ID.
     Add(AddFlags),
     /// Promote a learner to voter, waiting until it has caught up
     Promote {
@@ -72,6 +74,8 @@ pub enum QuorumCommand {
     ///
     /// First start the new master as for `caprock quorum add`. The old member may be running or
     /// down. If the command is interrupted, run it again to resume.
+    ///
+    /// With `caprock token create --replace`, a master replaces another without this command.
     ///
     /// For example: caprock quorum replace 3 --with 10.0.0.4:5050
     Replace(ReplaceFlags),

@@ -108,8 +108,9 @@ pub(crate) async fn admit(pki: &Pki, role: Role, request: &JoinRequest) -> Resul
 /// Explains a join that the registry would reject, with the remedy.
 fn identity_taken(role: Role, id: &str) -> Status {
     let remedy = match role {
-        Role::Master => "A new or reinstalled master needs an ID that was never used, also in \
-                         --quorum: `caprock token create --role master` prints one"
+        Role::Master => "A new or reinstalled master needs an ID that was never used: start it \
+                         with --join and a token from `caprock token create` with --voter or \
+                         --replace, or with the ID that `caprock token create --role master` prints"
             .to_owned(),
         _ => format!(
             "If this process is its rightful holder, as after the restore of an older snapshot, \

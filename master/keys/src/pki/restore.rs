@@ -63,7 +63,7 @@ pub enum CaError {
     WrongKey,
     #[error(
         "--new-ca restores a single member, because each member would create a different CA: use \
-         --listen instead of --quorum, then add members with `caprock quorum add`"
+         --listen instead of --quorum, then add members with `caprock token create --voter`"
     )]
     NewCaForSeveralMembers,
     #[error(transparent)]
