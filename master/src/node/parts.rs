@@ -168,7 +168,8 @@ pub(super) async fn assemble(
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        refused_files = ArcSwap::default(), comparisons = Arc::clone(&pki.keystore.comparisons)
+        refused_files = ArcSwap::default(), comparisons = Arc::clone(&pki.keystore.comparisons),
+        probation = Arc::clone(&pki.keystore.probation)
     };
     let health_sources = part! {
         HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,

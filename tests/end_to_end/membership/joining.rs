@@ -212,6 +212,18 @@ async fn master_with_other_files_votes_only_after_they_are_corrected() -> Result
         ensure!(answer.status == 503, "{path}: {}", answer.text());
         ensure!(answer.text().contains("is joining"), answer.text());
     }
+    let file = cluster.dir.path().join("snapshot").display().to_string();
+    let save = [
+        "snapshot",
+        "save",
+        &file,
+        "--stale",
+        "--masters",
+        &address,
+        "--timeout=2secs",
+    ];
+    let refusal = command::failure(&save).await?;
+    ensure!(refusal.contains("is joining"), refusal);
     ensure!(wire::get(&address, "/health").await?.status == 200);
 
     std::fs::write(&acls, ACLS.replace(' ', "\n"))?;
