@@ -9,12 +9,15 @@ use caprock_leader::{
     Reply, RequestId, ResourceClaim, Share, SubscribeError,
 };
 use caprock_model::{AgentId, Quantities, Resources};
+use caprock_proto::MesosMessage;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
-use caprock_proto::caprock::session::{Hello, InSync, from_agent, from_master, order::Order};
+use caprock_proto::caprock::session::{
+    Attach, Hello, InSync, from_agent, from_master, order::Order,
+};
 use caprock_proto::mesos::v1::framework_info::capability::Type;
 use caprock_proto::mesos::v1::scheduler::{call, event};
-use caprock_proto::mesos::v1::{FrameworkInfo, Label, Offer, TaskState};
+use caprock_proto::mesos::v1::{FrameworkInfo, Label, Offer, Resource, TaskState};
 
 use crate::harness::*;
 
@@ -357,6 +360,39 @@ fn place_is_taken_from_offers_and_returns_to_them_without_a_runner() {
     (cluster.harness).step(Input::SessionClosed(cluster.runner.session));
     assert_eq!(cluster.offered_after(30_000), 1.0);
     assert_eq!(cluster.offered_after(40_000), 4.0);
+}
+
+#[test]
+fn place_on_a_removed_agent_is_kept_on_the_one_that_brings_its_volume() {
+    let volume = r#"[{"name":"disk","type":"SCALAR","scalar":{"value":10},
+        "reservations":[{"type":"DYNAMIC","role":"jobs"}],
+        "disk":{"persistence":{"id":"jobs.db.0.data"},
+        "volume":{"container_path":"data","mode":"RW"}}}]"#;
+    for (machine, offered) in [("back", 1.0), ("other", 4.0)] {
+        let mut cluster = Cluster::new(0);
+        let held = Resources::parse("cpus:3", "*").unwrap();
+        let place = InstancePlace {
+            held: held.allocated_to("jobs"),
+            awaited_volume: Some(("host-back".to_owned(), "jobs.db.0.data".to_owned())),
+        };
+        let places = BTreeMap::from([((1, 0), place)]).into();
+        let places = InstancePlaces::default().insert("removed".into(), places);
+        assert_eq!(cluster.send(JobCall::Keep(places), true), Reply::Accepted);
+        cluster.framework();
+        let rest = Resources::parse("cpus:4;mem:1024;disk:90;ports:[1-10]", "*").unwrap();
+        let mut total = rest.to_protos();
+        total.extend(Resource::list_from_json(volume.as_bytes()).unwrap());
+        let attach = Attach {
+            checkpointed_resources: total,
+            ..cluster.harness.attach(machine, "", AGENT)
+        };
+        cluster.harness.connect(attach);
+        assert_eq!(cluster.offered_after(3_000), offered);
+
+        let call = JobCall::Keep(InstancePlaces::default());
+        assert_eq!(cluster.send(call, true), Reply::Accepted);
+        assert_eq!(cluster.offered_after(3_000), 4.0);
+    }
 }
 
 #[test]
