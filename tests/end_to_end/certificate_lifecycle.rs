@@ -1,5 +1,7 @@
 //! Certificates across outages, wrong clocks, CA rotations and replaced masters.
 
+mod expiry;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
