@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::{Millis, marks};
-use caprock_quorum::seats::{Intent, Part, Reason, Seats, Spells, Step};
+use caprock_quorum::seats::{Intent, Move, Part, Reason, Seats, Spells, Step};
 use caprock_quorum::{Members, Survey, revision};
 use openraft::ChangeMembers;
 
@@ -129,12 +129,13 @@ impl Node {
     }
 
     /// Takes a step if it is still the next one after the members have stored a new entry.
-    async fn take_step(&self, step: Step, spells: &Spells) -> Result<(), MemberError> {
+    /// Returns whether it was.
+    async fn take_step(&self, step: Step, spells: &Spells) -> Result<bool, MemberError> {
         let _turn = self.begin_change().await?;
         let confirms = |survey: &Survey| self.next_step(survey, spells) == Some(step);
         let survey = self.probe(self.probe_timeout(), confirms).await;
         if !survey.as_ref().is_some_and(confirms) {
-            return Ok(());
+            return Ok(false);
         }
         tracing::info!(?step, "moving towards the intended voters");
         match step {
@@ -160,7 +161,7 @@ impl Node {
         }
         // This fails only if nobody subscribes.
         self.steps.send(step).ok();
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -185,8 +186,15 @@ async fn lead(node: &Node, term: u64) {
     // learns nothing about single members, because it may itself be cut off or paused.
     let mut now = Millis(0);
     let mut spells = Spells::default();
+    let mut is_midway = false;
     loop {
-        tokio::time::sleep(TICK).await;
+        // Between the two steps of a takeover, the failure of another voter stops the cluster even
+        // if the first one returns, so the second step follows immediately.
+        let pause = match std::mem::take(&mut is_midway) {
+            true => Duration::ZERO,
+            false => TICK,
+        };
+        tokio::time::sleep(pause).await;
         let is_same_term = node.metrics().current_term == term;
         let Some(survey) = node.survey().filter(|_| is_same_term) else {
             return;
@@ -194,14 +202,19 @@ async fn lead(node: &Node, term: u64) {
         if !survey.can_commit() {
             continue;
         }
-        now = Millis(now.0 + duration_ms(TICK).0);
+        now = Millis(now.0 + duration_ms(pause).0);
         spells.note(now, &survey, &node.barred());
         let Some(step) = node.next_step(&survey, &spells) else {
             continue;
         };
-        if let Err(error) = Box::pin(node.take_step(step, &spells)).await {
-            tracing::warn!(%error, ?step, "cannot change the voters yet; retrying");
-            tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+        match Box::pin(node.take_step(step, &spells)).await {
+            Ok(is_taken) => {
+                is_midway = is_taken && matches!(step, Step::Move(Move { to: None, .. }));
+            }
+            Err(error) => {
+                tracing::warn!(%error, ?step, "cannot change the voters yet; retrying");
+                tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+            }
         }
     }
 }

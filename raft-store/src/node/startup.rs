@@ -34,7 +34,7 @@ use crate::snapshot::SnapshotStore;
 use crate::{OpenError, Options};
 use crate::{compaction, leadership, simulation};
 
-/// How many steps a slow subscriber can lag behind. There are at most four in a second.
+/// How many steps a slow subscriber can lag behind. There are at most eight in a second.
 const STEPS_KEPT: usize = 64;
 
 /// The parts of an open data directory.
