@@ -14,7 +14,7 @@ use crate::rng::Rng;
 use crate::world::{OperatorRequest, World};
 
 /// How long a member is down in order to need a snapshot.
-const AWAY_MS: u64 = 2_000;
+pub const AWAY_MS: u64 = 2_000;
 /// Longer than a leader waits for entries to arrive, and shorter than the bound on progress.
 const STALL_MS: u64 = 7_000;
 

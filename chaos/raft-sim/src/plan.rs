@@ -1,6 +1,7 @@
 //! The parameters that a seed determines before a run: the number of members, network and disk
 //! latencies, and the snapshot policy.
 
+use crate::ailments::AWAY_MS;
 use crate::rng::Rng;
 use crate::timers::Timers;
 
@@ -251,6 +252,8 @@ impl Plan {
                 ..self.undisturbed()
             },
             Scenario::DamagedSnapshot => Self {
+                // A second voter stops as the first returns, and must not do so during a takeover.
+                spare_delay_ms: self.spare_delay_ms + AWAY_MS,
                 members: 3,
                 changes_members: false,
                 ..self.undisturbed()
