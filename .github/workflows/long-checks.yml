@@ -36,6 +36,8 @@ jobs:
           - script/rolling-upgrade f00affba
           - script/suites/cgroup2
           - script/test-systemd b59d11f5
+          - DEBIAN_SUITE=trixie script/suites/cgroup2
+          - DEBIAN_SUITE=trixie script/test-systemd f00affba
           - script/suites/power-failure
           - script/suites/spark
           - script/suites/matrix
