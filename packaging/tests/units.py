@@ -3,6 +3,7 @@
 The cluster is set up as in docs/operating/first-cluster.md, with one master.
 """
 
+import json
 import os
 import shutil
 import sys
@@ -72,6 +73,41 @@ command: |
   trap 'sleep 1; echo stopping; echo saved >/data/state; exit' TERM
   echo "ready, $(cat /data/state)"
   sleep 7002 & wait
+"""
+# It saves its state over the network, and takes its time.
+SENDER = """
+name: sender
+service: true
+stop_grace: 40s
+volumes: [{name: data, path: data, size: 10}]
+command: |
+  trap 'sleep 5; busybox nc -w 20 192.0.2.1 7 </dev/null >data/reply; exit' TERM
+  echo "ready, $(cat data/reply)"
+  sleep 7004 & wait
+"""
+# PID 1 ignores a signal that it does not handle.
+DEAF = """
+name: deaf
+image: tools
+service: true
+stop_grace: 10mins
+command: echo ready; exec sleep 7005
+"""
+# It stands for the network, and is stopped as that is: after the units that need it.
+NETWORK = """
+[Unit]
+Before=network.target
+Wants=network.target
+
+[Service]
+ExecStartPre=ip address add 192.0.2.1/32 dev lo
+ExecStart=busybox nc -ll -p 7 -e echo answered
+ExecStopPost=ip address delete 192.0.2.1/32 dev lo
+"""
+LEAK = """
+name: leak
+mem: 64
+command: python3 -c 'kept = [b"x" * 2**20 for _ in range(200)]'
 """
 BATCH = """
 name: batch
@@ -160,6 +196,7 @@ def upgrade() -> None:
     for unit in "master", "agent":
         found = os.readlink(f"/proc/{main_process(unit)}/exe")
         expect(f"the {unit}'s binary", "/usr/bin/caprock", found)
+    expect("the unit of the tasks", True, machine.succeeds("systemctl is-active caprock-tasks"))
     machine.retry("caprock task exec steady@shop true")
     expect("the task's process", task, machine.attempt(search).stdout.strip())
 
@@ -173,6 +210,15 @@ def reload() -> None:
         machine.run(f"systemctl reload caprock-{unit}")
         machine.retry(f"ss --listening --tcp --numeric --processes | grep pid={pid},")
         expect(f"the {unit}'s process", pid, main_process(unit))
+
+
+def stop_units() -> None:
+    say("Stopping the units leaves the tasks running")
+    search = ["pgrep", "--exact", "--full", "sleep 7001"]
+    task = machine.run(search)
+    machine.run("systemctl stop caprock-agent caprock-tasks")
+    expect("the task's process", task, machine.attempt(search).stdout.strip())
+    machine.run("systemctl start caprock-agent")
 
 
 def confine() -> None:
@@ -194,13 +240,63 @@ def confine() -> None:
     expect(f"a memory limit in {status}", True, "memory" in status.lower())
 
 
+def doctor(check: str) -> dict[str, str]:
+    """Returns one check of this machine. Others, such as round trips, depend on the emulator."""
+    result = machine.attempt("caprock doctor agent --offline -o json", seconds=600)
+    checks: list[dict[str, str]] = json.loads(result.stdout)["checks"]
+    return next(it for it in checks if it["name"] == check)
+
+
+def swap() -> None:
+    say("An upgraded agent still allows swap, and a new one does not")
+    machine.run("fallocate -l 512M /swap; chmod 600 /swap; mkswap /swap; swapon /swap")
+    submit("blog", LEAK)
+    expect("the success of leak", True, machine.succeeds("caprock job wait leak@blog"))
+    check = doctor("swap")
+    expect("doctor's verdict on swap", "ok", check["status"])
+    expect("doctor's advice on swap", True, "cgroups-limit-swap" in check["advice"])
+
+    machine.run("""systemctl stop caprock-agent
+        dpkg-deb --extract current/*.deb package; cp package/etc/caprock/agent.toml /etc/caprock
+        echo 'docker-registry = "/srv/images"' >>/etc/caprock/agent.toml
+        caprock-setup agent 127.0.0.1""")
+    submit("blog", LEAK, "--name=limited")
+    expect("the success of limited", False, machine.succeeds("caprock job wait limited@blog"))
+    status = machine.attempt("caprock job status limited@blog").stdout
+    expect(f"a memory limit in {status}", True, "memory limit" in status.lower())
+    machine.run("swapoff /swap")
+
+
+def delegate() -> None:
+    say("An agent without root limits memory in a unit that lacks the io controller")
+    machine.run("""install -d -o blog /srv/own
+        caprock token create --role agent >/srv/own/token
+        systemd-run --unit=own --slice=own --uid=blog --property='Delegate=cpu memory pids' \\
+            --property=OOMPolicy=continue caprock agent --masters 127.0.0.1:5050 \\
+            --listen 127.0.0.1:5151 --hostname own --work-dir /srv/own/agent --tls require \\
+            --join-token-file /srv/own/token --isolation cgroups/cpu,cgroups/mem \\
+            --cgroups-root own.slice/own.service/tasks""")
+    machine.retry("caprock agent list | grep -w own || ! journalctl --unit=own --lines=5")
+    offered = Path("/sys/fs/cgroup/own.slice/own.service/cgroup.controllers").read_text()
+    expect(f"io in {offered}", False, "io" in offered.split())
+    machine.run("caprock job submit -", stdin=LEAK + "user: blog\nconstraints: hostname == own\n")
+    machine.attempt("caprock job wait leak@default")
+    status = machine.attempt("caprock job status leak@default").stdout
+    expect(f"a memory limit in {status}", True, "memory limit" in status.lower())
+    machine.run("systemctl stop own")
+
+
 def start_database() -> None:
     say("A database runs while the machine reboots")
     submit("shop", DATABASE)
     submit("shop", SAVER)
+    append("/run/systemd/system/link.service", NETWORK)
+    machine.run("systemctl start link")
+    submit("shop", SENDER)
+    submit("shop", DEAF)
     submit("shop", BATCH.format(boot=Path("/proc/sys/kernel/random/boot_id").read_text().strip()))
-    wait_for_log("saver@shop", "ready")
-    wait_for_log("batch@shop", "ready")
+    for job in "saver", "sender", "deaf", "batch":
+        wait_for_log(f"{job}@shop", "ready")
     # PostgreSQL empties an unlogged table after a crash.
     machine.retry(sql("create unlogged table orders as select generate_series(1, 1000)"))
     group = machine.run("cut -d: -f3 /proc/$(pgrep --oldest --exact postgres)/cgroup")
@@ -213,14 +309,12 @@ def check_database() -> None:
     machine.retry(sql("select 1"))
     expect("the rows", "1000", machine.run(sql("select count(*) from orders")))
     wait_for_log("saver@shop", "ready, saved")
+    wait_for_log("sender@shop", "ready, answered")
     wait_for_log("batch@shop", "again")
 
 
 def harden() -> None:
     say("The settings of the agent's unit do not reach tasks")
-    # Under emulation, loading these on demand can take longer than a network plugin may.
-    machine.run("""modprobe --all veth bridge nft_compat nft_chain_nat xt_MASQUERADE xt_addrtype \\
-        xt_comment xt_conntrack xt_mark xt_multiport xt_nat xt_tcpudp""")
     overrides = "/run/systemd/system/caprock-agent.service.d"
     restart = "systemctl daemon-reload; systemctl restart caprock-agent"
     os.makedirs(overrides)
@@ -237,6 +331,23 @@ def harden() -> None:
     machine.run(PAGE)
 
 
+def block_ports() -> None:
+    say("A firewall that blocks the bridge is reported, and the remedy opens it")
+    machine.run("""ip netns add peer; ip link add v0 type veth peer name v1 netns peer
+        ip address add 198.51.100.1/24 dev v0; ip link set v0 up
+        ip -n peer address add 198.51.100.2/24 dev v1; ip -n peer link set v1 up
+        ip route add default via 198.51.100.2""")
+    page = "ip netns exec peer busybox wget -qO- http://198.51.100.1:31080"
+    machine.retry(page)
+    chain = "chain forward { type filter hook forward priority 0; policy drop; }"
+    machine.run(["nft", f"flush ruleset; table inet filter {{ {chain}; }}"])
+    report = machine.retry("(caprock status || true) | grep \"'inet filter forward'\"")
+    for rule in report.split("`")[1:4:2]:
+        machine.run(["nft", f"insert rule inet filter forward {rule}"])
+    machine.retry(page)
+    machine.run("nft delete table inet filter; ip link delete v0")
+
+
 def run_agent_tests() -> None:
     say("The agent's tests of confinement and limits pass")
     machine.run("systemctl stop caprock-agent caprock-gateway caprock-master")
@@ -248,7 +359,9 @@ def first_boot() -> None:
     install_previous()
     upgrade()
     reload()
+    stop_units()
     confine()
+    swap()
     start_database()
     REBOOTED.touch()
     print("systemd: rebooting at", Path("/proc/uptime").read_text().split(".")[0])
@@ -258,6 +371,8 @@ def first_boot() -> None:
 def second_boot() -> None:
     check_database()
     harden()
+    block_ports()
+    delegate()
     run_agent_tests()
     if FAILURES.exists():
         sys.exit(FAILURES.read_text())
@@ -267,6 +382,9 @@ def second_boot() -> None:
 
 def main() -> None:
     os.environ["CAPROCK_TIMEOUT"] = "60s"
+    # Under emulation, loading these on demand can take longer than a network plugin may.
+    machine.run("""modprobe --all veth bridge nft_compat nft_chain_nat xt_MASQUERADE xt_addrtype \\
+        xt_comment xt_conntrack xt_mark xt_multiport xt_nat xt_tcpudp""")
     try:
         if REBOOTED.exists():
             second_boot()
