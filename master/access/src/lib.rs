@@ -51,6 +51,6 @@ pub use selection::{Selection, check_exists};
 pub use service::AccessService;
 pub use table::{
     Access, check_agent, check_call, check_grpc, check_mesos_agent, check_peer, check_registration,
-    is_own,
+    depends_on_settings, is_own,
 };
 pub use viewer::Viewer;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_master_access::admission::{Admission, Kind, Permit};
-use caprock_master_keys::joining::{Comparisons, Probation};
+use caprock_master_keys::joining::Comparisons;
 use caprock_master_keys::secrets::{self, SecretStore};
 use caprock_master_keys::snapshot_file;
 use caprock_master_state::events::{self, MemberChange};
@@ -49,7 +49,6 @@ pub struct AdminService {
     pub leader_health: Arc<LeaderHealth>,
     pub secrets: Arc<SecretStore>,
     pub comparisons: Arc<Comparisons>,
-    pub probation: Arc<Probation>,
     /// The flags whose files the last reload has refused.
     pub refused_files: arc_swap::ArcSwap<Vec<String>>,
 }
@@ -192,9 +191,6 @@ impl Admin for AdminService {
         &self,
         request: Request<SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
-        if let Some(reason) = self.probation.refusal() {
-            return Err(Status::unavailable(reason));
-        }
         let _permit = self.turn_to_read().await?;
         let request = request.into_inner();
         let stale = request.stale;

@@ -168,8 +168,7 @@ pub(super) async fn assemble(
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        refused_files = ArcSwap::default(), comparisons = Arc::clone(&pki.keystore.comparisons),
-        probation = Arc::clone(&pki.keystore.probation)
+        refused_files = ArcSwap::default(), comparisons = Arc::clone(&pki.keystore.comparisons)
     };
     let health_sources = part! {
         HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::caprock::admin::Member;
+use caprock_proto::caprock::identity::SnapshotKeyRequest;
+use caprock_proto::caprock::identity::identities_client::IdentitiesClient;
 use caprock_proto::mesos::v1::TaskState;
 use caprock_tests::cluster::free_ports;
 use caprock_tests::{Cluster, Framework, Process, eventually, wire};
@@ -224,6 +226,9 @@ async fn master_with_other_files_votes_only_after_they_are_corrected() -> Result
     ];
     let refusal = command::failure(&save).await?;
     ensure!(refusal.contains("is joining"), refusal);
+    let mut identities = IdentitiesClient::connect(format!("http://{address}")).await?;
+    let keys = identities.snapshot_key(SnapshotKeyRequest::default()).await;
+    ensure!(keys.is_err_and(|it| it.message().contains("is joining")));
     ensure!(wire::get(&address, "/health").await?.status == 200);
 
     std::fs::write(&acls, ACLS.replace(' ', "\n"))?;
