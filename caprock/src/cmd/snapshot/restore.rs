@@ -14,9 +14,12 @@ use crate::cmd::restore::{LOST_CHANGES, describe_quarantine};
 use crate::output::{self, Format};
 
 /// Checks that `--listen` beside `--quorum` describes this member, since only the latter is stored.
-fn check_listen(flags: &RestoreFlags, id: u64) -> anyhow::Result<()> {
-    let own = flags.quorum.as_ref().and_then(|it| it.get(&id));
-    let Some((own, listen)) = own.zip(flags.listen) else {
+fn check_listen(flags: &RestoreFlags) -> anyhow::Result<()> {
+    let Some((quorum, listen)) = flags.quorum.clone().zip(flags.listen) else {
+        return Ok(());
+    };
+    let (id, members) = flags.members(quorum)?;
+    let Some(own) = members.get(&id) else {
         return Ok(());
     };
     let agrees = match own.parse::<std::net::SocketAddr>() {
@@ -32,11 +35,11 @@ fn check_listen(flags: &RestoreFlags, id: u64) -> anyhow::Result<()> {
 }
 
 pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
+    check_listen(flags)?;
     let file = SnapshotFile::read(&flags.file)?;
     let voters = file.info.members.iter().filter(|(_, _, votes)| *votes);
     let voters = voters.map(|(id, address, _)| (*id, address.clone()));
     let (id, members) = flags.members(voters.collect())?;
-    check_listen(flags, id)?;
     let keys = keys(&flags.file, &flags.keys)?;
     let old = file.info.members.iter().map(|(_, address, _)| address);
     let old = recovery::ask(&file.info.cluster_id, old.cloned(), flags.epoch)?;
