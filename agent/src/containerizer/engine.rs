@@ -52,7 +52,8 @@ impl Containerizer {
     ) -> Result<(ContainerConfig, Files), Error> {
         self.fill_engine_templates(&mut config)?;
         let (marks, account) = (&config.templates.marks, config.account.as_ref());
-        let files = Files::of(&config.info, marks, &config.sandbox.path, account).into_copies();
+        let (sandbox, pod) = (&config.sandbox.path, config.parent_sandbox.as_deref());
+        let files = Files::of(&config.info, marks, sandbox, pod, account).into_copies();
         let run = config.run.clone();
         let delegated = self.describe_to(engine, config, description);
         if delegated.is_err()

@@ -33,8 +33,9 @@ impl Containerizer {
         run: &RunDir,
     ) -> Result<Bundle, Error> {
         self.fill_templates(&mut root, provided)?;
-        let account = root.account.as_ref();
-        let files = Files::of(&root.info, &root.templates.marks, &root.sandbox, account);
+        let (marks, account) = (&root.templates.marks, root.account.as_ref());
+        let pod = root.parent_sandbox.as_deref();
+        let files = Files::of(&root.info, marks, &root.sandbox, pod, account);
         let private = self.settings().secrets_dir(&root.id);
         files.into_copies().place(run, &private)?;
         let description = &root.description;

@@ -137,7 +137,7 @@ impl Containerizer {
         let info = spec.pod_container_info.clone().unwrap_or_else(plain);
         supported::pod(&info)?;
         let described = volumes::described::attach(&info, &sandbox.path, None, account)?;
-        let files = Files::of(&info, &Marks::default(), &sandbox.path, account);
+        let files = Files::of(&info, &Marks::default(), &sandbox.path, None, account);
         files.place(&run, &self.settings().secrets_dir(pod.as_str()))?;
         let read_only = volumes::read_only(work_dir, spec.pod_volumes.iter(), &described);
         let mounts = [spec.pod_volumes.as_slice(), &spec.volumes].concat();

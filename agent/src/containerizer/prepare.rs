@@ -137,7 +137,8 @@ impl Containerizer {
         volumes::link(work_dir, &sandbox.path, &persistent, account)?;
         let parent = config.parent_sandbox.as_deref();
         let described = volumes::described::attach(&info, &sandbox.path, parent, account)?;
-        let mut files = Files::of(&info, &config.templates.marks, &sandbox.path, account);
+        let marks = &config.templates.marks;
+        let mut files = Files::of(&info, marks, &sandbox.path, parent, account);
         if !config.command.uris.is_empty() {
             files.expect_downloads()?;
         }

@@ -38,6 +38,8 @@ pub struct Marks {
 #[derive(Debug, Default)]
 pub struct Files {
     sandbox: PathBuf,
+    /// The sandbox of its pod, whose other tasks can replace the directories on the way to its own.
+    pod: Option<PathBuf>,
     account: Option<Account>,
     entries: Vec<Entry>,
     /// Whether a file replaces what is at its path. Otherwise that is an error.
@@ -73,6 +75,7 @@ impl Files {
         info: &ContainerInfo,
         marks: &Marks,
         sandbox: &Path,
+        pod: Option<&Path>,
         account: Option<&Account>,
     ) -> Self {
         let entries = info.volumes.iter().filter_map(|volume| {
@@ -88,6 +91,7 @@ impl Files {
         });
         Self {
             sandbox: sandbox.to_owned(),
+            pod: pod.map(Path::to_owned),
             account: account.cloned(),
             entries: entries.collect(),
             ..Self::default()
@@ -110,9 +114,7 @@ impl Files {
     pub fn expect_downloads(&mut self) -> Result<(), MountError> {
         self.replaces = true;
         self.entries.iter().try_for_each(|entry| {
-            let create = |(parent, _): (PathBuf, _)| {
-                directory_below(&self.sandbox, &parent, self.account.as_ref()).map(drop)
-            };
+            let create = |(parent, _): (PathBuf, _)| self.directory(&parent).map(drop);
             let created = entry.split(&self.sandbox).and_then(create);
             created.map_err(|error| entry.failed(error))
         })
@@ -150,7 +152,7 @@ impl Files {
         mirrored: &mut BTreeSet<PathBuf>,
     ) -> io::Result<()> {
         let (parent, name) = entry.split(&self.sandbox)?;
-        let directory = directory_below(&self.sandbox, &parent, self.account.as_ref())?;
+        let directory = self.directory(&parent)?;
         if self.replaces {
             unless(Errno::NOENT, unlinkat(&directory, name, AtFlags::empty()))?;
         }
@@ -166,6 +168,13 @@ impl Files {
         )?)
     }
 
+    /// Opens a directory of the sandbox, starting from one that no task can replace.
+    fn directory(&self, inner: &Path) -> io::Result<File> {
+        let base = self.pod.as_deref().unwrap_or(&self.sandbox);
+        let sandbox = self.sandbox.strip_prefix(base).map_err(io::Error::other)?;
+        directory_below(base, &sandbox.join(inner), self.account.as_ref())
+    }
+
     fn write(&self, entry: &Entry, directory: &File, name: &OsStr) -> io::Result<()> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let mut file = File::from(openat(directory, name, flags, Mode::RUSR)?);
@@ -176,7 +185,7 @@ impl Files {
     /// Links the neighbours of the secret files, and opens the mirror to the task.
     fn complete_mirror(&self, mirror: &Path, mirrored: &BTreeSet<PathBuf>) -> io::Result<()> {
         for inner in mirrored {
-            let original = directory_below(&self.sandbox, inner, self.account.as_ref())?;
+            let original = self.directory(inner)?;
             let directory = directory_below(mirror, inner, None)?;
             for neighbour in Dir::read_from(&original)? {
                 let neighbour = neighbour?;
@@ -265,7 +274,7 @@ mod tests {
                 modes: [("run.sh".to_owned(), 0o755)].into(),
                 free_of_secrets: ordinary.iter().map(ToString::to_string).collect(),
             };
-            Files::of(&info, &marks, &self.sandbox, None)
+            Files::of(&info, &marks, &self.sandbox, None, None)
         }
 
         fn place(&self, files: &Files) -> Result<(), MountError> {
@@ -321,6 +330,21 @@ mod tests {
             assert_eq!(fs::read(sandbox.join(path)).unwrap(), b"sesame");
         }
         assert_eq!(fs::read_dir(outside).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn sandbox_in_a_pod_is_not_reached_through_a_link() {
+        let fixture = Fixture::new();
+        let (pod, outside) = (&fixture.sandbox, fixture.work.path().join("outside"));
+        fs::create_dir_all(outside.join("task")).unwrap();
+        symlink(&outside, pod.join("containers")).unwrap();
+        let mut files = fixture.files(&["conf"], &[]);
+        (files.sandbox, files.pod) = (pod.join("containers/task"), Some(pod.clone()));
+        assert!(fixture.place(&files).is_err());
+        assert!(!outside.join("task/conf").exists());
+        fs::remove_file(pod.join("containers")).unwrap();
+        fixture.place(&files).unwrap();
+        assert!(pod.join("containers/task/conf").is_file());
     }
 
     #[test]
