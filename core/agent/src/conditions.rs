@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::checkpoint;
-use caprock_proto::caprock::session::{Condition, LaunchProblem};
+use caprock_proto::caprock::session::{Condition, Health, LaunchProblem};
 
 use crate::launch_subject::Subject;
 
@@ -81,9 +81,6 @@ impl Kind {
     pub(crate) fn launch_problem(self, subject: &str, message: &str) -> Option<LaunchProblem> {
         match self {
             Self::LaunchesFailing | Self::RuntimeBroken => Subject::parse(subject).problem(message),
-            // No job has a network of this name, so none is kept away. A firewall may admit only
-            // certain clients, and a proxy on the machine itself does not pass it at all.
-            Self::PortsBlocked => Subject::Network(String::new()).problem(message),
             _ => None,
         }
     }
@@ -258,9 +255,9 @@ impl Conditions {
         }
     }
 
-    /// Returns the conditions that affect all tasks, and those that affect only some.
-    pub fn to_protos(&self) -> (Vec<Condition>, Vec<LaunchProblem>) {
-        let (mut conditions, mut problems) = (Vec::new(), Vec::new());
+    /// Returns a report with the conditions, grouped by the tasks that they keep away.
+    pub fn to_report(&self) -> Health {
+        let mut report = Health::default();
         for ((kind, subject), tracked) in &self.0 {
             // The alarm about a short problem may be raised only after it has passed.
             let message = match (&tracked.message, tracked.good_since) {
@@ -269,14 +266,16 @@ impl Conditions {
                 (Some(cause), None) => cause.clone(),
             };
             match kind.launch_problem(subject, &message) {
-                Some(problem) => problems.push(problem),
-                None => conditions.push(Condition {
+                Some(problem) => report.launch_problems.push(problem),
+                // A firewall may admit only certain clients, and a local proxy does not pass it.
+                None if *kind == Kind::PortsBlocked => report.blocked_ports = Some(message),
+                None => report.conditions.push(Condition {
                     kind: kind.name().to_owned(),
                     message,
                 }),
             }
         }
-        (conditions, problems)
+        report
     }
 
     /// Returns the kind, the subject and the message of each condition that holds.
@@ -326,7 +325,7 @@ mod tests {
             conditions.note(reading, Millis(at), DurationMs::from_secs(10));
         }
         let expected = format!("below 100; the agent is offered again at 125 ({RECOVERING})");
-        assert_eq!(conditions.to_protos().0[0].message, expected);
+        assert_eq!(conditions.to_report().conditions[0].message, expected);
     }
 
     #[test]

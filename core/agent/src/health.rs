@@ -113,21 +113,20 @@ impl Agent {
         let problems = self.ledger.problems().take(VOLUMES_MAX);
         self.relief
             .retain(|kind| self.health.conditions.holds(kind));
-        let (mut conditions, launch_problems) = self.health.conditions.to_protos();
-        for condition in &mut conditions {
+        let mut raised = self.health.conditions.to_report();
+        for condition in &mut raised.conditions {
             if let Some(culprit) = self.relief.culprit(&condition.kind) {
                 condition.message = format!("{}; {culprit}", condition.message);
             }
         }
         let report = session::Health {
-            conditions,
-            launch_problems,
             missing_features: self.health.missing_features.clone(),
             unclaimed_volumes: unclaimed.collect(),
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),
             refused_files: self.health.refused_files.clone(),
             doubtful_files: self.health.doubtful_files.clone(),
+            ..raised
         };
         self.review_conditions();
         if report != self.health.report.clone().unwrap_or_default() {
@@ -144,6 +143,7 @@ impl Agent {
         for ((kind, subject), message) in raised.iter().filter(|(key, _)| !before.contains(key)) {
             let line = LogLine::warn(match kind.launch_problem(subject, message) {
                 Some(_) => "condition raised; it affects only some kinds of task",
+                None if *kind == Kind::PortsBlocked => "condition raised; tasks still start",
                 None => "condition raised; this agent is not offered",
             });
             self.log(line.detail(format!("{}: {message}", kind.name())));

@@ -237,11 +237,9 @@ pub fn agents(
         let on_host = |text: &String| (agent.info.hostname.clone(), text.clone());
         let condition = health.conditions.first();
         (facts.conditions).extend(condition.map(|it| on_host(&it.message)));
-        // A problem of the network without a name keeps no task from starting.
-        let (blocked, problems): (Vec<_>, Vec<_>) =
-            (health.launch_problems.iter()).partition(|it| it.only_network.as_deref() == Some(""));
-        (facts.blocked_ports).extend(blocked.first().map(|it| on_host(&it.message)));
-        (facts.launch_problems).extend(problems.first().map(|it| on_host(&it.message)));
+        let problem = health.launch_problems.first();
+        (facts.launch_problems).extend(problem.map(|it| on_host(&it.message)));
+        (facts.blocked_ports).extend(health.blocked_ports.as_ref().map(on_host));
         if !health.refused_files.is_empty() {
             let refusal = (agent.info.hostname.clone(), health.refused_files.clone());
             facts.refused_files.push(refusal);

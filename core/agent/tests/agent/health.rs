@@ -152,7 +152,7 @@ fn broken_network_leaves_the_agent_in_service() {
 }
 
 #[test]
-fn blocked_ports_are_reported_without_naming_a_network_to_avoid() {
+fn blocked_ports_are_reported_in_a_field_that_older_masters_ignore() {
     let reading = Reading {
         kind: Kind::PortsBlocked,
         subject: String::new(),
@@ -160,5 +160,6 @@ fn blocked_ports_are_reported_without_naming_a_network_to_avoid() {
     };
     let health = report(&AgentRig::attached().step(Input::Measured(vec![reading]))).unwrap();
     assert_eq!(health.conditions, []);
-    assert_eq!(health.launch_problems[0].only_network.as_deref(), Some(""));
+    assert_eq!(health.launch_problems, []);
+    assert_eq!(health.blocked_ports.as_deref(), Some("no"));
 }

@@ -103,6 +103,7 @@ fn bounded(health: &Health) -> Health {
         volume_problems: problems.cloned().collect(),
         launch_problems: launches.cloned().collect(),
         missing_features: missing.cloned().collect(),
+        blocked_ports: health.blocked_ports.clone(),
         refused_files: files(&health.refused_files),
         doubtful_files: files(&health.doubtful_files),
         lending: health
@@ -118,6 +119,7 @@ fn bounded(health: &Health) -> Health {
         problem.only_network.iter_mut().for_each(clip);
         clip(&mut problem.message);
     }
+    bounded.blocked_ports.iter_mut().for_each(clip);
     for feature in &mut bounded.missing_features {
         clip(&mut feature.reason);
         feature.except.iter_mut().for_each(clip);
