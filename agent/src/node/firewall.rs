@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use caprock_agent_core::Input;
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
-use caprock_networks::{Blockage, LastTest, Networks};
+use caprock_networks::{LastTest, Networks};
 
 use crate::inbox::Inbox;
 
@@ -25,7 +25,7 @@ pub(super) async fn watch(networks: Networks, inbox: Inbox) {
         }
         has_failed = result.is_err();
         let finding = match result {
-            Ok(Some(Blockage { cause, remedy })) => Finding::Bad(format!("{cause}; {remedy}")),
+            Ok(Some(found)) => Finding::Bad(format!("{}; {}", found.cause, found.remedy)),
             Ok(None) | Err(_) => Finding::Good,
         };
         let reading = Reading {

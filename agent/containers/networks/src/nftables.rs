@@ -38,6 +38,8 @@ const HTTPS: u16 = 443;
 pub struct Blockage {
     pub cause: String,
     pub remedy: String,
+    /// Whether published ports work. An operator may forbid outbound connections on purpose.
+    pub is_only_outbound: bool,
 }
 
 /// The previous result, which is reused until the rules or the ports change.
@@ -273,7 +275,7 @@ fn links_in(rules: &str) -> io::Result<Vec<String>> {
 
 /// A connection that must succeed.
 struct Connection {
-    description: String,
+    is_outbound: bool,
     /// The namespace of the client.
     from: PathBuf,
     to: SocketAddr,
@@ -301,16 +303,17 @@ impl Test {
             let container = start(networks, &format!("test{index}"), &sample.request()).await?;
             listeners.push(listen(&container, sample.container_port)?);
             connections.push(Connection {
-                description: format!("connections to the published port {}", sample.host_port),
+                is_outbound: false,
                 from: neighbour.clone(),
                 to: SocketAddr::new(self.uplink.address, sample.host_port),
             });
             connections.extend(self.tries_outbound.then(|| Connection {
-                description: "connections from containers to other machines".into(),
+                is_outbound: true,
                 from: container,
                 to: SocketAddr::new(IpAddr::V4(self.uplink.neighbour), HTTPS),
             }));
         }
+        connections.sort_by_key(|it| it.is_outbound);
         self.create_links(&neighbour).map_err(failed)?;
         // The firewall is to blame only for what works without it.
         for connection in &connections {
@@ -321,7 +324,7 @@ impl Test {
         networks.nft(&["--file", &file.to_string_lossy()]).await?;
         for connection in &connections {
             if connection.attempt(TIMEOUT)?.is_err() {
-                return Ok(Some(self.blockage(&connection.description)));
+                return Ok(Some(self.blockage(connection)));
             }
         }
         Ok(None)
@@ -353,7 +356,11 @@ impl Test {
         Ok(())
     }
 
-    fn blockage(&self, blocked: &str) -> Blockage {
+    fn blockage(&self, connection: &Connection) -> Blockage {
+        let blocked = match connection.is_outbound {
+            true => "connections from containers to other machines".to_owned(),
+            false => format!("connections to the published port {}", connection.to.port()),
+        };
         let (chains, subnet) = (self.chains.join("' or '"), self.subnet);
         Blockage {
             cause: format!("the nftables chain '{chains}' blocks {blocked}"),
@@ -361,6 +368,7 @@ impl Test {
                 "begin that chain with the rules `ip saddr {subnet} accept` and \
                  `ip daddr {subnet} ct status snat,dnat accept`, usually in /etc/nftables.conf"
             ),
+            is_only_outbound: connection.is_outbound,
         }
     }
 }

@@ -46,6 +46,9 @@ fn describe(result: LaunchCheck) -> Vec<Check> {
     let launch = Check::new(&result.name, status, detail, &advice);
     let firewall = result.firewall.map(|tested| match tested {
         Ok(None) => Check::new("firewall", Health::Ok, "lets the bridge through".into(), ""),
+        Ok(Some(found)) if found.is_only_outbound => {
+            Check::note("firewall", found.cause, &found.remedy)
+        }
         Ok(Some(found)) => Check::new("firewall", Health::Warning, found.cause, &found.remedy),
         // Rules that cannot be copied may well be correct.
         Err(cause) => Check::note(

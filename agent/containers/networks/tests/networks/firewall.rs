@@ -208,7 +208,8 @@ fn nft_firewall_is_reported_exactly_if_it_blocks_and_its_remedy_works() {
                     found.cause.contains(&format!("'{table} forward'")),
                     "{found:?}"
                 );
-                assert!(networks.test_firewall().await.unwrap().is_some(), "{chain}");
+                let complete = networks.test_firewall().await.unwrap();
+                assert!(complete.is_some_and(|it| !it.is_only_outbound), "{chain}");
                 for rule in found.remedy.split('`').skip(1).step_by(2) {
                     run("nft", &[&format!("insert rule {table} forward {rule}")]);
                 }
@@ -221,5 +222,10 @@ fn nft_firewall_is_reported_exactly_if_it_blocks_and_its_remedy_works() {
             }
             run("nft", &[&format!("delete chain {table} forward")]);
         }
+        let inbound = "type filter hook forward priority 0; ct status dnat accept; reject;";
+        let chain = format!("table inet own {{ chain forward {{ {inbound} }}; }}");
+        run("nft", &[&chain]);
+        let found = networks.test_firewall().await.unwrap();
+        assert!(found.is_some_and(|it| it.is_only_outbound));
     });
 }
