@@ -514,7 +514,7 @@ fn version_is_newer_than_every_release() {
     let numbers = |version: &str| -> Option<Vec<u32>> {
         version.split('.').map(|part| part.parse().ok()).collect()
     };
-    let page = include_str!("../docs/reference/formats.md");
+    let page = include_str!("../docs/internals/formats.md");
     let introduction = page.split("\n## ").next().expect("an introduction");
     let rows = introduction.lines();
     let releases = rows.filter_map(|row| numbers(row.split('|').nth(1)?.trim()));

@@ -286,7 +286,7 @@ fn newer_revision_is_refused_in_an_entry_and_in_a_snapshot() {
 
 #[test]
 fn every_revision_has_a_row_in_the_manual() {
-    let page = include_str!("../../../docs/reference/formats.md");
+    let page = include_str!("../../../docs/internals/formats.md");
     let mut sections = page.split("\n## ");
     let section = sections.find(|it| it.starts_with("Log revisions\n"));
     let rows = section.expect("the section on log revisions").lines();
@@ -296,6 +296,6 @@ fn every_revision_has_a_row_in_the_manual() {
     let expected: Vec<u32> = (1..=REVISION).collect();
     assert_eq!(
         documented, expected,
-        "docs/reference/formats.md needs one row for each log revision"
+        "docs/internals/formats.md needs one row for each log revision"
     );
 }
