@@ -100,12 +100,8 @@ fn outdated_message_is_detected() {
     assert_eq!(missing_parts(messages[0], code), ["it hangs"]);
 }
 
-const SILENCE_TO_JOB: &str = "silent leader (SIGSTOP) to the first started job";
-
 /// The README's figures: the words around each, and its row and column in performance.md.
-const FIGURES: [(&str, &str, usize); 8] = [
-    ("after {} ms on an empty cluster", SILENCE_TO_JOB, 1),
-    ("after {} ms on a full one", SILENCE_TO_JOB, 2),
+const FIGURES: [(&str, &str, usize); 6] = [
     ("launches {} tasks per second", "launches, 64 tasks", 1),
     ("Mesos launches {}.", "launches, 64 tasks", 2),
     ("runs {} tasks per second", "a job of 100", 1),
