@@ -370,10 +370,12 @@ impl World {
             return;
         };
         self.note(|| format!("an operator is answered {reply:?}"));
-        let again = matches!(
-            reply,
-            None | Some(Reply::Unavailable(_) | Reply::NoSpace(_))
-        );
+        let again = match &reply {
+            None | Some(Reply::Unavailable(_) | Reply::NoSpace(_)) => true,
+            // An agent can be reactivated only after it has killed its tasks.
+            Some(Reply::BadRequest(text)) => number >= HEALING && text.contains("still draining"),
+            Some(_) => false,
+        };
         let attempts = if number >= HEALING { 100 } else { ATTEMPTS };
         if !again || attempt + 1 >= attempts {
             return;
