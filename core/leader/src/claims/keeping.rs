@@ -23,6 +23,8 @@ const ABSENCE_MAX: DurationMs = DurationMs::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Keeping {
     places: InstancePlaces,
+    /// The agents that are away for maintenance, and on which places wait for their volumes.
+    awaited: Vec<AgentId>,
     /// The launches of instances in their places, which use them before they are in the registry.
     launches: BTreeMap<AgentId, Vec<(ProposalId, Instance, Resources)>>,
     /// Whether the runner has stated its places in this term, or is no longer awaited.
@@ -74,7 +76,8 @@ impl Keeping {
         };
         let brought_back = || {
             has_job_volumes(agent).then_some(())?;
-            self.places.values().find(|places| {
+            let mut away = self.awaited.iter().filter_map(|id| self.places.get(id));
+            away.find(|places| {
                 let mut awaited = places.values().filter_map(|it| it.awaited_volume.as_ref());
                 awaited.any(is_awaited)
             })
@@ -101,6 +104,9 @@ impl Keeping {
     /// Replaces the places, and returns the agents on which they have changed.
     pub fn replace(&mut self, places: InstancePlaces) -> Vec<AgentId> {
         let before = std::mem::replace(&mut self.places, places);
+        let is_awaited = |it: &InstancePlace| it.awaited_volume.is_some();
+        let awaited = (self.places.iter()).filter(|(_, it)| it.values().any(is_awaited));
+        self.awaited = awaited.map(|(id, _)| id.clone()).collect();
         (self.is_informed, self.absent_since) = (true, None);
         self.launches.retain(|id, _| self.places.contains_key(id));
         let gone = before.keys().filter(|id| !self.places.contains_key(*id));
