@@ -201,14 +201,19 @@ impl Jobs {
     }
 
     /// Gives each existing service of a submission a failed deployment. Otherwise the rollback in
-    /// `submit --wait || rollback` would undo the deployment before it.
+    /// `submit --wait || rollback` would undo the deployment before it. An update in progress stays
+    /// the newest deployment, because clients and other jobs wait for that one.
     fn record_rejected_updates(&mut self, jobs: &[Job], refusal: &Refusal) {
         if !self.mode.supports(Feature::Deployments) {
             return;
         }
         let reason = format!("the update was rejected: {refusal}");
         for job in jobs {
-            if let Some(service) = self.jobs.get_mut(&job.id).filter(|it| it.is_service()) {
+            if let Some(service) = self.jobs.get_mut(&job.id)
+                && service.is_service()
+                && service.fallback.is_none()
+                && service.pending.is_none()
+            {
                 service.add_rejected_deployment(job.principal.clone(), &reason);
                 self.changed.insert(Key::Job(job.id));
             }

@@ -109,6 +109,20 @@ fn dropped_update_is_neither_retried_nor_rolled_back_nor_restarted_silently() {
 }
 
 #[test]
+fn rejected_update_does_not_hide_the_one_in_progress() {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, stateful(OLD, 1));
+    world.submit_all(vec![stateful(NEW, 1)]).unwrap();
+    let too_large = Spec {
+        cpus: 64.0,
+        ..stateful(NEW, 1)
+    };
+    world.submit_all(vec![too_large]).unwrap_err();
+    world.run(100);
+    assert_eq!(states(&world, id), [Ready, Ready]);
+}
+
+#[test]
 fn update_that_could_never_start_fails_the_deployments_of_its_submission() {
     let too_large: [fn(&mut Spec); 2] = [
         |spec| spec.cpus = 64.0,
