@@ -26,7 +26,7 @@ use crate::job::{Job, Live};
 use checks::health_check;
 use command::command;
 pub(crate) use launch_needs::LaunchNeeds;
-pub(crate) use resources::{demand, divisible, fixed_ports, take, without_ports};
+pub(crate) use resources::{demand, divisible, fixed_ports, scalars, take, without_ports};
 pub(crate) use stand_in::{add_routes, stand_in};
 pub(crate) use warning::Warning;
 

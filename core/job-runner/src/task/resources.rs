@@ -18,7 +18,8 @@ pub(crate) fn fixed_ports(spec: &Spec) -> Ranges {
     Ranges::new(numbers.map(|number| (number.into(), number.into())))
 }
 
-fn scalars(spec: &Spec) -> Quantities {
+/// Returns the resources that a task needs, without its ports.
+pub(crate) fn scalars(spec: &Spec) -> Quantities {
     let amounts = [
         ("cpus", spec.cpus),
         ("mem", spec.mem.0),

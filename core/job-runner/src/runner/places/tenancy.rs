@@ -267,7 +267,7 @@ impl Jobs {
 
 impl Job {
     /// Returns whether all instances of the proven version have been ready at some time.
-    fn has_worked(&self) -> bool {
+    pub(crate) fn has_worked(&self) -> bool {
         let version = self.history.get(&self.proven().1);
         version.is_some_and(|it| it.deployed)
     }

@@ -54,9 +54,10 @@ impl Party<'_> {
 
     /// Returns whether this run goes before one that the round has served earlier.
     pub fn outranks(&self, other: &Party<'_>) -> bool {
-        self.job.is_service()
-            // A run that can only borrow is served late, but keeps its place.
-            || (self.key < other.key && self.role == other.role && !other.goes_first)
+        // A run that can only borrow is served late, but keeps its place.
+        let is_ahead = self.key < other.key && self.role == other.role;
+        ((self.job.is_service() || is_ahead) && !other.goes_first)
+            || self.goes_first
             || (self.is_owed && !other.is_owed)
     }
 

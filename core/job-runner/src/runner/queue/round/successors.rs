@@ -48,22 +48,17 @@ pub(crate) enum Kind {
 }
 
 impl Jobs {
-    /// Returns whether a task would be no larger than what its instance has had in the same role.
-    /// Sizes are compared like shares, by the largest part of any resource of the cluster. An
-    /// instance that is bound by its CPUs can therefore get a little more memory.
+    /// Returns whether a task needs no more of any resource than its instance has had in the same
+    /// role. Ports do not count, as in a share.
     pub(crate) fn is_no_larger(&self, job: &Job, index: Index, spec: &Spec) -> bool {
-        let total = &self.hosts.supply.total;
-        let size = |spec: &Spec| {
-            let demand = task::demand(spec);
-            let shares = total.iter().map(|(name, it)| demand.of(name).share_of(it));
-            shares.fold(0.0, f64::max)
-        };
+        let size = task::scalars(spec);
         let run = &job.runs[index.position()];
         let running = run.kept().filter_map(|it| job.history.get(&it.version));
         let has_proven = job.fallback.is_some() || run.kept().next().is_none();
         let proven = has_proven.then(|| job.proven().0);
         running.map(|it| &it.spec).chain(proven).any(|earlier| {
-            self.roles.role_of(earlier) == self.roles.role_of(spec) && size(spec) <= size(earlier)
+            self.roles.role_of(earlier) == self.roles.role_of(spec)
+                && task::scalars(earlier).contains(&size)
         })
     }
 }
@@ -88,11 +83,11 @@ fn has_overlap(job: &Job, is_drain: bool) -> bool {
     job.runs.iter().skip(job.canaries()).any(overlaps)
 }
 
-/// Returns whether a run without a working task has had one. With `every_agent`, the instance for
-/// an agent that has just joined counts too.
+/// Returns whether a run without a working task has had one. With `every_agent`, the instance of
+/// a deployed service on an agent that has just joined counts too.
 fn is_displaced(job: &Job, run: &Run) -> bool {
     let has_run = run.attempts.last().is_some() || run.tasks().next().is_some();
-    (has_run || job.spec.every_agent) && !job.keeps_crashing(run)
+    (has_run || (job.spec.every_agent && job.has_worked())) && !job.keeps_crashing(run)
 }
 
 fn is_drained(task: &Live) -> bool {

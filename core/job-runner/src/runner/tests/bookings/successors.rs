@@ -64,7 +64,6 @@ fn update_goes_before_a_lower_share_with_one_additional_instance() {
             stream(&mut world, change);
             let update = changed(sized(web(NEW, count), cpus), |it| {
                 it.service.as_mut().unwrap().parallel = 3;
-                it.mem = Megabytes(2.0 * it.mem.0);
             });
             world.submit_all(vec![update]).unwrap();
             for second in 0..200 {
@@ -84,10 +83,40 @@ fn update_goes_before_a_lower_share_with_one_additional_instance() {
 }
 
 #[test]
+fn new_service_of_another_role_does_not_take_the_room_of_a_successor() {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, sized(web(OLD, 1), 4.0));
+    stream(&mut world, |it| it.time_limit = Some(Span::secs(10)));
+    let rival = changed(web(OLD, 20), |it| {
+        it.name = "rival".to_owned();
+        in_lab(it);
+    });
+    let update = sized(web(NEW, 1), 4.0);
+    world.submit_all(vec![update, rival]).unwrap();
+    world.run(60);
+    assert_eq!(state(&world, id), RolloutState::Complete);
+    assert_eq!(world.commands("web"), [NEW]);
+}
+
+#[test]
+fn new_service_on_every_agent_waits_for_the_share_of_its_role() {
+    let mut world = World::new(&[8]);
+    deploy(&mut world, web(OLD, 5));
+    stream(&mut world, |it| it.time_limit = Some(Span::secs(10)));
+    let logs = changed(web(OLD, 1), |it| {
+        (it.name, it.every_agent) = ("logs".to_owned(), true);
+    });
+    deploy(&mut world, logs);
+    assert_eq!(world.starts("logs"), 0);
+}
+
+#[test]
 fn canaries_and_larger_instances_wait_for_the_share_of_their_role() {
     let with_canary = changed(web(NEW, 5), |it| it.service.as_mut().unwrap().canaries = 1);
+    let with_memory = changed(web(NEW, 5), |it| it.mem = Megabytes(2.0 * it.mem.0));
     for (old, new) in [
         (web(OLD, 5), with_canary),
+        (web(OLD, 5), with_memory),
         (web(OLD, 5), sized(web(NEW, 5), 2.0)),
         (sized(stateful(OLD, 1), 5.0), sized(stateful(NEW, 1), 6.0)),
     ] {
