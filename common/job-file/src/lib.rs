@@ -4,13 +4,14 @@
 //! `caprock-jobs`, which cannot read files.
 //!
 //! Reading order: this file; `yaml` and `literals` (the syntax); `variables`, `values` and
-//! `filling` (variables); `doubts` (warnings); `foreign` (files of other systems); `schema`.
-//! [`sbatch`] reads the options in a Slurm script, which is the other way to define a job.
+//! `filling` (variables); `doubts` and `ports` (warnings); `foreign` (files of other systems);
+//! `schema`. [`sbatch`] reads the options in a Slurm script, the other way to define a job.
 
 mod doubts;
 mod filling;
 mod foreign;
 mod literals;
+mod ports;
 pub mod sbatch;
 mod schema;
 mod values;
@@ -30,6 +31,7 @@ use caprock_jobs::{Problem, Spec};
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 
+pub use ports::{PORTS_HINT, ports_warning};
 pub use schema::json_schema;
 use values::Values;
 use variables::Declarations;
@@ -117,6 +119,15 @@ fn parse_all(
         for doubt in doubts::find(&file.1, &jobs) {
             parsed.warnings.push(format!("{}{doubt}", file.0));
         }
+        // The jobs of a generated file repeat the mistake, so the first stands for all.
+        let ports = jobs
+            .iter()
+            .find_map(|it| Some((it, ports_warning(it.ports)?)));
+        if let Some((job, text)) = ports {
+            parsed
+                .warnings
+                .push(format!("{}: job '{}': {text}", file.0, job.name));
+        }
         parsed.specs.extend(jobs);
         if let Some(values) = values {
             used.extend(values.used());
@@ -184,14 +195,15 @@ fn parse_jobs(text: &str, user: &str, variables: Variables<'_>) -> anyhow::Resul
 /// # Errors
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
-    if !spec.user.is_empty() {
-        return caprock_jobs::check(spec);
-    }
-    let user = "nobody".to_owned();
-    caprock_jobs::check(&Spec {
-        user,
-        ..spec.clone()
-    })
+    let checked = if spec.user.is_empty() {
+        caprock_jobs::check(&Spec {
+            user: "nobody".to_owned(),
+            ..spec.clone()
+        })
+    } else {
+        caprock_jobs::check(spec)
+    };
+    checked.map_err(|problem| ports::add_hint(spec, problem))
 }
 
 /// Finds a field such as `service.health.http` in the job that starts at line `begins`.

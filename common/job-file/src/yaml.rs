@@ -189,10 +189,14 @@ fn explain(text: &str, error: &Error) -> Mistake {
         _ if source.contains(":\u{a0}") => {
             "replace the no-break space after ':' with a space".to_owned()
         }
-        Error::SerdeInvalidType { .. } if source.starts_with("ports: [") => {
-            "'ports' is a number of ports. To publish a container's port, write 'network: bridge', \
-             'named_ports: {http: auto}' and 'container_ports: {http: 80}'"
-                .to_owned()
+        // The message about a variable names its value, which is the better hint.
+        Error::SerdeInvalidType { .. }
+        | Error::SerdeInvalidValue { .. }
+        | Error::InvalidScalar { .. }
+        | Error::Message { .. }
+            if crate::ports::starts_value(text, line) && !source.contains(OPENING) =>
+        {
+            crate::PORTS_HINT.to_owned()
         }
         Error::InvalidScalar { ty: "boolean", .. } => "write true or false".to_owned(),
         Error::InvalidScalar { ty: "u16", .. } => "write a whole number up to 65535".to_owned(),

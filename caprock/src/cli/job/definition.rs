@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use anyhow::Context;
 use caprock_jobs::spec::{IndexSet, Megabytes, Span};
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{ArgGroup, Args};
@@ -29,6 +30,10 @@ pub struct DefinitionFlags {
     pub owner: Sourced<OwnerFlags>,
     #[command(flatten)]
     pub fields: Sourced<FieldFlags>,
+}
+
+fn port_count(text: &str) -> anyhow::Result<u32> {
+    text.parse().context(caprock_job_file::PORTS_HINT)
 }
 
 #[derive(Debug, Default, Args)]
@@ -66,7 +71,7 @@ pub struct FieldFlags {
     #[arg(long)]
     pub gpus: Option<u32>,
     /// Number of ports for each task, available as $PORT0, $PORT1
-    #[arg(long)]
+    #[arg(long, value_parser = port_count)]
     pub ports: Option<u32>,
     /// Number of tasks; each has its index in $CAPROCK_JOB_INDEX, starting at 0
     #[arg(long, value_parser = super::unsigned)]

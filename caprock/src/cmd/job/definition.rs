@@ -96,6 +96,9 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     put(&mut spec.disk, flags.disk);
     put(&mut spec.gpus, flags.gpus);
     put(&mut spec.ports, flags.ports);
+    if let Some(warning) = flags.ports.and_then(file::ports_warning) {
+        eprintln!("warning: --ports: {warning}");
+    }
     if let Some(count) = flags.count {
         (spec.count, spec.array) = (count, None);
     }
