@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use caprock_tls::{Connector, HttpClient};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+pub use caprock_tls::Connector;
+use caprock_tls::HttpClient;
+pub use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+pub use hyper::body::Incoming;
 
 use crate::failover::Request;
 use crate::tls::{self, HTTPS};

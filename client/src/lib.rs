@@ -16,6 +16,9 @@
 //!   Session ────────── open(), input() ────► POST /api/v1 of the agent
 //! ```
 //!
+//! `examples/scheduler.rs` is a complete scheduler. The messages are in [`proto`], and the other
+//! types that methods take are exported here, in [`http`] and in [`tls`].
+//!
 //! Reading order: [`masters`], [`http`], [`failover`], [`members`], [`stream`], [`scheduler`],
 //! [`executor`], [`operator`], [`admin`], [`agent`], [`sandbox`], [`session`], [`tls`],
 //! [`credentials`], [`epochs`], [`retry_after`], [`error`].
@@ -41,11 +44,14 @@ pub mod tls;
 
 pub use admin::Admin;
 pub use agent::Agent;
+pub use bytes::Bytes;
 pub use caprock_model::ErrorCode;
+pub use caprock_proto as proto;
 pub use error::{AccessProblem, ClientError};
 pub use executor::Executor;
 pub use failover::Failover;
 pub use masters::Masters;
 pub use operator::Operator;
-pub use scheduler::Scheduler;
+pub use scheduler::{CallKey, Scheduler};
 pub use stream::EventStream;
+pub use {prost, tonic};

@@ -3,7 +3,9 @@
 
 use std::sync::OnceLock;
 
-use caprock_tls::{Connector, Mode, Tls};
+use caprock_tls::Connector;
+pub use caprock_tls::files::{Files, FilesError};
+pub use caprock_tls::{Material, Mode, OwnCertificate, Tls, TlsError};
 
 pub(crate) const HTTPS: &str = "https://";
 

@@ -90,6 +90,7 @@ mod reservations;
 mod restart;
 mod retries;
 mod routing;
+mod rust_sdk;
 mod secrets;
 mod secure_cluster;
 mod silent_masters;
