@@ -1,15 +1,24 @@
 //! Output formats: tables for terminals, and JSON for scripts.
 
+mod shorten;
+
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use caprock_model::DurationMs;
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use serde::Serialize;
+
+use shorten::shorten;
+
+/// The maximum number of characters in a cell or a progress message. IDs, names and ordinary error
+/// messages are shorter.
+const TEXT_MAX: usize = 1024;
 
 /// The values of `-o`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
@@ -47,7 +56,16 @@ pub fn print<R: Row>(format: Format, rows: &[R], what: &str) -> anyhow::Result<(
             eprintln!("no {what}");
             Ok(())
         }
-        Format::Table => write_out(format!("{}\n", table(rows)).as_bytes()),
+        Format::Table => {
+            let (table, is_shortened) = table(rows);
+            // Without the padding of the last column, one long message does not wrap all rows.
+            let lines = table.lines().map(|line| format!("{} \n", line.trim_end()));
+            write_out(String::from_iter(lines).as_bytes())?;
+            if is_shortened {
+                eprintln!("note: long values are shortened; -o json prints them in full");
+            }
+            Ok(())
+        }
     }
 }
 
@@ -120,6 +138,11 @@ pub fn visible_lines(text: &str) -> String {
     lines.join("\n")
 }
 
+/// Escapes a message like `visible`, and shortens it if it is very long.
+pub fn one_line(text: &str) -> String {
+    shorten(&visible(text), TEXT_MAX).into_owned()
+}
+
 /// Returns the first paragraph of a message, without the statistics that Mesos appends.
 pub fn first_paragraph(message: &str) -> &str {
     message.split("\n\n").next().unwrap_or_default()
@@ -159,7 +182,8 @@ pub fn empty_table() -> Table {
     table
 }
 
-fn table<R: Row>(rows: &[R]) -> Table {
+/// Returns the table, and whether a cell had to be shortened.
+fn table<R: Row>(rows: &[R]) -> (Table, bool) {
     let mut table = empty_table();
     let has_teams = rows.iter().any(|row| row.team().is_some());
     let cells: Vec<Vec<String>> = rows.iter().map(Row::cells).collect();
@@ -173,21 +197,43 @@ fn table<R: Row>(rows: &[R]) -> Table {
         titles.insert(R::TEAM_COLUMN, "TEAM");
     }
     table.set_header(titles);
+    let mut is_shortened = false;
     for (row, cells) in rows.iter().zip(&cells) {
         let cells = shown.iter().filter_map(|it| cells.get(*it));
         let mut cells: Vec<&str> = cells.map(String::as_str).collect();
         if has_teams {
             cells.insert(R::TEAM_COLUMN, row.team().unwrap_or(R::NO_TEAM));
         }
-        table.add_row(cells.into_iter().map(visible));
+        table.add_row(cells.into_iter().map(|cell| {
+            let cell = visible(cell);
+            let short = shorten(&cell, TEXT_MAX);
+            is_shortened |= short != cell;
+            short.into_owned()
+        }));
     }
-    table
+    (table, is_shortened)
 }
 
 /// Formats a number without trailing zeros: `4` for 4.0, and `0.25` for 0.25.
 pub fn number(value: f64) -> String {
     let rounded = (value * 1000.0).round() / 1000.0;
     rounded.to_string()
+}
+
+/// Formats a duration as `1.5s`, `6h` or `1h 30m`. From a minute up, it omits milliseconds.
+pub fn duration(DurationMs(ms): DurationMs) -> String {
+    if ms < 60_000 {
+        return format!("{}s", number(ms as f64 / 1000.0));
+    }
+    let seconds = ms / 1000;
+    let parts = [
+        (seconds / 86_400, 'd'),
+        (seconds / 3600 % 24, 'h'),
+        (seconds / 60 % 60, 'm'),
+        (seconds % 60, 's'),
+    ];
+    let parts = parts.into_iter().filter(|(count, _)| *count > 0);
+    Vec::from_iter(parts.map(|(count, unit)| format!("{count}{unit}"))).join(" ")
 }
 
 /// Formats the age of a timestamp (in nanoseconds since 1970) in the largest unit that fits.
@@ -244,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_table_has_a_line_per_row_below_its_titles() {
-        let text = table(&[Pair("a", 1), Pair("bb", 22)]).to_string();
+        let text = table(&[Pair("a", 1), Pair("bb", 22)]).0.to_string();
         let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
         assert_eq!(lines.len(), 3);
         assert!(lines[0].contains("NAME") && lines[0].contains("COUNT"));
@@ -259,7 +305,7 @@ mod tests {
             "a\u{202e}b",
             "\u{e9}\u{301}",
         ];
-        let text = table(&names.map(|name| Pair(name, 7))).to_string();
+        let text = table(&names.map(|name| Pair(name, 7))).0.to_string();
         let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
         assert_eq!(lines.len(), 1 + names.len(), "{text}");
         assert!(lines[1].contains("\\u{1b}[2Jgone\\n"), "{text}");
@@ -284,8 +330,33 @@ mod tests {
 
     #[test]
     fn optional_column_is_shown_only_if_a_row_has_a_value() {
-        let text = table(&[Sparse(["", "", ""]), Sparse(["", "", "x"])]).to_string();
+        let text = table(&[Sparse(["", "", ""]), Sparse(["", "", "x"])])
+            .0
+            .to_string();
         assert_eq!(Vec::from_iter(text.split_whitespace()), ["A", "C", "x"]);
+    }
+
+    #[test]
+    fn only_a_very_long_cell_is_shortened() {
+        let (long, is_shortened) = table(&[Pair("a".repeat(30_000).leak(), 1), Pair("b", 2)]);
+        assert!(is_shortened && long.lines().all(|line| line.len() < 2 * TEXT_MAX));
+        let id = "a".repeat(TEXT_MAX).leak();
+        let (whole, is_shortened) = table(&[Pair(id, 1)]);
+        assert!(!is_shortened && whole.to_string().contains(&*id));
+    }
+
+    #[test]
+    fn durations_are_written_as_people_do() {
+        for (ms, text) in [
+            (0, "0s"),
+            (1_500, "1.5s"),
+            (60_400, "1m"),
+            (5_400_000, "1h 30m"),
+            (21_600_000, "6h"),
+            (86_401_000, "1d 1s"),
+        ] {
+            assert_eq!(duration(DurationMs(ms)), text);
+        }
     }
 
     #[test]

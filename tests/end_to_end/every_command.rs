@@ -113,7 +113,7 @@ const CASES: &[Case] = &[
     Prints("caprock job retry sweep --index 5", "retrying task 5"),
     Prints("caprock job submit --name huge --user $ME --cpus 999 --command true", ""),
     Prints("caprock job hold huge && caprock job list", "on hold until"),
-    Prints("caprock job update huge --time-limit 1h && caprock job status huge", "1hrs"),
+    Prints("caprock job update huge --time-limit 1h && caprock job status huge", " 1h "),
     Prints("caprock job release huge && caprock job cancel huge", "released"),
     Prints("caprock job submit --name yearly --user $ME --schedule '0 0 1 1 *' --command true", ""),
     Prints("caprock job pause yearly && caprock job list", "paused"),

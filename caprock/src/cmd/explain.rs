@@ -10,12 +10,13 @@ use caprock_explain::answer::{
     AgentAnswer, Amounts, FrameworkAnswer, OfferLine, QuotaLine, ReasonLine, RoleAnswer,
     RoleOfFramework, TaskAnswer,
 };
+use caprock_model::DurationMs;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::lookup::{self, Intent, Named, NoMatch, State};
 use crate::block_on;
 use crate::cli::{ExplainFlags, Kind};
-use crate::output::{Format, number, visible_lines, write_out};
+use crate::output::{Format, duration, number, visible_lines, write_out};
 use crate::teams::Selection;
 
 /// The maximum number of printed lines of each type. The rest are only counted.
@@ -85,7 +86,8 @@ async fn fetch(
     }
 }
 
-fn path(kind: Kind, name: &str, framework: Option<&str>) -> String {
+/// Returns the route that explains an object.
+pub(super) fn path(kind: Kind, name: &str, framework: Option<&str>) -> String {
     let noun = match kind {
         Kind::Framework => "framework",
         Kind::Role => "role",
@@ -126,11 +128,11 @@ fn framework(answer: &FrameworkAnswer, out: &mut String) -> Told {
         for line in answer.refusals.iter().take(LINES) {
             writeln!(
                 out,
-                "  {} on {} ({}), expires in {} s",
+                "  {} on {} ({}), expires in {}",
                 line.resources,
                 line.hostname,
                 line.agent_id,
-                number(line.remaining_seconds)
+                duration(DurationMs((line.remaining_seconds * 1000.0) as i64))
             )?;
         }
         rest(answer.refusals.len(), out)?;

@@ -8,7 +8,6 @@ use caprock_auth::names;
 use caprock_client::ClientError;
 use caprock_jobs::spec::Span;
 use caprock_master_api::responses::allocation::{Amounts, RoleQuota};
-use caprock_model::format_duration;
 use caprock_model::team::DEFAULT;
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -371,7 +370,7 @@ async fn show(name: &str, query: &QueryFlags) -> anyhow::Result<()> {
         facts.push(Fact::new("quota", &or_none(share.quotas(name))));
     }
     let policy = &team.policy;
-    let limit = |limit: Option<Span>| limit.map(|it| format_duration(it.0)).unwrap_or_default();
+    let limit = |limit: Option<Span>| limit.map(|it| output::duration(it.0)).unwrap_or_default();
     let submits = if policy.jobs_submit_jobs { "yes" } else { "" };
     let more = [
         ("hosts", policy.hosts.join(",")),

@@ -12,6 +12,11 @@ use crate::cli::QueryFlags;
 use crate::cli::job::ListFilter;
 use crate::output::{self, Row, first_paragraph};
 
+/// The words before the list of unfinished dependencies in a job's reason.
+const BLOCKERS: &str = "waiting for job ";
+/// The number of dependencies that are named. The rest are only counted.
+const BLOCKERS_MAX: usize = 5;
+
 #[derive(Serialize)]
 #[serde(transparent)]
 struct JobRow(Summary);
@@ -56,9 +61,29 @@ fn reason(job: &Summary) -> String {
     let obstacle = job.obstacle.as_ref().map(|it| format!("waits for {it}"));
     let is_planned =
         job.kind == JobKind::Batch && job.expected_start.is_some() && obstacle.is_some();
-    let cause = (!is_planned).then(|| first_paragraph(&job.reason).to_owned());
+    let cause = (!is_planned).then(|| cause(job));
     let parts = [next, position, obstacle, cause].into_iter().flatten();
     Vec::from_iter(parts.filter(|part| !part.is_empty())).join("; ")
+}
+
+/// Returns the leader's reason for one line. A job or an update may wait for thousands of jobs.
+pub fn cause(job: &Summary) -> String {
+    let parts = first_paragraph(&job.reason).split("; ");
+    Vec::from_iter(parts.map(count_further_blockers)).join("; ")
+}
+
+fn count_further_blockers(text: &str) -> String {
+    let Some((subject, list)) = text.split_once(BLOCKERS) else {
+        return text.to_owned();
+    };
+    let blockers = Vec::from_iter(list.split(", "));
+    match blockers.split_at_checked(BLOCKERS_MAX) {
+        Some((named, rest)) if rest.len() > 1 => {
+            let (named, count) = (named.join(", "), rest.len());
+            format!("{subject}{BLOCKERS}{named} and {count} more")
+        }
+        _ => text.to_owned(),
+    }
 }
 
 /// Formats a time in the future, such as `in 1h 05m`.

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use caprock_jobs::view::{Detail, JobKind, RunState, Summary, Task, VolumeSummary};
-use caprock_model::Millis;
+use caprock_model::{DurationMs, Millis};
 use serde::Serialize;
 
 use super::{Client, last_output, list, name_of, read, timeline};
@@ -60,6 +60,7 @@ impl Row for TaskRow {
             Some(_) => value.unwrap_or_else(|| "unknown".to_owned()),
             None => String::new(),
         };
+        let cpu_time = |ms| output::duration(DurationMs(i64::try_from(ms).unwrap_or(i64::MAX)));
         vec![
             task.index.to_string(),
             format!("{}{health}", task.state),
@@ -69,11 +70,7 @@ impl Row for TaskRow {
             ports.join(", "),
             time(task.started_at),
             time(task.ended_at),
-            measured(
-                task.end
-                    .cpu_ms
-                    .map(|ms| format!("{}s", output::number(ms as f64 / 1000.0))),
-            ),
+            measured(task.end.cpu_ms.map(cpu_time)),
             measured(
                 task.end
                     .peak_mem_bytes
@@ -285,7 +282,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
             &format!("{}{consent}", spec.priority),
         ));
     }
-    let time_limit = spec.time_limit.map(|limit| limit.0);
+    let time_limit = spec.time_limit.map(|limit| output::duration(limit.0));
     facts.extend(time_limit.map(|limit| Fact::new("time limit", &limit)));
     if spec.gang {
         facts.push(Fact::new("gang", "the tasks start and stop together"));
@@ -327,7 +324,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     if let Some(expected) = detail.expected_ms
         && !job.state.is_finished()
     {
-        facts.push(Fact::new("expected to take", &expected));
+        facts.push(Fact::new("expected to take", &output::duration(expected)));
     }
     let revision = detail
         .revision
