@@ -3,6 +3,7 @@
 mod batch_work;
 mod commands;
 mod large_queues;
+mod reasons;
 mod scripts;
 
 use std::collections::BTreeMap;

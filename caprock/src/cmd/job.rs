@@ -11,6 +11,7 @@ mod logs;
 mod owner;
 mod plan;
 mod policy;
+mod reasons;
 mod retry;
 mod scale;
 mod schema;

@@ -3,10 +3,12 @@
 mod framework;
 pub(super) mod output;
 mod progress;
+mod waiting;
 
 use std::process::ExitCode;
 
 use anyhow::Context;
+use caprock_model::DurationMs;
 use caprock_process::open_files;
 
 use crate::block_on;
@@ -57,7 +59,9 @@ pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
         result
     })??;
     if let (Verdict::TimedOut, Some(limit)) = (verdict, deadline) {
-        eprintln!("caprock: not finished within {limit:?}; killing the remaining instances");
+        let limit = DurationMs(i64::try_from(limit.as_millis()).unwrap_or(i64::MAX));
+        let limit = crate::output::duration(limit);
+        eprintln!("caprock: not finished within {limit}; killing the remaining instances");
     }
     if format == Format::Json {
         crate::output::print_one(&framework.result(verdict))?;

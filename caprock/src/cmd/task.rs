@@ -12,12 +12,12 @@ use caprock_jobs::timeline::EndReason;
 use caprock_model::job_runner;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::master::call;
-use caprock_proto::mesos::v1::{Task, TaskStatus};
+use caprock_proto::mesos::v1::{Task, TaskState, TaskStatus};
 use serde::Serialize;
 
 use super::agents::summary;
 use super::lookup::{self, Intent, Named, Owners, State, container_of};
-use super::run::output::is_not_found;
+use super::run::output::{Output, is_not_found};
 use crate::block_on;
 use crate::cli::operate::{OneTask, TaskCommand, TaskFlags};
 use crate::cli::{Kind, QueryFlags, Target};
@@ -110,12 +110,26 @@ impl Found {
     /// Builds the error for a file that cannot be read.
     fn unreadable(&self, file: &str, error: ClientError) -> anyhow::Error {
         let id = self.task.id();
-        match is_not_found(&error) {
-            true => anyhow::anyhow!(
-                "there is no '{file}' in the sandbox of task {id}, or the agent has no such sandbox"
-            ),
-            false => anyhow::Error::new(error).context(format!("cannot read {file} of task {id}")),
+        if !is_not_found(&error) {
+            return anyhow::Error::new(error).context(format!("cannot read {file} of task {id}"));
         }
+        anyhow::anyhow!(self.why_not_started().unwrap_or_else(|| format!(
+            "there is no '{file}' in the sandbox of task {id}, or the agent has no such sandbox"
+        )))
+    }
+
+    /// Explains why the task has no output, if it has not run.
+    fn why_not_started(&self) -> Option<String> {
+        let (task, id) = (&self.task, self.task.id());
+        if task.state() == TaskState::TaskStaging {
+            return Some(format!("task {id} has not started yet"));
+        }
+        let mut states = task.statuses.iter().map(TaskStatus::state);
+        let has_run =
+            states.any(|it| matches!(it, TaskState::TaskRunning | TaskState::TaskFinished));
+        let last = task.statuses.last()?;
+        (is_terminal(task.state()) && !has_run)
+            .then(|| Output::describe_never_started(id, last.message()))
     }
 }
 

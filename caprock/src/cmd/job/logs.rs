@@ -8,16 +8,18 @@ use anyhow::{Context, bail};
 use caprock_client::http::Http;
 use caprock_client::{Agent, Operator};
 use caprock_jobs::Index;
-use caprock_jobs::view::{Detail, EndDetails, NoLog, Task};
+use caprock_jobs::timeline::EndReason;
+use caprock_jobs::view::{Detail, NoLog, Task};
 use caprock_model::job_task::JobTaskId;
 
-use super::Client;
+use super::reasons::Reasons;
+use super::{Client, list};
 use crate::block_on;
 use crate::cli::LogsFlags;
 use crate::cmd::last_known;
 use crate::cmd::outage::is_outage;
 use crate::cmd::run::output::{Output, is_not_found};
-use crate::output::{Format, exit_when_closed};
+use crate::output::{Format, exit_when_closed, one_line};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_WAIT: Duration = Duration::from_millis(500);
@@ -36,6 +38,8 @@ struct Log {
     is_done: bool,
     /// The sidecar that ended the task. The containers after it may never have started.
     failed_sidecar: Option<String>,
+    /// The last message of a task that is terminal and has never run.
+    never_started: Option<String>,
     /// The last attempt to read failed.
     has_failed: bool,
 }
@@ -52,6 +56,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let (mut refresh, mut is_refreshing) = (Box::pin(client.detail(&job)), false);
     let mut logs: BTreeMap<String, Log> = BTreeMap::new();
     let mut tail = flags.tail;
+    let mut reasons = Reasons::default();
     loop {
         let tasks = selected(&detail, flags)?;
         // A task may have been replaced by a new attempt since the last poll. Print its remaining
@@ -89,6 +94,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
                     output,
                     is_done: false,
                     failed_sidecar: None,
+                    never_started: None,
                     has_failed: false,
                 }
             });
@@ -96,16 +102,20 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
             log.failed_sidecar = failed_sidecar(task)
                 .filter(|name| flags.sidecar.as_deref() != Some(name))
                 .map(str::to_owned);
+            log.never_started = never_started(&detail, task).then(|| task.message.clone());
             let is_starting = !has_ended && task.started_at.is_none();
             log.print(id, has_ended, is_starting).await?;
+            if is_starting && !flags.follow && log.output.is_empty() {
+                eprintln!("task {} has not started yet", one_line(id));
+            }
         }
         // All output of a task that starts later is new.
         tail = None;
-        if logs.is_empty() && !flags.follow {
-            eprintln!("job {job} has no task with output");
-        }
         if !flags.follow || detail.summary.state.is_finished() {
             break;
+        }
+        if logs.values().all(|log| log.is_done) {
+            reasons.report(&detail);
         }
         // The output of the known tasks must not wait for a leader.
         if !is_refreshing {
@@ -125,6 +135,11 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         }
         refresh.set(client.detail(&job));
     }
+    if logs.is_empty() {
+        let reason = one_line(&list::cause(&detail.summary));
+        let separator = if reason.is_empty() { "" } else { ": " };
+        eprintln!("job {job} has no task with output{separator}{reason}");
+    }
     for log in logs.values_mut() {
         for piece in log.output.rest() {
             piece.write().context("cannot write the output")?;
@@ -134,6 +149,16 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         true => ExitCode::FAILURE,
         false => ExitCode::SUCCESS,
     })
+}
+
+/// Returns whether a task is terminal and its command has not run. A job whose details have expired
+/// may lack the start time of a task that has run.
+fn never_started(detail: &Detail, task: &Task) -> bool {
+    let is_known = !detail.details_expired || task.reason == Some(EndReason::LaunchFailure);
+    let has_exited = task.end.exit_code.is_some() || task.reason == Some(EndReason::Completed);
+    // A sidecar that has failed has output of its own.
+    let has_run = task.started_at.is_some() || has_exited || failed_sidecar(task).is_some();
+    task.ended_at.is_some() && is_known && !has_run
 }
 
 /// Returns the tasks whose output the user asked for.
@@ -181,12 +206,11 @@ fn previous_attempts<'a>(runs: impl Iterator<Item = &'a Task>) -> Vec<Task> {
         Some(Task {
             id: Some(attempt.id.clone()),
             agent: Some(attempt.agent.clone()),
+            started_at: attempt.started_at,
             ended_at: Some(attempt.ended_at),
+            reason: Some(attempt.reason),
             message: attempt.message.clone(),
-            end: EndDetails {
-                failed_sidecar: attempt.end.failed_sidecar.clone(),
-                ..task.end.clone()
-            },
+            end: attempt.end.clone(),
             has_sidecars: Some(attempt.has_sidecars),
             version: None,
             ..task.clone()
@@ -228,7 +252,11 @@ impl Log {
                 Err(error) => break Some(error),
             }
         };
-        if let Some(error) = failure.as_ref().filter(|_| !self.has_failed) {
+        let is_absent = self.output.is_empty() && failure.as_ref().is_none_or(is_not_found);
+        if let Some(message) = self.never_started.as_ref().filter(|_| is_absent) {
+            let text = Output::describe_never_started(id, message);
+            eprintln!("caprock: {}", one_line(&text));
+        } else if let Some(error) = failure.as_ref().filter(|_| !self.has_failed) {
             let text = match self.failed_sidecar.as_ref().filter(|_| is_not_found(error)) {
                 Some(name) => format!(
                     "{id} has no such output, because the sidecar '{name}' failed first: see its \

@@ -11,6 +11,7 @@ use caprock_jobs::JobId;
 use caprock_jobs::deployment::DeploymentState;
 use caprock_jobs::view::Summary;
 
+use super::reasons::Reasons;
 use super::{Client, WAIT_TIMEOUT, last_output, name_of};
 use crate::block_on;
 use crate::cli::{QueryFlags, Target};
@@ -47,7 +48,7 @@ pub struct Awaited {
     is_own: bool,
     /// Whether it continues only after such a promotion.
     needs_promotion: bool,
-    reported_reason: String,
+    reasons: Reasons,
 }
 
 impl Awaited {
@@ -68,7 +69,7 @@ impl Awaited {
             has_succeeded: None,
             is_own: false,
             needs_promotion: false,
-            reported_reason: String::new(),
+            reasons: Reasons::default(),
         }
     }
 }
@@ -195,10 +196,9 @@ async fn follow(client: &Client, jobs: &mut [Awaited], outage: &mut Outage) -> a
                 awaited.deployment = newest.map(|it| it.number);
             }
             let (id, name) = (detail.summary.id, name_of(&detail.summary));
-            let shown = |reason: &str| output::visible(first_paragraph(reason)).into_owned();
             awaited.summary = Some(detail.summary.clone());
             if let Some(verdict) = verdict::of(&detail, awaited.deployment)? {
-                let reason = shown(verdict.reason);
+                let reason = output::one_line(first_paragraph(verdict.reason));
                 let separator = if reason.is_empty() { "" } else { ": " };
                 eprintln!("job {id} ({name}) {}{separator}{reason}", verdict.words);
                 awaited.has_succeeded = Some(verdict.has_succeeded);
@@ -217,11 +217,7 @@ async fn follow(client: &Client, jobs: &mut [Awaited], outage: &mut Outage) -> a
                 continue;
             }
             changes.extend(tag.map(|tag| Box::pin(client.changed(id, tag))));
-            let reason = shown(&detail.summary.reason);
-            if !reason.is_empty() && awaited.reported_reason != reason {
-                eprintln!("job {id} ({name}): {reason}");
-                awaited.reported_reason = reason;
-            }
+            awaited.reasons.report(&detail);
         }
         open.retain(|_, awaited| awaited.has_succeeded.is_none());
         // A job that was read earlier may wait for one that has just paused, and will not change.

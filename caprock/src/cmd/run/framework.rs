@@ -15,9 +15,11 @@ use caprock_proto::mesos::v1::{
     TaskStatus, command_info, environment,
 };
 
-use super::output::{Output, Piece};
+use super::output::{Output, Piece, is_not_found};
 use super::progress::Progress;
+use super::waiting::Waiting;
 use crate::cli::RunFlags;
+use crate::cmd::lookup;
 use crate::output::Format;
 use crate::output::first_paragraph;
 
@@ -46,6 +48,16 @@ struct Instance {
     agent: Option<(String, String)>,
 }
 
+/// When the output of an instance is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    Running,
+    /// The instance has run, and is terminal.
+    Last,
+    /// The instance has failed before it ran, so it may have no sandbox.
+    NeverStarted,
+}
+
 /// The one-off framework.
 pub struct Framework {
     flags: RunFlags,
@@ -53,6 +65,7 @@ pub struct Framework {
     demand: Resources,
     instances: BTreeMap<String, Instance>,
     progress: Progress,
+    waiting: Waiting,
     http: Http,
     /// The stream stays open until the end, because only a subscribed framework can be torn down.
     stream: Option<EventStream<Event>>,
@@ -68,6 +81,7 @@ impl Framework {
         anyhow::ensure!(!demand.is_empty(), "a task needs some resources");
         let scheduler = Scheduler::new(flags.target.masters.clone(), info(&flags));
         let progress = Progress::new(flags.instances, flags.quiet);
+        let waiting = Waiting::new(lookup::operator(&flags.target));
         let task_id = |i| format!("{}.{i}", flags.name);
         let instance = |i| {
             (
@@ -88,6 +102,7 @@ impl Framework {
             demand,
             instances,
             progress,
+            waiting,
             http,
             stream,
             outputs,
@@ -212,8 +227,20 @@ impl Framework {
             if self.all_ended() {
                 break;
             }
+            self.report_waiting().await;
         }
         Ok(())
+    }
+
+    /// Prints why instances have not been launched, if that takes long.
+    async fn report_waiting(&mut self) {
+        if !self.flags.quiet
+            && self.instances.values().any(|it| it.agent.is_none())
+            && let Some(id) = self.scheduler.framework_id()
+            && let Some(reason) = self.waiting.new_reason(&id.value, &self.demand).await
+        {
+            self.progress.say(&format!("caprock: waiting: {reason}"));
+        }
     }
 
     /// Streams the output of a single instance. With several instances, output is printed only on
@@ -229,7 +256,7 @@ impl Framework {
             && self.flags.instances == 1
             && !self.flags.quiet
         {
-            self.show_output(&id, false).await;
+            self.show_output(&id, Reading::Running).await;
         }
     }
 
@@ -302,8 +329,10 @@ impl Framework {
         for offer in offers {
             let tasks = self.place(&offer);
             if tasks.is_empty() {
+                self.waiting.note_small_offer();
                 self.scheduler.decline(vec![offer.id], None).await?;
             } else {
+                self.waiting.note_launch();
                 self.launch(offer, tasks).await?;
             }
         }
@@ -404,11 +433,19 @@ impl Framework {
                 })
                 .await;
         }
-        instance.state = Some(state);
+        let was_launching = matches!(
+            instance.state.replace(state),
+            None | Some(TaskState::TaskStaging | TaskState::TaskStarting)
+        );
+        let reading = match state {
+            _ if !is_terminal(state) => Reading::Running,
+            _ if was_launching && state != TaskState::TaskFinished => Reading::NeverStarted,
+            _ => Reading::Last,
+        };
         self.progress.set(&id, state);
         // A task in TASK_ERROR was never started, and has no sandbox.
         if !self.flags.quiet && state != TaskState::TaskError {
-            self.show_output(&id, is_terminal(state)).await;
+            self.show_output(&id, reading).await;
         }
         if is_terminal(state) && state != TaskState::TaskFinished {
             self.progress.say(&format!("{id}: {}", reason_of(&status)));
@@ -418,7 +455,7 @@ impl Framework {
 
     /// Prints what an instance wrote since the last time. Lost output fails the command, because
     /// a script would otherwise continue with a partial result.
-    async fn show_output(&mut self, id: &str, over: bool) {
+    async fn show_output(&mut self, id: &str, reading: Reading) {
         let framework = self.scheduler.framework_id().map(|f| f.value.clone());
         let agent = self.instances.get(id).and_then(|i| i.agent.clone());
         let (Some(framework), Some(agent)) = (framework, agent) else {
@@ -449,11 +486,12 @@ impl Framework {
             }
         };
         // The output of a running instance is read again later.
-        if !over {
+        if reading == Reading::Running {
             return;
         }
         output.rest().iter().for_each(write);
-        if let Some(error) = failure {
+        let is_expected = |it: &ClientError| reading == Reading::NeverStarted && is_not_found(it);
+        if let Some(error) = failure.filter(|it| !is_expected(it)) {
             self.output_lost = true;
             self.progress.say(&Output::describe_failure(id, &error));
         }

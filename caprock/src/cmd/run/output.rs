@@ -128,6 +128,20 @@ impl Output {
         Ok(None)
     }
 
+    /// Returns whether both streams were empty so far.
+    pub fn is_empty(&self) -> bool {
+        self.tails.iter().all(|tail| tail.offset == 0)
+    }
+
+    /// Explains that a task has no output, with the message of its last status.
+    pub fn describe_never_started(task: &str, message: &str) -> String {
+        let text = format!("task {task} has no output, because it never started");
+        match crate::output::first_paragraph(message) {
+            "" => text,
+            message => format!("{text}: {message}"),
+        }
+    }
+
     /// Explains to the user why the output of a task cannot be read.
     pub fn describe_failure(task: &str, error: &ClientError) -> String {
         let cause = match error {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use caprock_client::{ClientError, Operator};
 use caprock_model::task::is_terminal;
-use caprock_proto::mesos::v1::Task;
+use caprock_proto::mesos::v1::{Task, TaskState};
 use serde_json::{Value, json};
 
 use super::{is_among, live_tasks};
@@ -105,7 +105,7 @@ async fn wait(
     outcomes: &mut Outcomes<'_>,
     deadline: Duration,
 ) -> Result<(), ClientError> {
-    let (started, mut has_reported) = (Instant::now(), false);
+    let (started, mut reported) = (Instant::now(), None);
     let any_live = |outcomes: &Outcomes<'_>| outcomes.iter().any(|(_, it)| is_live(it));
     while any_live(outcomes) {
         let live = live_tasks(operator).await?;
@@ -117,8 +117,20 @@ async fn wait(
         if !any_live(outcomes) || started.elapsed() >= deadline {
             break;
         }
-        if started.elapsed() >= QUIET && !std::mem::replace(&mut has_reported, true) {
-            eprintln!("waiting for the task to exit within its grace period");
+        let is_unreachable = |(_, outcome): &(&str, Outcome<'_>)| {
+            let mut unreachable = live
+                .iter()
+                .filter(|it| it.state() == TaskState::TaskUnreachable);
+            matches!(outcome, Outcome::Live(task)
+                if unreachable.any(|it| is_among(task, std::slice::from_ref(it))))
+        };
+        let reason = if outcomes.iter().any(is_unreachable) {
+            "waiting for the task's agent, which is unreachable"
+        } else {
+            "waiting for the task to exit within its grace period"
+        };
+        if started.elapsed() >= QUIET && reported.replace(reason) != Some(reason) {
+            eprintln!("{reason}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -9,7 +9,7 @@ use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::{Task, TaskState};
 
 use super::{Found, is_among, live_tasks};
-use crate::cli::operate::TaskLogsFlags;
+use crate::cli::operate::{OneTask, TaskLogsFlags};
 use crate::cmd::lookup::{self, Named};
 use crate::cmd::outage::Outage;
 use crate::cmd::run::output::{is_not_found, start_of_tail, warn_if_skipped};
@@ -85,12 +85,38 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
         if let Ok(ended) = tokio::time::timeout(POLL_INTERVAL, &mut end).await {
             ended?;
             is_last_pass = true;
+            if is_staging && offset == 0 {
+                read_outcome(&mut found.task, flags).await;
+            }
         }
+    }
+    // With --follow, the task may have started since it was read.
+    let is_current = !flags.follow || is_terminal(found.task.state());
+    if let Some(reason) = found
+        .why_not_started()
+        .filter(|_| offset == 0 && is_current)
+    {
+        eprintln!("caprock: {}", output::one_line(&reason));
     }
     if let Some(lines) = lines {
         output::write_out(lines.finish().as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reads a task again after it has become terminal, to learn whether it has ever started.
+async fn read_outcome(task: &mut Task, flags: &TaskLogsFlags) {
+    let named = OneTask {
+        task: task.id().to_owned(),
+        framework: Some(task.framework_id.value.clone()),
+    };
+    match Box::pin(Found::even_without_leader(&named, &flags.target)).await {
+        Ok(found) => *task = found.task,
+        Err(error) => {
+            let text = format!("cannot read the task's last state: {error:#}");
+            eprintln!("warning: {}", output::visible(&text));
+        }
+    }
 }
 
 async fn until_terminal(operator: Operator, task: Task) -> anyhow::Result<()> {
