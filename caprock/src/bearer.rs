@@ -54,7 +54,6 @@ pub fn choose(has_certificate: bool) -> anyhow::Result<()> {
     if login.principal.is_some() {
         return Ok(());
     }
-    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let mut source = (variable("CAPROCK_TOKEN").map(Source::Variable))
         .or_else(|| variable("CAPROCK_TOKEN_FILE").map(|path| Source::File(path.into())))
         .or_else(|| variable("CAPROCK_TOKEN_COMMAND").map(Source::Command));
@@ -70,6 +69,20 @@ pub fn choose(has_certificate: bool) -> anyhow::Result<()> {
         SOURCE.get_or_init(|| source);
     }
     Ok(())
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the names of the environment variables that supply a token.
+pub fn variables_in_use() -> impl Iterator<Item = &'static str> {
+    let names = [
+        "CAPROCK_TOKEN",
+        "CAPROCK_TOKEN_FILE",
+        "CAPROCK_TOKEN_COMMAND",
+    ];
+    names.into_iter().filter(|name| variable(name).is_some())
 }
 
 pub fn is_used() -> bool {

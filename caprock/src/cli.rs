@@ -153,6 +153,11 @@ pub enum Command {
     /// token create --role operator`, it obtains an operator certificate instead. On a master's
     /// machine, read access to the data directory is sufficient for that.
     Login(LoginFlags),
+    /// Delete the tokens or the certificate that `caprock login` has stored
+    ///
+    /// Certificates and passwords that you have supplied are kept. The masters are not contacted,
+    /// so a copy of the login stays valid: see `caprock cert revoke` and `caprock user revoke`.
+    Logout(QueryFlags),
     /// Show your principal, groups and teams, and why you may lack rights
     Whoami(QueryFlags),
     /// End or restore the access of a person or a pipeline
@@ -252,6 +257,7 @@ impl Command {
                 | Self::Dev(_)
                 | Self::Bench(_)
                 | Self::Login(_)
+                | Self::Logout(_)
                 | Self::Version(_)
                 | Self::Completions { .. }
                 | Self::Man { .. }

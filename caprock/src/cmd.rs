@@ -23,6 +23,7 @@ pub mod interaction;
 pub mod job;
 pub mod last_known;
 pub mod login;
+pub mod logout;
 pub mod lookup;
 pub mod maintenance;
 pub mod man;

@@ -1,12 +1,14 @@
 //! Keeps what the clients have learned from one command to the next. With the members, a command
 //! continues when its given masters are down. With the epochs, masters from before a recovery
-//! refuse this user's changes (see `caprock_client::epochs`).
+//! refuse this user's changes (see `caprock_client::epochs`). With the logins, `caprock logout`
+//! knows which certificates it may delete.
 //!
-//! Both files only add to what a command is given, so one that is missing, damaged or not writable
+//! These files only add to what a command is given, so one that is missing, damaged or not writable
 //! is no error.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::ensure;
@@ -14,6 +16,7 @@ use caprock_client::Masters;
 use caprock_client::epochs::{self, Known};
 use caprock_client::members::{self, Store, Stored};
 use caprock_process::atomic_file::{self, Survives};
+use caprock_tls::Serial;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -21,6 +24,7 @@ use crate::connection::Connection;
 use crate::contexts;
 
 const EPOCHS: &str = "epochs.json";
+const LOGINS: &str = "logins.json";
 const MEMBERS: &str = "members.json";
 /// The maximum number of address lists whose members are stored.
 const LISTS_MAX: usize = 64;
@@ -87,6 +91,23 @@ pub fn store_epochs() {
     }
 }
 
+/// The serial number of the certificate that `caprock login` has stored in each directory.
+type Logins = BTreeMap<PathBuf, String>;
+
+/// Records that `caprock login` has stored this certificate in a directory.
+pub fn store_login(directory: &Path, serial: &Serial) {
+    let mut all: Logins = read(LOGINS);
+    all.retain(|directory, _| directory.exists());
+    all.extend(directory.canonicalize().map(|it| (it, serial.to_string())));
+    write(LOGINS, &all);
+}
+
+/// Returns whether [`store_login`] has recorded this certificate in this directory.
+pub fn is_login(directory: &Path, serial: &Serial) -> bool {
+    let all: Logins = read(LOGINS);
+    (directory.canonicalize()).is_ok_and(|it| all.get(&it) == Some(&serial.to_string()))
+}
+
 fn read<T: DeserializeOwned + Default>(name: &str) -> T {
     let bytes = contexts::directory().and_then(|it| std::fs::read(it.join(name)).ok());
     let parsed = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -107,6 +128,6 @@ fn write(name: &str, content: &impl Serialize) {
         Ok(())
     };
     if let Err(error) = write() {
-        tracing::debug!(name, %error, "cannot store what the masters have reported");
+        tracing::debug!(name, %error, "cannot store what this command has learned");
     }
 }

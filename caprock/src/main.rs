@@ -162,6 +162,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Team(flags) => cmd::team::run(&flags),
         Command::Quorum(flags) => cmd::quorum::run(&flags),
         Command::Login(flags) => cmd::login::run(&flags),
+        Command::Logout(query) => cmd::logout::run(query.output),
         Command::Whoami(query) => cmd::whoami::run(&query),
         Command::User(command) => cmd::user::run(&command),
         Command::Context(flags) => cmd::context::run(&flags),

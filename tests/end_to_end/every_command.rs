@@ -42,6 +42,7 @@ const CASES: &[Case] = &[
     Prints("caprock cert list", "bob"),
     Prints("caprock cert revoke operator/bob", ""),
     Until("! caprock agent list --identity bob", "not logged in"),
+    Prints("caprock logout --identity bob", "logged out"),
     Until("caprock cluster status", "3 of 3 voters up"),
     Prints("caprock quorum status", "leader"),
     Prints("caprock quorum status $ANN", "leader"),

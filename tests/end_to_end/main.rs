@@ -62,6 +62,7 @@ mod live_access;
 mod log_rotation;
 mod logging;
 mod logins;
+mod logout;
 mod machine;
 mod membership;
 mod metrics;

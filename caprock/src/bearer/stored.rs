@@ -124,6 +124,18 @@ impl Stored {
         self.write(directory)
     }
 
+    /// Deletes the stored login, and returns its file if there was one.
+    pub fn delete(directory: &Path) -> anyhow::Result<Option<PathBuf>> {
+        // A refresh that is in flight would write the file again.
+        let _lock = lock(directory)?;
+        let path = directory.join(FILE);
+        if !path.exists() {
+            return Ok(None);
+        }
+        std::fs::remove_file(&path).with_context(|| format!("cannot delete {}", path.display()))?;
+        Ok(Some(path))
+    }
+
     fn write(&self, directory: &Path) -> anyhow::Result<()> {
         let path = directory.join(FILE);
         atomic_file::replace(&path, &serde_json::to_vec(self)?, Survives::PowerFailure)

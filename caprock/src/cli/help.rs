@@ -13,7 +13,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     ]),
     (PROCESSES, &["dev", "master", "agent", "gateway", "doctor", "bench"]),
     ("Connecting and setting up", &[
-        "login", "whoami", "context", "ui", "completions", "man", "version",
+        "login", "logout", "whoami", "context", "ui", "completions", "man", "version",
     ]),
 ];
 const PROCESSES: &str = "Starting processes";

@@ -20,7 +20,7 @@ use crate::connection::Connection;
 use crate::contexts::Contexts;
 use crate::output::{self, Format};
 use crate::teams::Listing;
-use crate::{block_on, operator};
+use crate::{block_on, learned, operator};
 
 const NO_CREDENTIALS: &str = "no credentials to log in with: pass a token from `caprock token \
     create --role operator` in --join-token-file, or run this on a master's machine with its \
@@ -94,6 +94,7 @@ fn with_certificate(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
     let own = block_on(log_in(flags))??;
     let directory = operator::directory()?;
     directory.store(&own)?;
+    learned::store_login(directory.path(), &own.serial);
     let (name, path) = (describe(&own.identity), directory.path().to_string_lossy());
     match flags.output {
         Format::Json => output::print_one(&serde_json::json!({

@@ -77,7 +77,7 @@ impl Cluster {
         ensure!(
             !(certificate.as_ref()).is_some_and(|it| it.is_valid(SystemTime::now())),
             "commands would go on using your certificate: log in with another --context or \
-             --identity, or delete {}",
+             --identity, or run `caprock logout`, or delete {}",
             to.identity().display()
         );
         let trusted = self.tls.material().authorities;
