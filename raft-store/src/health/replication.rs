@@ -23,6 +23,8 @@ const BEHIND: DurationMs = DurationMs(2_000);
 const CAUGHT_UP: DurationMs = DurationMs(500);
 /// The number of ticks over which the speed is averaged.
 const SPEED_TICKS: usize = 8;
+/// A heartbeat counts for one part in this many of the smoothed round trip, as in TCP.
+const ROUND_TRIP_PARTS: u32 = 8;
 /// The time without a response after which a member is unreachable. Until a heartbeat has failed,
 /// four leases apply if they are longer.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -59,6 +61,8 @@ pub struct Replication {
     pub received_bytes: u64,
     /// The recent speed at which it receives them.
     pub bytes_per_second: u64,
+    /// The smoothed round trip of heartbeats, unless the last one has failed.
+    pub round_trip: Option<Duration>,
     /// The received and the total bytes of the snapshot that is being sent.
     pub snapshot: Option<(u64, u64)>,
     /// Why the member is stalled or unreachable. Empty in other states.
@@ -321,7 +325,21 @@ impl Replicas {
 
     /// Records the result of a heartbeat.
     pub(crate) fn note_heartbeat(&self, member: MemberId, heartbeat: Heartbeat) {
-        self.change(member, |replica| replica.heartbeat = Some(heartbeat));
+        self.change(member, |replica| {
+            if matches!(heartbeat, Heartbeat::Failed(_)) {
+                replica.report.round_trip = None;
+            }
+            replica.heartbeat = Some(heartbeat);
+        });
+    }
+
+    /// Records how long the member took to answer a heartbeat.
+    pub(crate) fn note_round_trip(&self, member: MemberId, sample: Duration) {
+        self.change(member, |replica| {
+            let earlier = replica.report.round_trip.unwrap_or(sample);
+            let smoothed = (earlier * (ROUND_TRIP_PARTS - 1) + sample) / ROUND_TRIP_PARTS;
+            replica.report.round_trip = Some(smoothed);
+        });
     }
 
     /// Records a member's report that a leader contradicts this committed entry, or 0 for none.
@@ -492,6 +510,20 @@ mod tests {
         assert_eq!(text(), "is not catching up: disk full");
         assert!(!replicas.is_any_catching_up());
         assert_eq!(states(&replicas, 30, 100, true).await, ["current"]);
+    }
+
+    #[test]
+    fn round_trip_is_smoothed_and_starts_again_after_a_failed_heartbeat() {
+        let replicas = Replicas::new(SILENCE_MAX);
+        let shown_ms = || replicas.reports()[&2].round_trip.map(|it| it.as_millis());
+        replicas.note_round_trip(2, Duration::from_millis(8));
+        assert_eq!(shown_ms(), Some(8));
+        replicas.note_round_trip(2, Duration::from_millis(88));
+        assert_eq!(shown_ms(), Some(18));
+        replicas.note_heartbeat(2, Heartbeat::Failed("refused".to_owned()));
+        assert_eq!(shown_ms(), None);
+        replicas.note_round_trip(2, Duration::from_millis(40));
+        assert_eq!(shown_ms(), Some(40));
     }
 
     #[tokio::test(start_paused = true)]

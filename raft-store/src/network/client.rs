@@ -387,11 +387,13 @@ impl Peer {
         let (replicas, stored) = (&self.network.replicas, message.previous.map(|id| id.index));
         message.is_behind = stored < replicas.overdue(stamp.term);
         message.missing_key = self.network.keys.verdict_on(self.target);
+        let sent_at = stamp.sent_at;
         let exchange = async {
             let mut client = self.client(Lane::Control)?;
             let mut responses = client.append(stream::iter([message])).await?.into_inner();
             let response = responses.message().await?.ok_or(Failure::Closed)?;
             let outcome = self.answered(stamp, &response)?;
+            replicas.note_round_trip(self.target, sent_at.elapsed());
             self.network.keys.note(self.target, response.keys.as_ref());
             // Reading the stream to its end closes it cleanly.
             responses.message().await?;
