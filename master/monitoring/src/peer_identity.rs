@@ -11,7 +11,7 @@ use caprock_tls::{Role, Tls};
 use tonic::transport::Endpoint;
 
 /// A master that does not answer within this time counts as unreachable.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+pub const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Asks a member of the cluster of `ours` for its status. Returns `None` if nothing answers.
 pub async fn probe(

@@ -190,7 +190,8 @@ pub(super) async fn assemble(
     };
     let console = part! {
         Console: config, member, store, published, tls, authenticator, acls, admission, admin,
-        agent_versions, health_sources, jobs, job_context
+        agent_versions, health_sources, jobs, job_context, gateway,
+        peer_relay = Relay::new(tls.link(Peer::Master))
     };
     let scheduler_api = part! {
         SchedulerApi: config, store, published, driver, acls, admission, framework_metrics,

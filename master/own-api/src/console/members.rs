@@ -1,10 +1,12 @@
 //! The quorum as this member sees it, and the transfer of leadership.
 
+use caprock_health::describe_seat;
 use caprock_http::reply;
 use caprock_master_access::Caller;
 use caprock_master_monitoring::peer_identity::probe;
 use caprock_master_state::audit::Requester;
 use caprock_master_state::events::{self, MemberChange};
+use caprock_proto::caprock::admin::{MemberIntent, MemberRole};
 use caprock_raft_store::TransferError;
 use futures::future::join_all;
 use http::request::Parts;
@@ -13,12 +15,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{Built, Console, Reader, teams};
+use super::{Built, Console, Reader, figures, teams};
 
 /// Describes the members, even without a leader. The other members are queried only with `?probe`
 /// or if this member is not ready, because their responses then distinguish an election from a lost
-/// quorum.
-pub(super) async fn show(reader: &Reader, wants_probes: bool) -> Value {
+/// quorum. `?figures` adds their frameworks and the leader's delays.
+pub(super) async fn show(reader: &Reader, caller: &Parts) -> Built {
+    let (wants_probes, wants_figures) = (reader.flag("probe")?, reader.flag("figures")?);
     let console = &reader.console;
     let own = console.admin.status();
     let own_id = console.member.id;
@@ -33,25 +36,44 @@ pub(super) async fn show(reader: &Reader, wants_probes: bool) -> Value {
                 _ => None,
             }),
     );
-    let answers = answers.await;
+    let asked = own.members.iter().filter(|_| wants_figures);
+    let figures = asked.map(async |it| (it.member_id, figures::of(reader, caller, it).await));
+    let (answers, figures) = tokio::join!(answers, join_all(figures));
+    let figures_of = |member_id| figures.iter().find(|(id, _)| *id == member_id)?.1.as_ref();
     // The probe of a silent leader outlasts the election that replaces it.
     let latest = console.admin.status();
     let problem = problem.and(latest.not_ready.as_deref().filter(|text| !text.is_empty()));
     let of_leader = answers.iter().flatten().filter(|answer| answer.serving);
     let of_leader = of_leader.max_by_key(|answer| answer.term);
+    let leader_figures = of_leader.and_then(|it| figures_of(it.member.as_ref()?.member_id));
+    // Only the leader knows whether a member is usable, and which settings differ.
+    let seats = &of_leader.unwrap_or(&own).members;
     let members = own.members.iter().zip(&answers).map(|(member, answer)| {
-        let mut progress = of_leader.iter().flat_map(|leader| &leader.members);
-        let progress = progress.find(|it| it.member_id == member.member_id);
+        let id = member.member_id;
+        let seat = seats.iter().find(|it| it.member_id == id);
+        let progress = seat.filter(|_| of_leader.is_some());
+        let replication = progress.and_then(|it| it.replication.as_ref());
         json!({
-            "id": member.member_id,
+            "id": id,
             "address": member.address,
             "voter": member.voter,
+            "is_spare": member.intent() == MemberIntent::Spare,
+            "seat": seat.and_then(|it| describe_seat(it, seats)),
             "reachable": probes.then_some(answer.is_some()),
             "lag_entries": progress.and_then(|it| it.lag_entries),
             "last_contact_ms": progress.and_then(|it| it.last_contact_ms),
+            "round_trip_ms": leader_figures.and_then(|it| it.round_trips_ms.get(&id)),
+            "replication": replication.map(|it| json!({
+                "state": it.state,
+                "description": it.description,
+            })),
             "status": answer.as_ref().map(|answer| json!({
                 "role": answer.role().as_str_name().to_lowercase(),
                 "term": answer.term,
+                "serving": answer.serving,
+                "isolated": answer.role() == MemberRole::Leader && !answer.has_quorum_lease,
+                "agents": answer.agent_sessions,
+                "frameworks": figures_of(id).and_then(|it| it.frameworks),
                 "version": answer.version,
                 "applied_index": answer.applied_index,
                 "fsync_p99_ms": answer.fsync_p99_ms,
@@ -59,7 +81,7 @@ pub(super) async fn show(reader: &Reader, wants_probes: bool) -> Value {
             })),
         })
     });
-    json!({
+    Ok(json!({
         "cluster_id": own.cluster_id,
         "cluster": console.config.cluster,
         "may": reader.may.general(),
@@ -71,7 +93,7 @@ pub(super) async fn show(reader: &Reader, wants_probes: bool) -> Value {
         "problem": problem,
         "failure_tolerance": of_leader.and_then(|leader| leader.failure_tolerance),
         "members": members.collect::<Value>(),
-    })
+    }))
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -13,6 +13,7 @@
 mod agents;
 mod allocation;
 mod effects;
+mod figures;
 mod frameworks;
 mod job_file;
 mod jobs;
@@ -23,6 +24,7 @@ mod members;
 mod overview;
 pub mod pages;
 pub mod password_login;
+mod peers;
 mod permissions;
 mod roles;
 mod secrets;
@@ -35,6 +37,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_auth::acl::Action;
+use caprock_gateway::Gateway;
+use caprock_gateway::relay::Relay;
 use caprock_http::{Reply, query, reply};
 use caprock_master_access::admission::{Admission, Kind};
 use caprock_master_access::reads::Snapshot;
@@ -72,6 +76,9 @@ pub struct Console {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub tls: Tls,
+    pub gateway: Gateway,
+    /// The connections to the other masters.
+    pub peer_relay: Relay,
     pub authenticator: Arc<Authenticator>,
     pub acls: Arc<Acls>,
     pub admission: Arc<Admission>,

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::allocation::Extent;
+use super::figures::Figures;
 use super::job_file::File;
 use super::members::{Transfer, Transferred};
 use super::{Built, Console, Reader, Timed, respond};
@@ -48,9 +49,12 @@ pub(crate) async fn transfer_leadership(
     ))
 }
 
-pub(crate) async fn members(reader: Reader) -> Page {
-    let probe = reader.flag("probe")?;
-    Ok(respond(super::members::show(&reader, probe).await))
+pub(crate) async fn members(reader: Reader, head: Head) -> Page {
+    Ok(respond(super::members::show(&reader, &head).await?))
+}
+
+pub(crate) async fn figures(reader: Reader) -> Page<Figures> {
+    Ok(respond(super::figures::own(&reader)))
 }
 
 pub(crate) async fn overview(reader: Reader) -> Page {

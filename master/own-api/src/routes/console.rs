@@ -27,6 +27,9 @@ pub(super) fn routes() -> Vec<Route> {
             .slot(Kind::CostlyCall).to(password_login::log_in),
         local(GET, "/console/members", Query, Open, "Console: the quorum as this member sees it")
             .without_slot().to(pages::members),
+        local(GET, "/console/figures", Query, Filter(&[ViewFrameworks]),
+            "Console: this member's frameworks, and its delays to the others")
+            .without_slot().to(pages::figures),
         page("/console/overview", &[ViewFrameworks, ViewTasks],
             "Console: counts, capacity and problems").to(pages::overview),
         page("/console/agents", &[ViewFrameworks, ViewTasks, ViewRoles],
