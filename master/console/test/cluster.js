@@ -61,6 +61,10 @@ export class Cluster {
   gateway = "";
   /** By name. @type {Map<string, import("node:child_process").ChildProcess>} */
   processes = new Map();
+  /** The arguments of each process, by name. @type {Map<string, string>} */
+  commands = new Map();
+  /** The flags that all masters share. */
+  masterFlags = "";
 
   get options() {
     const { directory } = this;
@@ -81,7 +85,15 @@ export class Cluster {
       stdio: ["ignore", "pipe", log],
     });
     this.processes.set(name, child);
+    this.commands.set(name, words);
     return child;
+  }
+
+  /** Starts a process again after `kill`. @param {string} name */
+  restart(name) {
+    const words = this.commands.get(name);
+    if (!words) throw new Error(`${name} has never been started`);
+    this.spawn(name, words);
   }
 
   /** @param {string} name @param {string} text */
@@ -90,7 +102,7 @@ export class Cluster {
   }
 
   /** Takes further flags. The console has to work on followers that redirect other clients. */
-  async start({ masters = "--follower-mode redirect", agents = "" } = {}) {
+  async start({ masters = "--follower-mode redirect", agents = "", timers = LASTING_LEADER } = {}) {
     const addresses = await freeAddresses(6);
     this.masters = addresses.slice(0, 3);
     this.gateway = addresses[3];
@@ -103,11 +115,12 @@ export class Cluster {
         `${role} --listen ${address} --tls require --join-token-file ${role}.token ${flags}`,
       );
     const quorum = this.masters.map((address, index) => `${index + 1}=${address}`).join();
+    const access = "--credentials credentials --acls acls.json";
+    this.masterFlags = `${access} ${masters} --cluster shop-test ${timers}`.trim();
     for (const [index, address] of this.masters.entries()) {
       const name = `master-${index + 1}`;
       const own = `--id ${index + 1} --quorum ${quorum} --data-dir ${name}`;
-      const common = `--credentials credentials --acls acls.json ${masters}`;
-      start("master", name, address, `${own} ${common} ${LASTING_LEADER} --cluster shop-test`);
+      start("master", name, address, `${own} ${this.masterFlags}`);
     }
     await eventually(() => this.run("login --data-dir master-1 --name operator"));
     for (const role of ["agent", "gateway"]) {
@@ -122,6 +135,41 @@ export class Cluster {
       // By default, a disk that is 90% full would lose the sandboxes whose logs the tests read.
       start("agent", name, addresses[4 + index], `${flags} --gc-disk-headroom 0 ${agents}`.trim());
     }
+  }
+
+  /** Adds a spare, which becomes member 4. */
+  async addSpare() {
+    const [address] = await freeAddresses(1);
+    this.write("spare.token", await eventually(() => this.run("token create --spare")));
+    const joining = `--join ${this.masters[0]} --join-token-file spare.token`;
+    const own = `--listen ${address} --tls require --data-dir master-4`;
+    this.spawn("master-4", `master ${own} ${joining} ${this.masterFlags}`);
+  }
+
+  /** Starts a framework whose task waits for ever. @param {number} member it connects there */
+  startFramework(member) {
+    const flags = `--quiet --user ${USER} --masters ${this.masters[member - 1]}`;
+    // A space would split the argument.
+    this.spawn("framework", `task run ${flags} --command sleep\tinfinity`);
+  }
+
+  /** @returns {Promise<number>} */
+  leader() {
+    return eventually(async () => {
+      /** @type {{member_id: number, role: string}[]} */
+      const members = JSON.parse(await this.run("quorum status -o json"));
+      const leader = members.find(({ role }) => role === "leader");
+      if (!leader) throw new Error("no member leads");
+      return leader.member_id;
+    });
+  }
+
+  /** Starts `caprock ui`, and returns its login link. @param {string} [flags] */
+  async startUi(flags = "") {
+    const { stdout } = this.spawn("ui", `ui --no-open ${flags}`.trim());
+    if (!stdout) throw new Error("caprock ui has no standard output");
+    const signal = AbortSignal.timeout(DEADLINE_MS);
+    return String(await once(stdout, "data", { signal })).trim();
   }
 
   /** @param {string} name @param {NodeJS.Signals} signal */

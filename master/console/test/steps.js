@@ -17,6 +17,22 @@ export const follow = (page, name) => page.getByRole("link", { name, exact: true
 /** @param {Page} page @param {string | RegExp} text */
 export const see = (page, text) => page.getByText(text).first().waitFor();
 
+/** Waits for a text of a member in the diagram. @param {Page} page @param {number} id @param {RegExp} text */
+export function seeMember(page, id, text) {
+  const members = page.getByRole("region", { name: "Quorum" }).getByRole("listitem");
+  const member = members.filter({ has: page.getByText(`Member ${id}`, { exact: true }) });
+  return member.filter({ hasText: text }).waitFor();
+}
+
+/** Reads a route with the page's session. @param {Page} page @param {string} path */
+export const read = (page, path) =>
+  page.evaluate(async (url) => {
+    const session = Object.keys(localStorage).find((key) => key.endsWith("session")) ?? "";
+    const headers = { Authorization: `Bearer ${localStorage[session]}` };
+    const response = await fetch(url, { headers });
+    return { status: response.status, text: await response.text() };
+  }, path);
+
 /**
  * Clicks a button and confirms.
  * @param {Page} page

@@ -21,6 +21,7 @@ import { jobPage } from "./pages/job.js";
 import { jobsPage } from "./pages/jobs.js";
 import { loginPage } from "./pages/login.js";
 import { masterLogsPage } from "./pages/master-logs.js";
+import { mastersPage } from "./pages/masters.js";
 import { overviewPage } from "./pages/overview.js";
 import { restorePage } from "./pages/restore.js";
 import { rolePage, rolesPage } from "./pages/roles.js";
@@ -47,6 +48,7 @@ const PAGES = new Map([
   ["submit", submitPage],
   ["tasks", tasksPage],
   ["tasks/*/*", taskPage],
+  ["masters", mastersPage],
   ["agents", agentsPage],
   ["agents/*", agentPage],
   ["frameworks", frameworksPage],
@@ -81,8 +83,8 @@ function view(route) {
   const quorum = liveQuorum();
   cluster.quorum = quorum.data;
   const pattern = route.path.map((segment, index) => (index === 0 ? segment : "*")).join("/");
-  const { title, body } = (PAGES.get(pattern) ?? notFound)(route);
-  return { title, body: shell(route, body, connectionState(quorum), quorum.data) };
+  const { title, body, needsNoLeader } = (PAGES.get(pattern) ?? notFound)(route);
+  return { title, body: shell(route, body, connectionState(quorum, needsNoLeader), quorum.data) };
 }
 
 export async function start() {

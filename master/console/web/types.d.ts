@@ -20,6 +20,8 @@ interface Route {
 interface View {
   title: string;
   body: Child;
+  /** Whether any member can answer all requests of the page, so it is current without a leader. */
+  needsNoLeader?: boolean;
 }
 
 interface Session {
@@ -125,9 +127,19 @@ interface Member {
   reachable: boolean | null;
   lag_entries: number | null;
   last_contact_ms: number | null;
+  /** Masters up to 0.7.0 lack the optional fields. */
+  is_spare?: boolean;
+  /** What distinguishes it from an ordinary voter, such as `is a spare`. */
+  seat?: string | null;
+  round_trip_ms?: number | null;
+  replication?: { state: string; description: string } | null;
   status: {
     role: string;
     term: number;
+    serving?: boolean;
+    isolated?: boolean;
+    agents?: number | null;
+    frameworks?: number | null;
     version: string;
     fsync_p99_ms: number | null;
     problem: string | null;

@@ -27,6 +27,7 @@ const TONES = [
   ["neutral", ["blocked"]],
   ["warning", ["degraded", "unhealthy", "paused", "disconnected"]],
   ["warning", ["deactivated", "at limit", "candidate", "rolled back", "not ready"]],
+  ["warning", ["isolated", "deposed"]],
   ["error", ["failed", "lost", "unreachable"]],
   ["done", ["succeeded", "finished"]],
 ];

@@ -24,8 +24,12 @@ export function liveQuorum() {
   );
 }
 
-/** @param {LiveQuorum} quorum @returns {[string, string] | undefined} a title and an explanation */
-function problemOf({ data, error }) {
+/**
+ * @param {LiveQuorum} quorum
+ * @param {boolean} needsNoLeader
+ * @returns {[string, string] | undefined} a title and an explanation
+ */
+function problemOf({ data, error }, needsNoLeader) {
   if (server.isSilent || error?.status === 0) {
     return session.info?.is_relayed
       ? ["The connection to caprock ui is lost.", "Run the command again if it has exited."]
@@ -42,7 +46,9 @@ function problemOf({ data, error }) {
   if (!data?.problem) return undefined;
   const voters = data.members.filter((member) => member.voter);
   const up = voters.filter((member) => member.reachable).length;
-  if (up > voters.length / 2) return [`Member ${data.member} is not ready:`, `${data.problem}.`];
+  if (up > voters.length / 2) {
+    return needsNoLeader ? undefined : [`Member ${data.member} is not ready:`, `${data.problem}.`];
+  }
   return [
     "The quorum is lost.",
     `Member ${data.member} reaches ${up} of ${voters.length} voters. Tasks keep running, but ` +
@@ -93,21 +99,23 @@ function describeAge(lastKnownMs, updatedAt) {
 /**
  * Returns whether the page is live, and a banner if not. Call it after the page requests its data.
  * @param {LiveQuorum} quorum
+ * @param {boolean} [needsNoLeader] the page is live for as long as its own requests succeed
  */
-export function connectionState(quorum) {
+export function connectionState(quorum, needsNoLeader = false) {
   const stale = stalest();
-  const problem = problemOf(quorum);
+  const problem = problemOf(quorum, needsNoLeader);
   const ageMs = lastKnownAgeMs();
   if (quorum.data) answerers.add(quorum.data.member);
   if (!stale && !problem && ageMs === undefined) return { isLive: true, banner: null };
   const cause = ageMs === undefined ? "Waiting for an update." : "No leader is available.";
   const [title, text] = problem ?? [cause, stale?.error?.message ?? ""];
+  const isLive = needsNoLeader && !stale && !server.isSilent && !quorum.error;
   const banner = notice(
     problem ? "error" : "warning",
     h("strong", null, title),
     ` ${text} `,
-    describeAge(ageMs, stale?.updatedAt),
+    !isLive && describeAge(ageMs, stale?.updatedAt),
     problem && otherMembers(quorum),
   );
-  return { isLive: false, banner };
+  return { isLive, banner };
 }

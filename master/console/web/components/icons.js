@@ -6,6 +6,8 @@ const PATHS = {
   overview: "M2 2h5v6H2zM9 2h5v3H9zM9 7h5v7H9zM2 10h5v4H2z",
   jobs: "M8 1.5l6 3.2v6.6l-6 3.2-6-3.2V4.7zM2 4.7L8 8l6-3.3M8 8v6.5",
   tasks: "M2 3h12v10H2zM4.5 6.2l2 1.8-2 1.8M8.5 10h3",
+  masters:
+    "M8 1.8a2 2 0 1 0 0 4 2 2 0 0 0 0-4zM3.5 10.2a2 2 0 1 0 0 4 2 2 0 0 0 0-4zM12.5 10.2a2 2 0 1 0 0 4 2 2 0 0 0 0-4zM7 5.6l-2.5 4.8M9 5.6l2.5 4.8M5.5 12.2h5",
   agents: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.75h.5M4.5 11.25h.5",
   frameworks: "M8 2l6.5 3L8 8 1.5 5zM1.5 8L8 11l6.5-3M1.5 11L8 14l6.5-3",
   roles: "M7 3a5.5 5.5 0 1 0 6 6H7zM9.5 1.5v5h5a5 5 0 0 0-5-5z",

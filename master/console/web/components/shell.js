@@ -17,6 +17,7 @@ const ENTRIES = [
   ["overview", "Overview", "o"],
   ["jobs", "Jobs", "j"],
   ["tasks", "Tasks", "t"],
+  ["masters", "Masters", "q"],
   ["agents", "Agents", "a"],
   ["frameworks", "Frameworks", "f"],
   ["roles", "Roles", "r"],

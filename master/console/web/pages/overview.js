@@ -10,7 +10,7 @@ import { href } from "../lib/router.js";
 import { selectedTeam } from "../lib/teams.js";
 import { sampleAgents } from "../lib/usage.js";
 import { attention } from "./overview/attention.js";
-import { electionsCard, membersCard } from "./overview/quorum.js";
+import { membersCard, recentElectionsCard } from "./overview/quorum.js";
 
 const RECENT_EVENTS = 6;
 /** Sampling an agent takes a request, so larger samples are repeated less often. */
@@ -126,7 +126,7 @@ export function overviewPage() {
     h(
       "div.columns",
       null,
-      h("div.stack", null, membersCard(quorum), electionsCard()),
+      h("div.stack", null, membersCard(quorum), recentElectionsCard()),
       h("div.stack", null, overview.data && capacityCard(overview.data), recentEventsCard()),
     ),
   ];

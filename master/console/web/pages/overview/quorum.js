@@ -1,60 +1,22 @@
-// The members of the quorum, and the timeline of their elections.
+// The members of the quorum, and their last elections.
 
-import {
-  ago,
-  badge,
-  button,
-  card,
-  clipped,
-  empty,
-  link,
-  loaded,
-  muted,
-} from "../../components/basics.js";
-import { confirm, field } from "../../components/dialog.js";
+import { ago, badge, card, clipped, link, loaded, muted } from "../../components/basics.js";
+import { causeOf, electionsCard, gapOf } from "../../components/elections.js";
+import { tolerance, transferButton } from "../../components/quorum.js";
 import { table } from "../../components/table.js";
-import { now, send } from "../../lib/api.js";
-import { may } from "../../lib/cluster.js";
 import { h } from "../../lib/dom.js";
-import { dateTime, duration, number, plural } from "../../lib/format.js";
-import { liveJson } from "../../lib/live.js";
+import { plural } from "../../lib/format.js";
+import { colourOf, roleOf } from "../../lib/quorum.js";
 
-const EVENTS_LOADED = 24;
 const ELECTIONS_LISTED = 4;
-const COLOURS = 8;
 
-/** @type {Record<string, string>} */
-const CAUSES = {
-  started: "the cluster started",
-  leader_exited: "the leader exited",
-  leader_timeout: "the leader stopped responding",
-  leader_disconnected: "the leader disconnected",
-  quorum_regained: "the quorum was regained",
-  transfer: "leadership was transferred",
-};
-
-/** @param {Member[]} candidates */
-function transferLeadership(candidates) {
-  const options = candidates.map(({ id, address }) =>
-    h("option", { value: id }, `Member ${id} (${address})`),
-  );
-  confirm({
-    title: "Transfer leadership",
-    text: "The chosen member becomes the leader. Tasks keep running, and outstanding offers are rescinded.",
-    fields: field("New leader", h("select", { name: "to" }, options)),
-    verb: "Transfer",
-    done: "Leadership was transferred.",
-    run: ({ to }) => send("POST", "quorum/transfer-leader", { to: Number(to) }),
-  });
-}
-
-/** @type {import("../../components/table.js").Column<Member>[]} */
-const COLUMNS = [
+/** @param {Quorum} quorum @returns {import("../../components/table.js").Column<Member>[]} */
+const columns = (quorum) => [
   {
     title: "Member",
     cell: ({ id, address }) => [h("strong", null, id), muted(`\u2002${address}`)],
   },
-  { title: "Role", cell: ({ status }) => badge(status?.role ?? "unreachable") },
+  { title: "Role", cell: (member) => badge(roleOf(member, quorum)) },
   { title: "Term", kind: "number", cell: ({ status }) => status?.term ?? "–" },
   {
     title: "Lag",
@@ -71,87 +33,31 @@ const COLUMNS = [
   { title: "Version", cell: ({ status }) => status?.version ?? "–" },
 ];
 
-/** @param {Quorum} quorum */
-function tolerance({ failure_tolerance }) {
-  if (failure_tolerance === null) return h("span.badge.error", null, "no leader");
-  if (failure_tolerance === 0) return h("span.badge.warning", null, "tolerates no failure");
-  return h("span.badge.ok", null, `tolerates ${plural(failure_tolerance, "failure")}`);
-}
-
 /** @param {import("../../lib/live.js").Live<Quorum>} source */
 export function membersCard(source) {
   const quorum = source.data;
-  const candidates =
-    quorum?.members.filter((it) => it.voter && it.status?.role === "follower") ?? [];
   return card(
     "Quorum",
-    loaded(source, ({ members }) => table(COLUMNS, members)),
-    [
-      quorum && tolerance(quorum),
-      may().transfer &&
-        candidates.length > 0 &&
-        button("Transfer leadership", () => transferLeadership(candidates), "small"),
-    ],
-  );
-}
-
-/** @param {ClusterEvent} election */
-const colourOf = (election) => `series-${Number(election.attributes.member) % COLOURS}`;
-
-/** Shows each leader and how long it led. @param {ClusterEvent[]} elections */
-function timeline(elections) {
-  const terms = elections.map((election, index) => {
-    const lengthMs = (elections[index + 1]?.time_ms ?? now()) - election.time_ms;
-    const { member, term } = election.attributes;
-    const title = `Member ${member} led term ${term} for ${duration(lengthMs)}`;
-    return h(
-      "span",
-      { class: colourOf(election), style: { flex: Math.max(lengthMs, 1) }, title },
-      member,
-    );
-  });
-  return h(
-    "div.padded",
-    null,
-    h("div.timeline", null, terms),
-    h(
-      "div.spread",
-      null,
-      h("small", null, dateTime(elections[0].time_ms)),
-      h("small", null, "now"),
-    ),
+    loaded(source, (data) => table(columns(data), data.members)),
+    quorum && [tolerance(quorum), transferButton(quorum, "small"), link("Watch", ["masters"])],
   );
 }
 
 /** @param {ClusterEvent} election */
 function electionLine(election) {
-  const { member, term, cause, leaderless_ms } = election.attributes;
-  const gap = leaderless_ms && `; no leader for ${number(Number(leaderless_ms))} ms`;
+  const { member, term } = election.attributes;
+  const gap = gapOf(election);
   return h(
     "li",
     null,
-    h("i.dot", { class: colourOf(election) }),
+    h("i.dot", { class: colourOf(member) }),
     h("strong", null, `Member ${member}, term ${term}`),
-    clipped(`${CAUSES[cause] ?? cause ?? ""}${gap ?? ""}`),
+    clipped(causeOf(election) + (gap ? `; no leader for ${gap}` : "")),
     muted(ago(election.time_ms)),
   );
 }
 
-export function electionsCard() {
-  /** @type {import("../../lib/live.js").Live<EventPage>} */
-  const source = liveJson(
-    "events",
-    { kind: "election", limit: EVENTS_LOADED },
-    { name: "elections" },
+export const recentElectionsCard = () =>
+  electionsCard((elections) =>
+    h("ul.feed", null, elections.slice(0, ELECTIONS_LISTED).map(electionLine)),
   );
-  const body = loaded(source, (page) => {
-    const events = page.events.filter(({ action }) => action === "elected");
-    if (events.length === 0)
-      return empty("No elections recorded", "The next one will appear here.");
-    return [
-      timeline(events),
-      h("ul.feed", null, events.slice(-ELECTIONS_LISTED).toReversed().map(electionLine)),
-    ];
-  });
-  return card("Elections", body, link("All elections", ["events"], { kind: "election" }));
-}
