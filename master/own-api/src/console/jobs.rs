@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
-use super::{Built, Parameters, Reader, not_found, tally};
+use super::{Built, Parameters, Reader, not_found, tally, tasks, versions};
 
 /// The overview names this many jobs that need attention, and counts the rest.
 const TROUBLED_SHOWN: usize = 5;
@@ -73,7 +73,8 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         crate::jobs::limits::annotate(&reader.console.job_context, &mut detail);
         let runs = std::mem::take(&mut detail.runs);
         let registry = reader.console.published.registry_to_keep();
-        let rows = runs.iter().map(|run| RunRow::new(run, &registry));
+        let name = detail.summary.name.as_str();
+        let rows = runs.iter().map(|run| RunRow::new(name, run, &registry));
         // A schedule has no tasks. On its page, the parameters belong to the list of its runs.
         let none = Parameters::new();
         let is_schedule = detail.summary.is_scheduled();
@@ -94,6 +95,9 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         others["hostnames"] = json!(hostnames.collect::<BTreeMap<_, _>>());
         let owner = owners::of_job(&detail.summary);
         others["may_change"] = reader.may.change_job(owner).into();
+        if let Some(changes) = versions::compare(reader, &registry, &detail.summary)? {
+            others["changes"] = json!(changes);
+        }
         if let Some(fields) = others.as_object_mut() {
             fields.remove("spec");
         }
@@ -273,18 +277,23 @@ impl Row for JobRow<'_> {
 }
 
 struct RunRow<'a> {
+    job_name: &'a str,
     run: &'a Task,
     /// The agent's hostname, or its address if it has left the cluster.
     hostname: &'a str,
 }
 
 impl<'a> RunRow<'a> {
-    fn new(run: &'a Task, registry: &'a Registry) -> Self {
+    fn new(job_name: &'a str, run: &'a Task, registry: &'a Registry) -> Self {
         let hostname = run.agent.as_ref().map_or("", |agent| {
             let known = registry.agent(&AgentId::from(agent.id.as_str()));
             known.map_or(&agent.address, |known| &known.info.hostname)
         });
-        Self { run, hostname }
+        Self {
+            job_name,
+            run,
+            hostname,
+        }
     }
 }
 
@@ -297,7 +306,8 @@ impl Row for RunRow<'_> {
 
     fn text(&self) -> String {
         let id = self.run.id.as_deref().unwrap_or_default();
-        format!("{id} {} {}", self.hostname, self.run.message)
+        let name = tasks::instance_name(self.job_name, self.run.index.0);
+        format!("{id} {name} {} {}", self.hostname, self.run.message)
     }
 
     fn key(&self, column: &str) -> Key<'_> {

@@ -31,6 +31,7 @@ mod secrets;
 mod status;
 mod tasks;
 mod teams;
+mod versions;
 mod volumes;
 
 use std::collections::BTreeMap;

@@ -73,6 +73,10 @@ impl Permissions {
         self.jobs.may(|it| it.may_change_job(owner))
     }
 
+    pub fn run_job(&self, owner: Owner<'_>) -> bool {
+        self.jobs.may(|it| it.may_run_job(owner))
+    }
+
     pub fn tear_down(&self, framework: &FrameworkInfo) -> bool {
         self.read_write
             .may(|it| frameworks::may_teardown(it, framework))

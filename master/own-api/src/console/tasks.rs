@@ -4,6 +4,7 @@ use caprock_health::AgentState;
 use caprock_jobs::job_of_task;
 use caprock_master_access::owners::TaskOwner;
 use caprock_master_access::reads::{Snapshot, shown_state};
+use caprock_model::job_task::JobTaskId;
 use caprock_model::{AgentId, FrameworkId, team};
 use caprock_proto::mesos::v1::{ContainerId, TaskState};
 use caprock_registry::{Agent, Framework, PackedStatus, Task};
@@ -222,6 +223,11 @@ impl TaskRow<'_> {
     }
 }
 
+/// Returns the name under which the console shows a task of a job, so that a search finds it.
+pub(super) fn instance_name(job: &str, index: u32) -> String {
+    format!("{job}[{index}]")
+}
+
 impl Row for TaskRow<'_> {
     const COLUMNS: &'static [&'static str] = &[
         "-launched",
@@ -239,8 +245,12 @@ impl Row for TaskRow<'_> {
     }
 
     fn text(&self) -> String {
+        let of_job = JobTaskId::parse(self.task.id.as_str());
+        let of_job = of_job.filter(|_| team::is_shared(&self.framework.info));
+        let shown_name = of_job.map(|it| instance_name(it.name, it.index));
         [
             self.task.id.as_str(),
+            shown_name.as_deref().unwrap_or_default(),
             &self.task.info.name(),
             &self.framework.info.name,
             self.hostname().unwrap_or_default(),

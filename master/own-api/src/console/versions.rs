@@ -1,0 +1,58 @@
+//! `/console/jobs?id=ID&compare=OLD,NEW`: the difference between two versions of a service.
+
+use std::sync::Arc;
+
+use caprock_http::reply;
+use caprock_jobs::Spec;
+use caprock_jobs::record::{Key, Stored, VersionRecord};
+use caprock_jobs::view::Summary;
+use caprock_jobs::view::dry_run::{Change, diff};
+use caprock_master_access::owners;
+use caprock_registry::Registry;
+use http::StatusCode;
+
+use super::{Built, Reader, not_found};
+
+/// Returns the changes that the request asks for, if any.
+pub(super) fn compare(
+    reader: &Reader,
+    registry: &Registry,
+    job: &Summary,
+) -> Built<Option<Vec<Change>>> {
+    let Some(text) = reader.parameter("compare") else {
+        return Ok(None);
+    };
+    let numbers = text.split_once(',');
+    let numbers = numbers.and_then(|(old, new)| old.parse().ok().zip(new.parse().ok()));
+    let Some((old, new)) = numbers else {
+        let text = format!("compare must be two versions, such as 1,2, not '{text}'");
+        return Err(Box::new(reply::bad_request(text)));
+    };
+    let old = definition(reader, registry, job, old)?;
+    let new = definition(reader, registry, job, new)?;
+    Ok(Some(diff(&old, &new)))
+}
+
+/// An old definition may hold a password that was since removed, so `caprock job history` shows no
+/// values. They are only for a caller who could also read them by rolling back to that version.
+fn definition(
+    reader: &Reader,
+    registry: &Registry,
+    job: &Summary,
+    version: u32,
+) -> Built<Arc<Spec>> {
+    let record = registry.job_record(&Key::Version(job.id, version).text());
+    let record = record.ok_or_else(|| not_found("version", &version.to_string()))?;
+    let record: VersionRecord = serde_json::from_slice(record).map_err(|error| {
+        let text = format!("Cannot decode version {version}: {error}");
+        Box::new(reply::text(StatusCode::INTERNAL_SERVER_ERROR, text))
+    })?;
+    let spec = Arc::<Spec>::from_record(record.spec);
+    let may_restore =
+        reader.may.change_job(owners::of_job(job)) && reader.may.run_job(spec.owner());
+    if !may_restore || !reader.caller.sees_job(spec.owner()) {
+        let text = format!("Only users who may restore version {version} can see its values");
+        return Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)));
+    }
+    Ok(spec)
+}
