@@ -2,6 +2,7 @@
 
 import { button, empty, link, loaded, notice, pageHeader, tabs } from "../components/basics.js";
 import { field } from "../components/dialog.js";
+import { editor } from "../components/editor.js";
 import { getJson, messageOf, send } from "../lib/api.js";
 import { cluster } from "../lib/cluster.js";
 import { fieldValue, h, submitted } from "../lib/dom.js";
@@ -220,7 +221,7 @@ async function presentUser({ name, team, service, schedule }, target) {
 /** @param {string} definition @param {Draft} draft @param {Target} target @param {Target[]} choices */
 function fileForm(definition, draft, target, choices) {
   const value = draft.values.text ?? definition;
-  const editor = h("textarea", { name: "text", rows: 20, spellcheck: "false", value });
+  const wrongLine = Number(rejection.match(/^Job file:(\d+)/)?.[1] ?? 0);
   const onchange = (/** @type {Event} */ event) => openFile(event, draft);
   const user = defaultUser(target);
   const read = async (/** @type {Record<string, string>} */ { text }) => {
@@ -235,7 +236,7 @@ function fileForm(definition, draft, target, choices) {
     draft,
     read,
     teamField(target, choices),
-    field("Definition", editor, hint),
+    field("Definition", editor("text", value, wrongLine), hint),
     field("Open a file", h("input", { type: "file", accept: ".yaml,.yml,.json", onchange })),
   );
 }
