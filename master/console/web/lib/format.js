@@ -1,8 +1,10 @@
 // Numbers, sizes and times as text.
 
 import { now } from "./api.js";
+import { terms } from "./durations.js";
 
 const decimal = new Intl.NumberFormat("en-US", { maximumFractionDigits: 2 });
+const monthAndDay = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric" });
 const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
 export const MIB = 1024 * 1024;
 
@@ -48,19 +50,25 @@ export function resources({ cpus, mem, disk, gpus }) {
   return parts.filter(Boolean).join(", ") || "none";
 }
 
-/** @param {number} ms */
+/** The two largest units, such as `1m 30s` or `6h`. @param {number} ms */
 export function duration(ms) {
-  const seconds = Math.max(0, Math.floor(ms / 1000));
-  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3600)];
-  if (seconds < 60) return `${seconds}s`;
-  if (minutes < 60) return `${minutes}m`;
-  return hours < 48 ? `${hours}h ${minutes % 60}m` : `${Math.floor(hours / 24)}d`;
+  const all = terms(Math.max(0, ms)).slice(0, -1);
+  const first = all.findIndex(({ count }) => count > 0);
+  if (first < 0) return "0s";
+  const shown = all.slice(first, first + 2).filter(({ count }) => count > 0);
+  return shown.map(({ count, unit }) => count + unit).join(" ");
 }
+
+/**
+ * Leaves out the seconds after the first minute, so that a list does not keep changing.
+ * @param {number} ms
+ */
+const roughly = (ms) => duration(ms < 60_000 ? ms : ms - (ms % 60_000));
 
 /** @param {number} timeMs */
 export function relative(timeMs) {
   const age = now() - timeMs;
-  return age > -1000 ? `${duration(age)} ago` : `in ${duration(-age)}`;
+  return age > -1000 ? `${roughly(age)} ago` : `in ${roughly(-age)}`;
 }
 
 /** @param {number} value */
@@ -72,11 +80,14 @@ export function timeOfDay(timeMs) {
   return [time.getHours(), time.getMinutes(), time.getSeconds()].map(pad).join(":");
 }
 
-/** In the browser's time zone. @param {number} timeMs */
+/**
+ * `Mar 7, 14:05:00` in the browser's time zone, with the year if it is another.
+ * @param {number} timeMs
+ */
 export function dateTime(timeMs) {
-  const time = new Date(timeMs);
-  const date = [time.getFullYear(), time.getMonth() + 1, time.getDate()].map(pad).join("-");
-  return `${date} ${timeOfDay(timeMs)}`;
+  const year = new Date(timeMs).getFullYear();
+  const isThisYear = year === new Date(now()).getFullYear();
+  return `${monthAndDay.format(timeMs)}, ${isThisYear ? "" : `${year}, `}${timeOfDay(timeMs)}`;
 }
 
 /** `[80-80, 90-99]` becomes `80, 90–99`. @param {string} text */

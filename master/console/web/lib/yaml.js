@@ -4,13 +4,14 @@ import { portName } from "./json.js";
 
 /** Text that YAML reads as itself, and not as a number, a boolean or syntax. */
 const PLAIN = /^[a-z/$][\w$/.=@+ -]*(?::[\w$/.][\w$/.=@+ -]*)*(?<! )$/i;
+const DURATION = /^(?:\d+(?:ms|[dhms]))+$/;
 const KEYWORD = /^(?:y|n|yes|no|on|off|true|false|null|inf|infinity|nan)$/i;
 /** Lines that a literal block keeps exactly. */
 const BLOCK = /^[!-~][ -~]*(?:\n(?:[ -~]*[!-~])?)*(?<!\n)\n?$/;
 
 /** @param {unknown} value */
 const inline = (value) =>
-  typeof value === "string" && PLAIN.test(value) && !KEYWORD.test(value)
+  typeof value === "string" && (PLAIN.test(value) || DURATION.test(value)) && !KEYWORD.test(value)
     ? value
     : JSON.stringify(value);
 
