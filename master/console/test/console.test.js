@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { test } from "node:test";
 import { accessibilityProblems, launch, open } from "./browser.js";
 import { Cluster, eventually, USER } from "./cluster.js";
-import { act, follow, logIn, see, steps } from "./steps.js";
+import { act, follow, logIn, openTaskLog, see, steps } from "./steps.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
@@ -62,7 +62,7 @@ test("an operator's day", async (context) => {
     await page.getByLabel("Command").fill(`echo "$GREETING" | tee page.html; ${loop}`);
     await page.getByLabel("Environment").fill(`GREETING=${MARKUP}`);
     await act(page, "Review and submit");
-    await follow(page, "Logs");
+    await openTaskLog(page);
     await see(page, MARKUP);
     const ticks = async () => (await page.getByRole("log").innerText()).match(/tick \d+/g) ?? [];
     const before = (await ticks()).length;
@@ -149,7 +149,7 @@ test("an operator's day", async (context) => {
     await logIn(other, "ann");
     await see(other, "Log out");
     await follow(other, "Tasks");
-    await other.getByRole("link", { name: /^web\./ }).click();
+    await other.getByRole("link", { name: "web[0]" }).click();
     await useTerminal(other);
     await other.close();
   });
@@ -285,7 +285,7 @@ service: {min_healthy_time: 0s}
         assert.equal(await page.getByLabel("Definition").inputValue(), text),
       );
       await act(page, "Review and submit");
-      await follow(page, "Logs");
+      await openTaskLog(page);
       const colour = await page
         .getByRole("log")
         .getByText("ready", { exact: true })
@@ -316,7 +316,7 @@ service: {min_healthy_time: 0s}
     await submitNew({ name: "broken", command: "echo no such table >&2; exit 1" });
     await page.locator(".title").getByText("failed").waitFor();
     await page.getByRole("group", { name: "Last output" }).getByText("no such table").waitFor();
-    await follow(page, "Logs");
+    await openTaskLog(page);
     await page.getByRole("log").getByText("no such table").waitFor();
   });
 
@@ -391,7 +391,7 @@ service: {min_healthy_time: 0s}
     assert.doesNotMatch(relayed.url(), /code/);
     await follow(relayed, "Jobs");
     await follow(relayed, "web");
-    await follow(relayed, "Logs");
+    await openTaskLog(relayed);
     await useTerminal(relayed);
     await follow(relayed, "Overview");
     const second = await open(browser, link, problems);

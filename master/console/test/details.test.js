@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { accessibilityProblems, launch, open } from "./browser.js";
 import { Cluster, eventually, USER } from "./cluster.js";
-import { act, follow, logIn, see, steps } from "./steps.js";
+import { act, follow, logIn, openTaskLog, see, steps } from "./steps.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
@@ -86,7 +86,7 @@ test("details of daily work", async (context) => {
   });
 
   await step("new output keeps the selection in a log", async () => {
-    await follow(page, "Logs");
+    await openTaskLog(page);
     await see(page, "new line 1");
     await select(page, "old line 20");
     const count = (await page.getByRole("log").innerText()).split("new line").length;
@@ -138,11 +138,14 @@ test("details of daily work", async (context) => {
     const { runs } = JSON.parse(await cluster.run("job status sick -o json"));
     await cluster.run(`task kill ${runs[0].id} --yes`);
     await follow(page, "sick");
-    await see(page, "Task 0: killed by operator");
+    await see(page, "sick[0]: killed by operator");
     await follow(page, "Timeline");
     await page.getByRole("row", { name: /node-. .*killed by operator/ }).waitFor();
     problems.push(...(await accessibilityProblems(page)));
-    await page.getByRole("region", { name: "timeline" }).getByText(runs[0].id).click();
+    await page
+      .getByRole("row", { name: runs[0].id })
+      .getByRole("link", { name: "sick[0]" })
+      .click();
     await page.locator(".notice").getByText("killed by operator").waitFor();
   });
 

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { launch, open } from "./browser.js";
 import { Cluster, eventually, USER } from "./cluster.js";
-import { follow, logIn, see, steps } from "./steps.js";
+import { follow, logIn, openTaskLog, see, steps } from "./steps.js";
 
 test("machines that fall silent", async (context) => {
   const cluster = new Cluster();
@@ -68,6 +68,9 @@ test("machines that fall silent", async (context) => {
       await see(page, "Instances");
       assert.equal(await page.getByRole("button", { name: "Scale" }).count(), 0);
       await follow(page, "Logs");
+      await see(page, "db[0] v1 stdout │ 4711");
+      await follow(page, "Summary");
+      await openTaskLog(page);
       await see(page, /4710\s+4711/);
       assert.equal(await page.getByRole("button", { name: "Kill" }).count(), 0);
     });

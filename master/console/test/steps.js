@@ -14,6 +14,10 @@ export async function logIn(page, name, password = `secret-of-${name}`) {
 /** @param {Page} page @param {string} name */
 export const follow = (page, name) => page.getByRole("link", { name, exact: true }).first().click();
 
+/** Opens the log of the first task on the page of a job. @param {Page} page */
+export const openTaskLog = (page) =>
+  page.getByRole("region", { name: "tasks" }).getByRole("link", { name: "Logs" }).first().click();
+
 /** @param {Page} page @param {string | RegExp} text */
 export const see = (page, text) => page.getByText(text).first().waitFor();
 

@@ -5,7 +5,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { accessibilityProblems, launch, open } from "./browser.js";
 import { Cluster, eventually, USER } from "./cluster.js";
-import { act, follow, logIn, see, steps } from "./steps.js";
+import { act, follow, logIn, read, see, steps } from "./steps.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
@@ -33,15 +33,6 @@ async function seeTeams(page, section, expected) {
     assert.deepEqual([...teams].sort(), expected, section);
   });
 }
-
-/** Reads a route with the page's session. @param {Page} page @param {string} path */
-const read = (page, path) =>
-  page.evaluate(async (url) => {
-    const session = Object.keys(localStorage).find((key) => key.endsWith("session")) ?? "";
-    const headers = { Authorization: `Bearer ${localStorage[session]}` };
-    const response = await fetch(url, { headers });
-    return { status: response.status, text: await response.text() };
-  }, path);
 
 test("two teams share a cluster", async (context) => {
   const cluster = new Cluster();
@@ -107,8 +98,8 @@ test("two teams share a cluster", async (context) => {
       const row = ann.getByRole("row", { name: new RegExp(team) });
       await row.getByRole("link", { name: "web" }).click();
       await ann.waitForURL(page);
-      await follow(ann, "Logs");
-      await ann.getByRole("link", { name: "Summary" }).waitFor();
+      await follow(ann, "web[0]");
+      await see(ann, "State history");
       await follow(ann, "web");
       await ann.waitForURL(page);
     }
@@ -179,7 +170,7 @@ test("two teams share a cluster", async (context) => {
     await act(sam, "Add member", "bea");
     await switcher(bea).selectOption("shop");
     await seeTeams(bea, "Tasks", ["shop"]);
-    await bea.getByRole("link", { name: /^web\./ }).click();
+    await bea.getByRole("link", { name: "web[0]" }).click();
     const kill = bea.getByRole("button", { name: "Kill" });
     await kill.waitFor();
 

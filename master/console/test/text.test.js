@@ -3,7 +3,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { PALETTE, PLAIN, Screen } from "../web/lib/ansi.js";
+import { withWrittenDurations, written } from "../web/lib/durations.js";
 import { parseJson, toJson } from "../web/lib/json.js";
+import { MergedLog } from "../web/lib/merged-log.js";
+import { taskName } from "../web/lib/task-names.js";
 import { toYaml } from "../web/lib/yaml.js";
 
 /** @param {Screen} screen */
@@ -71,4 +74,49 @@ test("named ports keep their order, even if a name is a number", () => {
   const text = '{"env":{"A":"\\"named_ports\\":{\\"1\\":2}"},"named_ports":{"web":"auto","80":80}}';
   assert.equal(toJson(parseJson(text)), text);
   assert.match(toYaml(parseJson(text)), /named_ports:\n {2}web: auto\n {2}"80": 80\n/);
+});
+
+test("durations are rewritten exactly, and only in the fields that hold one", () => {
+  const texts = ["21600secs", "90061secs", "1500ms", "0secs", "soon"];
+  assert.deepEqual(texts.map(written), ["6h", "1d1h1m1s", "1s500ms", "0s", "soon"]);
+  const job = (/** @type {string} */ minute) => ({
+    time_limit: minute,
+    env: { time_limit: "60secs" },
+    sidecars: [{ command: "60secs", health: { interval: minute } }],
+  });
+  assert.deepEqual(withWrittenDurations(job("60secs")), job("1m"));
+});
+
+test("only the tasks of jobs are named after their IDs", () => {
+  const job = { id: 7, name: "any" };
+  const ids = ["web.7.3.2", "api.v1.2.7.0.1", "web.7.3.2.proxy"];
+  const names = ids.map((id) => taskName({ id, name: "any", job }));
+  assert.deepEqual(names, ["web[3]", "api.v1.2[0]", "web[3] proxy"]);
+  assert.equal(taskName({ id: "web.7.3.2", name: "Driver", job: null }), "Driver");
+});
+
+/** Returns a function that writes to one of two tasks, and returns their merged log. */
+function twoTasks() {
+  const [log, screens] = [new MergedLog(), { a: new Screen(), b: new Screen() }];
+  return (/** @type {"a" | "b"} */ name, /** @type {string} */ text) => {
+    log.take(screens[name].write(text), { text: `${name} `, style: PLAIN }, 2);
+    return textOf(log.screen);
+  };
+}
+
+test("a merged log continues an unfinished line in its place", () => {
+  const write = twoTasks();
+  write("a", "one\n10%");
+  assert.equal(write("b", "two\n"), "a one\na 10%\nb two");
+  assert.equal(write("a", "\r100%\n\nthree\n"), "a one\na 100%\nb two\na \na three");
+});
+
+test("a burst of one task does not displace the others, and the log stays bounded", () => {
+  const write = twoTasks();
+  const burst = `${"x".repeat(99)}\n`.repeat(4900);
+  write("a", "quiet\n");
+  assert.match(write("b", burst), /^a quiet\nb \[earlier output is not shown\]\nb x/);
+  for (let count = 0; count < 4; count++) write("b", burst);
+  const text = write("a", "end\n");
+  assert(text.endsWith("\na end") && text.length < 510_000, String(text.length));
 });

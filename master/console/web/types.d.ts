@@ -330,6 +330,8 @@ interface Job extends Owned {
   user: string;
   submitted_at: number;
   ended_at?: number;
+  /** Whether it was cancelled because the failure that it has waited for did not happen. */
+  unneeded?: boolean;
   tasks: Counts;
   /** How many of the running tasks are on agents without contact. */
   unreachable?: number;
@@ -346,6 +348,7 @@ interface Job extends Owned {
 interface JobVersion {
   version: number;
   created_at: number;
+  author?: string;
   state: string;
   changes: string[];
   failure?: string;
@@ -385,11 +388,19 @@ interface JobDetail extends Job {
     schedule?: string;
     time_zone?: string;
     every_agent?: boolean;
-    service?: { stop_first?: boolean; routes?: ServiceRoute[] };
+    output?: string;
+    sidecars?: { name: string; cpus: number; mem: number }[];
+    service?: {
+      stop_first?: boolean;
+      routes?: ServiceRoute[];
+      health?: { tls?: boolean; port?: string };
+    };
     volumes?: { name?: string }[];
   };
   rollout?: { state: string; ready: number; desired: number };
   history?: JobVersion[];
+  /** The difference between the versions in the parameter `compare`. */
+  changes?: Change[];
   schedule?: { paused: boolean; next_starts: number[] };
 }
 interface Attempt {
@@ -431,7 +442,19 @@ interface Run {
   message?: string;
   version?: number;
   replaces?: Run;
-  attempts?: { id: string; message: string }[];
+  has_sidecars?: boolean;
+  attempts?: Attempt[];
+}
+interface ServicePort {
+  name: string | null;
+  number: number;
+  protocol: string | null;
+}
+interface ServiceInstance {
+  task_id: string;
+  address: string;
+  state: string;
+  ports: ServicePort[];
 }
 
 interface UsageRow {
@@ -513,10 +536,16 @@ interface Explanation {
   }[];
 }
 
+interface Change {
+  field: string;
+  old: unknown;
+  new: unknown;
+  diff?: string[];
+}
 interface Plan extends Owned {
   name: string;
   action: "create" | "update" | "unchanged";
-  changes: { field: string; old: unknown; new: unknown; diff?: string[] }[];
+  changes: Change[];
   starts: { tasks: number }[];
   stops: { tasks: number }[];
   evicts?: { job: number; tasks: number }[];

@@ -63,6 +63,21 @@ export const code = (text) => h("code", null, text);
 /** Text that is cut to the width of its column, with all of it in a tooltip. @param {string} [text] */
 export const clipped = (text = "") => h("span.clipped", { title: text }, text);
 
+/**
+ * A link to a task by its name, above the ID that the CLI takes.
+ * @param {string} name
+ * @param {string} id
+ * @param {string} target
+ */
+export function namedTask(name, id, target) {
+  // A narrow column shortens the name of the job, because the index tells its tasks apart.
+  const [, job = name, index] = name.match(/^(.+)(\[\d+\](?: \S+)?)$/) ?? [];
+  return [
+    h("a.task-name", { href: target, "aria-label": name }, h("span", null, job), index),
+    name !== id && h("small.clipped", null, id),
+  ];
+}
+
 /** @param {string[]} texts */
 export const tags = (texts) =>
   h(

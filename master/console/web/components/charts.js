@@ -1,10 +1,11 @@
-// Bars and line charts.
+// Bars, and the charts of the containers on an agent.
 
 import { h } from "../lib/dom.js";
 import { amount, number, percent, resourceName } from "../lib/format.js";
 import { live } from "../lib/live.js";
 import { extendHistory } from "../lib/usage.js";
 import { card, empty, loaded, muted, ordered, toneOf } from "./basics.js";
+import { lineChart } from "./line-chart.js";
 
 /** @param {number} part @param {number} whole */
 export const share = (part, whole) => (whole > 0 ? part / whole : 0);
@@ -80,41 +81,22 @@ export function capacityBar(name, { total, allocated, used }) {
   );
 }
 
-/** @param {string} name @param {number[]} values @param {number} limit @param {string} limitName */
-function lineChart(name, values, limit, limitName) {
-  // If usage is far below the limit, use a smaller scale so that the line is not flat.
-  const peak = Math.max(name === "cpus" ? 0.05 : 1, ...values);
-  const scale = peak * 4 < limit ? peak * 2 : Math.max(limit, peak);
-  const top = scale * 1.04;
-  const y = (/** @type {number} */ value) => 100 - (value / top) * 100;
-  const step = 100 / Math.max(values.length - 1, 1);
-  const points = values.map((value, index) => `${index * step},${y(value)}`).join(" ");
-  const latest = values.at(-1);
-  return h(
-    "figure.chart",
-    null,
-    h(
-      "figcaption.spread",
-      null,
-      h("strong", null, resourceName(name)),
-      h(
-        "span",
-        null,
-        latest === undefined ? "…" : amount(name, latest),
-        muted(` of ${amount(name, limit)} ${limitName}`),
-      ),
-    ),
-    h("small", null, amount(name, scale)),
-    h(
-      "svg",
-      { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true" },
-      [scale, scale / 2].map((level) => h("line", { x1: 0, x2: 100, y1: y(level), y2: y(level) })),
-      values.length > 1 && [
-        h("polygon", { points: `0,100 ${points} 100,100` }),
-        h("polyline", { points }),
-      ],
-    ),
+/**
+ * @param {"cpus" | "mem"} name
+ * @param {import("../lib/usage.js").Sample[]} samples
+ * @param {number} limit
+ * @param {string} limitName
+ */
+function usageChart(name, samples, limit, limitName) {
+  const points = samples.flatMap(({ timeMs, [name]: value }) =>
+    value === undefined ? [] : { timeMs, value },
   );
+  const latest = points.at(-1);
+  const caption = [
+    latest ? amount(name, latest.value) : "…",
+    muted(` of ${amount(name, limit)} ${limitName}`),
+  ];
+  return lineChart(name, [{ points }], { limit, caption, mayZoom: true });
 }
 
 /**
@@ -139,18 +121,8 @@ export function usageCard(agentId, limits, limitName, isWanted) {
     return h(
       "div.charts",
       null,
-      lineChart(
-        "cpus",
-        samples.flatMap((it) => it.cpus ?? []),
-        limits.cpus,
-        limitName,
-      ),
-      lineChart(
-        "mem",
-        samples.map((it) => it.mem),
-        limits.mem,
-        limitName,
-      ),
+      usageChart("cpus", samples, limits.cpus, limitName),
+      usageChart("mem", samples, limits.mem, limitName),
     );
   });
   return card("Actual use", charts, muted("measured while this page is open"));

@@ -91,13 +91,18 @@ export function table(all, rows, order) {
 
 let typingTimer = 0;
 
-/** A field for the parameter `q`. @param {string} placeholder */
-export function searchField(placeholder) {
+/**
+ * A field for the parameter `q`.
+ * @param {string} placeholder
+ * @param {{keepsPage?: boolean}} [options]
+ */
+export function searchField(placeholder, { keepsPage } = {}) {
+  const reset = keepsPage ? {} : { offset: undefined, before: undefined };
   const oninput = (/** @type {Event} */ event) => {
     const [q, page] = [fieldValue(event), location.hash];
     clearTimeout(typingTimer);
     typingTimer = setTimeout(() => {
-      if (location.hash === page) setQuery({ q, offset: undefined, before: undefined });
+      if (location.hash === page) setQuery({ q, ...reset });
     }, TYPING_PAUSE_MS);
   };
   const value = currentRoute().query.q ?? "";
@@ -110,7 +115,7 @@ export function searchField(placeholder) {
 }
 
 /** @param {Counts} states */
-function stateFilter(states) {
+export function stateFilter(states) {
   const chosen = currentRoute().query.state?.split(",") ?? [];
   const chip = (/** @type {string | undefined} */ state, /** @type {number} */ count) => {
     const isChosen = state ? chosen.includes(state) : chosen.length === 0;

@@ -15,6 +15,21 @@ const DOWNLOAD_TIMEOUT_MS = 600_000;
 /** @typedef {{agentId: string, path: string, isRotated?: boolean}} Source */
 
 /**
+ * Locates a log of a job's task.
+ * @param {string} frameworkId
+ * @param {{id: string, agent: {id: string}, has_sidecars?: boolean}} attempt
+ * @param {string} stream
+ * @param {string} [sidecar]
+ * @returns {Source}
+ */
+export function logSource(frameworkId, { id, agent, has_sidecars }, stream, sidecar) {
+  const run = `/frameworks/${frameworkId}/executors/${id}/runs/latest`;
+  const member = sidecar ? `${id}.${sidecar}` : id;
+  const sandbox = has_sidecars || sidecar ? `${run}/tasks/${member}` : run;
+  return { agentId: agent.id, path: `${sandbox}/${stream}`, isRotated: true };
+}
+
+/**
  * Reads part of a file. If no data is returned, `start` is the size of the file.
  * @param {Source} source
  * @param {number} offset

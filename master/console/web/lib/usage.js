@@ -8,6 +8,7 @@ const HISTORY_LENGTH = 60;
 
 /**
  * @typedef {object} Sample
+ * @property {number} timeMs
  * @property {number} mem in MiB
  * @property {number} [cpus] unknown until there are two samples
  * @property {Container[]} containers
@@ -16,6 +17,21 @@ const HISTORY_LENGTH = 60;
 /** @param {NonNullable<Container["statistics"]>} statistics */
 const cpuSeconds = (statistics) =>
   (statistics.cpus_user_time_secs ?? 0) + (statistics.cpus_system_time_secs ?? 0);
+
+/** @typedef {{mem: number, cpus?: number}} Use */
+
+/**
+ * The use of one container. Its CPU use is unknown without an earlier measurement.
+ * @param {NonNullable<Container["statistics"]>} statistics
+ * @param {Container["statistics"]} before
+ * @returns {Use}
+ */
+export function useOf(statistics, before) {
+  const mem = (statistics.mem_rss_bytes ?? 0) / MIB;
+  if (!before || statistics.timestamp <= before.timestamp) return { mem };
+  const seconds = Math.max(0, cpuSeconds(statistics) - cpuSeconds(before));
+  return { mem, cpus: seconds / (statistics.timestamp - before.timestamp) };
+}
 
 /**
  * The total use of the containers of an agent. CPU use is the average since the previous sample.
@@ -32,14 +48,11 @@ export async function sample(agentId, signal, previous, isWanted = () => true) {
   const earlier = new Map(previous?.containers.map((it) => [it.container_id, it.statistics]));
   let [cpus, mem] = [0, 0];
   for (const { container_id, statistics } of containers) {
-    mem += (statistics?.mem_rss_bytes ?? 0) / MIB;
-    const before = earlier.get(container_id);
-    if (statistics && before && statistics.timestamp > before.timestamp) {
-      const seconds = Math.max(0, cpuSeconds(statistics) - cpuSeconds(before));
-      cpus += seconds / (statistics.timestamp - before.timestamp);
-    }
+    const use = statistics && useOf(statistics, earlier.get(container_id));
+    mem += use?.mem ?? 0;
+    cpus += use?.cpus ?? 0;
   }
-  return { containers, mem, cpus: previous ? cpus : undefined };
+  return { timeMs: Date.now(), containers, mem, cpus: previous ? cpus : undefined };
 }
 
 /**

@@ -6,6 +6,7 @@ import { list, listQuery } from "../components/table.js";
 import { h } from "../lib/dom.js";
 import { amount, number, plural, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { taskName } from "../lib/task-names.js";
 import { qualified, selectedTeam } from "../lib/teams.js";
 import { taskHref } from "./tasks.js";
 
@@ -69,7 +70,7 @@ function lane({ tasks, total, allocated }, name, colours) {
       href: taskHref(task),
       class: colours.get(workloadOf(task)) ?? "neutral",
       style: width(share(task.resources[name], total[name])),
-      title: `${task.id}: ${resources(task.resources)}`,
+      title: `${taskName(task)}: ${resources(task.resources)}`,
       tabindex: name !== "cpus" && -1,
     }),
   );

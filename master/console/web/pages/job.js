@@ -1,9 +1,8 @@
-// One job: its progress, why it waits, its tasks, its timeline and its versions.
+// One job: its progress, why it waits, its tasks, its log, its timeline and its versions.
 
 import {
   ago,
   badge,
-  button,
   card,
   clipped,
   code,
@@ -11,10 +10,10 @@ import {
   link,
   loaded,
   muted,
+  namedTask,
   notice,
   pageHeader,
   tabs,
-  tags,
   taskBadge,
   toneOf,
 } from "../components/basics.js";
@@ -23,14 +22,30 @@ import { eventCard } from "../components/events.js";
 import { list, listQuery, table } from "../components/table.js";
 import { teamFact } from "../components/teams.js";
 import { h } from "../lib/dom.js";
-import { amount, bytes, dateTime, number, plural, relative, resources } from "../lib/format.js";
+import { written } from "../lib/durations.js";
+import {
+  amount,
+  bytes,
+  dateTime,
+  duration,
+  number,
+  plural,
+  relative,
+  resources,
+} from "../lib/format.js";
 import { isReadOnly, liveJson } from "../lib/live.js";
+import { href } from "../lib/router.js";
+import { instanceName } from "../lib/task-names.js";
 import { qualified, selectedTeam } from "../lib/teams.js";
-import { actionsOf, rollBack } from "./job/actions.js";
+import { actionsOf, retryTask } from "./job/actions.js";
+import { addresses, instancesOf, portLinks } from "./job/endpoints.js";
+import { jobLogsTab } from "./job/logs.js";
 import { expectedStart, obstacleOf } from "./job/queue.js";
 import { definitionOf } from "./job/review.js";
 import { routesCard } from "./job/routes.js";
 import { recentStops, timelineTab } from "./job/timeline.js";
+import { jobUsageCard } from "./job/usage.js";
+import { versionsTab } from "./job/versions.js";
 import { runList, taskCounts } from "./jobs.js";
 
 /** @typedef {import("../lib/live.js").Live<Page<Run> & {job: JobDetail}>} LiveJob */
@@ -42,13 +57,26 @@ const readiness = ({ ready }) =>
 /** What a finished task has used. @param {Run} run */
 function consumption({ ended_at, cpu_ms, peak_mem_bytes }) {
   if (!ended_at) return muted("–");
-  const cpu = cpu_ms === undefined ? "unknown" : `${number(cpu_ms / 1000)} s`;
+  const time = (/** @type {number} */ ms) => (ms < 60_000 ? `${number(ms / 1000)}s` : duration(ms));
+  const cpu = cpu_ms === undefined ? "unknown" : time(cpu_ms);
   const peak = peak_mem_bytes === undefined ? "unknown" : bytes(peak_mem_bytes);
   return [`CPU ${cpu}`, h("small", null, `peak memory ${peak}`)];
 }
 
-/** @param {JobDetail} job @returns {import("../components/table.js").Column<Run>[]} */
-function runColumns({ framework_id, kind }) {
+/**
+ * @param {JobDetail} job
+ * @param {ServiceInstance[]} instances
+ * @returns {import("../components/table.js").Column<Run>[]}
+ */
+function runColumns(job, instances) {
+  const { framework_id, kind } = job;
+  const ports = (/** @type {Run} */ run) => {
+    const instance = instances.find(({ task_id }) => task_id === run.id);
+    return instance?.ports.length
+      ? portLinks(job, instance)
+      : (run.ports?.join(", ") ?? muted("–"));
+  };
+  const retry = (/** @type {Run} */ run) => !isReadOnly() && retryTask(job, run);
   const taskLink = (
     /** @type {Child} */ text,
     /** @type {string} */ id,
@@ -71,12 +99,14 @@ function runColumns({ framework_id, kind }) {
     );
   };
   return [
-    { title: "#", sort: "index", kind: "number", cell: (run) => run.index },
     {
       title: "Task",
+      sort: "index",
       kind: "label",
-      cell: ({ id, replaces }) => [
-        id ? taskLink(id, id) : muted("not started"),
+      cell: ({ id, index, replaces }) => [
+        id
+          ? namedTask(instanceName(job.name, index), id, href(["tasks", framework_id, id]))
+          : [instanceName(job.name, index), h("small", null, "not started")],
         replaces?.id && h("small", null, "replaces ", taskLink(replaces.id, replaces.id)),
       ],
     },
@@ -93,7 +123,12 @@ function runColumns({ framework_id, kind }) {
       kind: "label",
       cell: (run) => (run.agent ? link(run.hostname, ["agents", run.agent.id]) : muted("–")),
     },
-    { title: "Ports", kind: "label", cell: (run) => run.ports?.join(", ") ?? muted("–") },
+    {
+      title: "Ports",
+      kind: "label",
+      cell: ports,
+      isShown: (runs) => runs.some((run) => run.ports),
+    },
     { title: "Started", cell: (run) => ago(run.started_at) },
     { title: "Used", cell: consumption, isShown: () => kind !== "service" },
     { title: "Failures", sort: "-failures", kind: "number", cell: (run) => run.failures },
@@ -106,35 +141,8 @@ function runColumns({ framework_id, kind }) {
       ],
     },
     { title: "Output", cell: logs },
+    { title: "Action", cell: retry, isShown: (runs) => runs.some(retry) },
   ];
-}
-
-/** @param {JobDetail} job */
-function versions(job) {
-  const canReturnTo = (/** @type {JobVersion} */ it) =>
-    job.may_change !== false && !isReadOnly() && !job.ended_at && it.version !== job.version;
-  return h(
-    "section.card",
-    { "aria-label": "versions" },
-    table(
-      [
-        { title: "Version", cell: (it) => h("strong", null, it.version) },
-        { title: "State", cell: (it) => badge(it.state) },
-        { title: "Created", cell: (it) => dateTime(it.created_at) },
-        {
-          title: "Changed fields",
-          kind: "wrap",
-          cell: (it) => [tags(it.changes), it.failure && h("small", null, it.failure)],
-        },
-        {
-          title: "Action",
-          cell: (it) =>
-            canReturnTo(it) && button("Restore", () => rollBack(job, it.version), "small"),
-        },
-      ],
-      (job.history ?? []).toReversed(),
-    ),
-  );
 }
 
 /** @param {JobDetail} job */
@@ -199,9 +207,23 @@ function progress(job) {
   );
 }
 
+/** @param {JobDetail} job @param {LiveJob} source @param {ServiceInstance[]} instances */
+function summaryTab(job, source, instances) {
+  if (job.kind === "scheduled") return [progress(job), runList(job.id)];
+  const layout = runColumns(job, instances);
+  return [
+    recentStops(job),
+    progress(job),
+    source.data && jobUsageCard(job, source.data),
+    list(source, { noun: "tasks", advice: "This job has no instances.", layout }),
+    routesCard(job),
+  ];
+}
+
 /** @param {JobDetail} job @param {LiveJob} source */
 function details(job, source) {
   const { spec } = job;
+  const instances = instancesOf(job);
   return [
     pageHeader(job.name, {
       parent: link("Jobs", ["jobs"]),
@@ -217,11 +239,12 @@ function details(job, source) {
         ["ID", `#${job.id}`],
         teamFact(job),
         ["Kind", job.kind],
+        ["Address", addresses(job, instances)],
         ["Position", job.position],
         ["Expected start", expectedStart(job)],
         ["Waits for", obstacleOf(job)],
         ["Priority", spec.priority ? String(spec.priority) : undefined],
-        ["Time limit", spec.time_limit],
+        ["Time limit", spec.time_limit && written(spec.time_limit)],
         ["Preemptible", spec.preemptible && `by priorities above ${spec.priority ?? 0}`],
         ["Gang", spec.gang && "the tasks start and stop together"],
         ["Each task", resources({ cpus: spec.cpus, mem: spec.mem, disk: 0, gpus: spec.gpus ?? 0 })],
@@ -248,21 +271,11 @@ function details(job, source) {
         ["Command", spec.command && code(clipped(spec.command))],
       ]),
     ),
-    recentStops(job),
-    progress(job),
-    routesCard(job),
     tabs({
-      Runs: job.kind === "scheduled" && (() => runList(job.id)),
-      Tasks:
-        job.kind !== "scheduled" &&
-        (() =>
-          list(source, {
-            noun: "tasks",
-            advice: "This job has no instances.",
-            layout: runColumns(job),
-          })),
+      Summary: () => summaryTab(job, source, instances),
+      Logs: job.kind !== "scheduled" && (() => jobLogsTab(job)),
       Timeline: job.kind !== "scheduled" && (() => timelineTab(job)),
-      Versions: job.kind === "service" && (() => versions(job)),
+      Versions: job.kind === "service" && (() => versionsTab(job)),
       Volumes: job.volumes ? () => volumes(job) : false,
       Events: () => eventCard({ job: job.id }),
       Definition: () =>
@@ -276,11 +289,13 @@ function details(job, source) {
 }
 
 /** @param {Route} route @returns {View} */
-export function jobPage({ path: [, id] }) {
+export function jobPage({ path: [, id], query: { tab } }) {
   // An ID is valid in all teams. A name means the job of the selected one.
   const team = /^\d+$/.test(id) ? undefined : selectedTeam();
+  // In the log, the search is for lines and not for tasks.
+  const page = tab === "logs" ? {} : listQuery();
   /** @type {LiveJob} */
-  const source = liveJson("console/jobs", { ...listQuery(), id, team });
+  const source = liveJson("console/jobs", { ...page, id, team });
   return {
     title: source.data ? qualified(source.data.job) : "Job",
     body: loaded(source, ({ job }) => details(job, source)),

@@ -26,6 +26,7 @@ import { send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { dateTime, duration, ranges, resources } from "../lib/format.js";
 import { isReadOnly, liveJson } from "../lib/live.js";
+import { taskName } from "../lib/task-names.js";
 import { endingOf } from "./job/timeline.js";
 import { filesTab } from "./task/files.js";
 import { logsTab } from "./task/logs.js";
@@ -68,7 +69,9 @@ function summaryTab(task) {
   const isOwn = (/** @type {Container} */ container) =>
     container.framework_id === task.framework_id && container.executor_id === task.executor_id;
   const limitName =
-    task.executor_id === task.id ? "allocated" : "allocated, with its whole executor";
+    task.executor_id === task.id && !task.container_id?.parent
+      ? "allocated"
+      : "allocated, with its whole executor";
   const launch = {
     time_ms: task.launched_ms,
     state: "launched",
@@ -94,7 +97,7 @@ function details(task) {
     !isReadOnly() &&
     ["starting", "running", "killing"].includes(task.state);
   return [
-    pageHeader(task.id, {
+    pageHeader(taskName(task), {
       parent: link("Tasks", ["tasks"]),
       status: [taskBadge(task), task.state === "running" && task.healthy && badge("healthy")],
       actions: canBeKilled && button("Kill", () => kill(task), "danger"),
@@ -105,7 +108,7 @@ function details(task) {
       "section.card",
       null,
       facts([
-        ["Name", !task.id.startsWith(task.name) && task.name],
+        ["ID", code(task.id)],
         teamFact(task),
         ["Job", task.job && link(task.job.name, ["jobs", task.job.id])],
         ["Framework", link(task.framework, ["frameworks", task.framework_id])],
@@ -137,5 +140,5 @@ function details(task) {
 export function taskPage({ path: [, framework, id], query: { launch } }) {
   /** @type {import("../lib/live.js").Live<TaskDetail>} */
   const task = liveJson("console/tasks", { framework, id, launch });
-  return { title: id, body: loaded(task, details) };
+  return { title: task.data ? taskName(task.data) : id, body: loaded(task, details) };
 }

@@ -1,12 +1,21 @@
 // The list of tasks, which the pages of agents and frameworks show too.
 
-import { ago, clipped, code, link, muted, pageHeader, taskBadge } from "../components/basics.js";
+import {
+  ago,
+  clipped,
+  code,
+  link,
+  muted,
+  namedTask,
+  pageHeader,
+  taskBadge,
+} from "../components/basics.js";
 import { list, listQuery } from "../components/table.js";
 import { TEAM_COLUMN } from "../components/teams.js";
-import { h } from "../lib/dom.js";
 import { amount } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { href } from "../lib/router.js";
+import { taskName } from "../lib/task-names.js";
 import { maySubmit, selectedTeam } from "../lib/teams.js";
 
 /** @param {Task} task */
@@ -23,10 +32,7 @@ export const TASK_COLUMNS = [
     title: "Task",
     sort: "id",
     kind: "label",
-    cell: (task) => [
-      h("a", { href: taskHref(task) }, task.id),
-      !task.id.startsWith(task.name) && h("small.clipped", null, task.name),
-    ],
+    cell: (task) => namedTask(taskName(task), task.id, taskHref(task)),
   },
   TEAM_COLUMN,
   { title: "State", sort: "state", cell: taskBadge },

@@ -6,12 +6,15 @@ import { TEAM_COLUMN } from "../components/teams.js";
 import { h } from "../lib/dom.js";
 import { amount } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { taskName } from "../lib/task-names.js";
 import { selectedTeam } from "../lib/teams.js";
 import { taskHref } from "./tasks.js";
 
 /** @param {Volume} volume */
 function users({ tasks }) {
-  const links = tasks.map((task) => h("a", { href: taskHref(task) }, task.id));
+  const links = tasks.map((task) =>
+    h("a", { href: taskHref(task), title: task.id }, taskName(task)),
+  );
   return links.length > 0 ? h("span.links", null, links) : muted("–");
 }
 

@@ -4,7 +4,10 @@ import { button } from "../../components/basics.js";
 import { confirm, field } from "../../components/dialog.js";
 import { send } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import { written } from "../../lib/durations.js";
+import { plural } from "../../lib/format.js";
 import { href } from "../../lib/router.js";
+import { instanceName } from "../../lib/task-names.js";
 import { qualified } from "../../lib/teams.js";
 
 /** @param {JobDetail} job @param {string} action @param {object} [body] */
@@ -45,7 +48,8 @@ function scale(job) {
 
 /** @param {JobDetail} job */
 function update(job) {
-  const { priority = 0, time_limit } = job.spec;
+  const { priority = 0 } = job.spec;
+  const time_limit = job.spec.time_limit && written(job.spec.time_limit);
   confirm({
     title: `Update ${qualified(job)}`,
     text: "Only an administrator can give running tasks more time.",
@@ -103,6 +107,50 @@ function cancel(job) {
   });
 }
 
+/** @param {JobDetail} job */
+const acceptsRetry = ({ kind, state, spec, ended_at, may_change, details_expired }) =>
+  kind === "batch" &&
+  may_change !== false &&
+  !details_expired &&
+  !["succeeded", "cancelling"].includes(state) &&
+  Boolean(ended_at || !spec.gang);
+
+/**
+ * Offers to run the failed tasks again, or those that a dependency has prevented.
+ * @param {JobDetail} job
+ */
+function retry(job) {
+  const { failed } = job.tasks;
+  if (!acceptsRetry(job) || !(failed > 0 || job.state === "failed" || job.unneeded)) return null;
+  const some = `Runs ${plural(failed, "failed task")} again. The others keep their results.`;
+  const all = job.spec.gang ? "Runs all tasks of the gang again." : some;
+  return button("Retry", () =>
+    confirm({
+      title: `Retry ${qualified(job)}`,
+      text: failed > 0 ? all : "The job waits for its dependencies again.",
+      verb: "Retry",
+      done: `${qualified(job)} is being retried.`,
+      run: () => act(job, "retry"),
+    }),
+  );
+}
+
+/** Offers to run one failed or cancelled task again. @param {JobDetail} job @param {Run} run */
+export function retryTask(job, { index, state }) {
+  if (!acceptsRetry(job) || job.spec.gang || !["failed", "cancelled"].includes(state)) return null;
+  const name = instanceName(job.name, index);
+  const ask = () =>
+    confirm({
+      title: `Retry ${name}`,
+      text: "Only this task runs again.",
+      verb: "Retry",
+      done: `${name} is being retried.`,
+      run: () => act(job, "retry", { indexes: String(index) }),
+    });
+  const props = { type: "button", "aria-label": `Retry ${name}`, onclick: ask };
+  return h("button.button.small", props, "Retry");
+}
+
 /** The label, the effect and the result of each action that takes no arguments. */
 const SIMPLE = {
   restart: ["Restart", "A rolling update replaces all instances.", "is restarting"],
@@ -139,8 +187,9 @@ export function actionsOf(job) {
     { href: href(["submit"], { from: job.id }) },
     isUpdatable ? "Edit" : "Submit again",
   );
-  if (job.ended_at || job.state === "cancelling") return edit;
+  if (job.ended_at || job.state === "cancelling") return [retry(job), edit];
   return [
+    retry(job),
     job.kind === "service" && [
       job.rollout?.state === "canary" && simple(job, "promote"),
       !job.spec.every_agent && button("Scale", () => scale(job)),

@@ -1,19 +1,17 @@
 // Shows what a submission would change before it is sent.
 
-import { code, muted, notice } from "../../components/basics.js";
+import { notice } from "../../components/basics.js";
+import { changeList } from "../../components/changes.js";
 import { confirm } from "../../components/dialog.js";
-import { table } from "../../components/table.js";
 import { send } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
+import { withWrittenDurations } from "../../lib/durations.js";
 import { plural } from "../../lib/format.js";
 import { href, withQuery } from "../../lib/router.js";
 import { qualified } from "../../lib/teams.js";
 import { toYaml } from "../../lib/yaml.js";
 
 const ACTIONS = { create: "is created", update: "is updated", unchanged: "is unchanged" };
-
-/** @param {unknown} value */
-const shown = (value) => (value === null ? muted("default") : code(JSON.stringify(value)));
 
 /** @param {string} verb @param {{tasks: number}[]} agents */
 function placement(verb, agents) {
@@ -24,12 +22,6 @@ function placement(verb, agents) {
 /** @param {Plan} plan */
 function describe(plan) {
   const { action, changes, starts, stops, evicts, unplaced, reason, notes } = plan;
-  const short = changes.filter((change) => !change.diff);
-  const columns = [
-    { title: "Field", cell: (/** @type {Plan["changes"][0]} */ change) => change.field },
-    { title: "Old", cell: (/** @type {Plan["changes"][0]} */ change) => shown(change.old) },
-    { title: "New", cell: (/** @type {Plan["changes"][0]} */ change) => shown(change.new) },
-  ];
   return [
     h(
       "p",
@@ -39,10 +31,7 @@ function describe(plan) {
       placement("Starts", starts),
       placement("Stops", stops),
     ),
-    action === "update" && short.length > 0 && h("div.card", null, table(columns, short)),
-    changes.map(
-      ({ field, diff }) => diff && h("div", null, code(field), h("pre", null, diff.join("\n"))),
-    ),
+    action === "update" && changes.length > 0 && h("div.card", null, changeList(changes)),
     evicts?.map((it) => notice("warning", `Evicts ${plural(it.tasks, "task")} of job ${it.job}.`)),
     unplaced > 0 && notice("warning", `${plural(unplaced, "task")} cannot start now: ${reason}`),
     notes.map((note) => notice("info", note)),
@@ -77,5 +66,5 @@ export async function review(jobs, team, onAccepted, warnings = []) {
 
 /** The definition of a job as YAML, with its name first. @param {JobDetail} job */
 export function definitionOf({ spec: { name, ...rest } }) {
-  return toYaml({ name, ...rest });
+  return toYaml(withWrittenDurations({ name, ...rest }));
 }

@@ -2,11 +2,12 @@
 
 import { card, code, muted } from "../../components/basics.js";
 import { table } from "../../components/table.js";
+import { routeLink } from "./endpoints.js";
 
 /** @param {ServiceRoute} route */
-function match({ tcp, host, path, strip_path }) {
-  if (tcp) return ["TCP port ", code(tcp)];
-  return [code(`${host ?? "*"}${path ?? "/"}`), strip_path && muted(" (the prefix is removed)")];
+function match(route) {
+  if (route.tcp) return ["TCP port ", code(route.tcp)];
+  return [routeLink(route), route.strip_path && muted(" (the prefix is removed)")];
 }
 
 /** @param {ServiceRoute} route */

@@ -1,13 +1,14 @@
 // The finished attempts of a job: when and where each ran, how it ended, and who asked for that.
 
-import { ago, card, empty, link, muted } from "../../components/basics.js";
+import { ago, card, empty, link, muted, namedTask } from "../../components/basics.js";
 import { screenText } from "../../components/output.js";
 import { table } from "../../components/table.js";
 import { h } from "../../lib/dom.js";
 import { dateTime, duration } from "../../lib/format.js";
 import { live, liveJson } from "../../lib/live.js";
-import { hrefWith } from "../../lib/router.js";
-import { followLog } from "../../lib/sandbox.js";
+import { href, hrefWith } from "../../lib/router.js";
+import { followLog, logSource } from "../../lib/sandbox.js";
+import { instanceName } from "../../lib/task-names.js";
 
 const RECENT = 3;
 const LAST_LINES = 8;
@@ -45,13 +46,9 @@ const taskLink = ({ framework_id }, { id }, text, query) =>
  * @param {Attempt} attempt
  * @param {AbortSignal} signal
  */
-async function readLastLines({ framework_id }, { id, agent, has_sidecars }, signal) {
-  const run = `/frameworks/${framework_id}/executors/${id}/runs/latest`;
-  const sandbox = has_sidecars ? `${run}/tasks/${id}` : run;
-  const read = async (/** @type {string} */ stream) => {
-    const source = { agentId: agent.id, path: `${sandbox}/${stream}`, isRotated: true };
-    return (await followLog(source, signal)).screen;
-  };
+async function readLastLines({ framework_id }, attempt, signal) {
+  const read = async (/** @type {string} */ stream) =>
+    (await followLog(logSource(framework_id, attempt, stream), signal)).screen;
   const errors = await read("stderr");
   const screen = errors.isEmpty ? await read("stdout") : errors;
   screen.lines = screen.lines.filter((line) => line.length > 0).slice(-LAST_LINES);
@@ -83,7 +80,7 @@ export function recentStops(job) {
       "li",
       { key: attempt.id },
       reasonBadge(attempt),
-      h("span.message", null, `Task ${attempt.index}: ${attempt.message}`),
+      h("span.message", null, `${instanceName(job.name, attempt.index)}: ${attempt.message}`),
       muted(ago(attempt.ended_at)),
       taskLink(job, attempt, "Output", { tab: "logs" }),
     );
@@ -106,7 +103,12 @@ export function timelineTab(job) {
   /** @type {import("../../components/table.js").Column<Attempt>[]} */
   const columns = [
     { title: "Ended", cell: (it) => dateTime(it.ended_at) },
-    { title: "Task", kind: "label", cell: (it) => taskLink(job, it, it.id) },
+    {
+      title: "Task",
+      kind: "label",
+      cell: ({ id, index }) =>
+        namedTask(instanceName(job.name, index), id, href(["tasks", job.framework_id, id])),
+    },
     { title: "Version", cell: (it) => it.version, isShown: () => job.kind === "service" },
     {
       title: "Agent",
