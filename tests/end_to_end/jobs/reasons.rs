@@ -84,6 +84,13 @@ async fn logs_of_a_task_that_never_started_name_the_cause() -> Result<()> {
         let is_explained = text.contains("never started") && text.contains("no-such-user");
         assert!(is_explained && !text.contains("deleted"), "{text}");
     }
+    // Here the sandbox exists, and holds the agent's own output.
+    let file = cluster.dir.path().join("fetch.yaml");
+    std::fs::write(&file, "name: fetch\ncommand: x\nfetch: [/no/such/file]")?;
+    let submitted = try_job(&cluster, &["submit", "--wait", &file.to_string_lossy()]);
+    assert!(!submitted.status.success());
+    let text = printed(&cluster, &["job", "logs", "fetch"]);
+    assert!(text.contains("never started: Failed to launch"), "{text}");
     let text = printed(&cluster, &[&["run"], &unknown_user[..]].concat());
     assert!(
         text.contains("no-such-user") && !text.contains("deleted"),

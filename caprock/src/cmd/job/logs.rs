@@ -40,6 +40,8 @@ struct Log {
     failed_sidecar: Option<String>,
     /// The last message of a task that is terminal and has never run.
     never_started: Option<String>,
+    /// The agent could not launch the task, so any output is the agent's.
+    is_launch_failure: bool,
     /// The last attempt to read failed.
     has_failed: bool,
 }
@@ -95,6 +97,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
                     is_done: false,
                     failed_sidecar: None,
                     never_started: None,
+                    is_launch_failure: false,
                     has_failed: false,
                 }
             });
@@ -103,6 +106,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
                 .filter(|name| flags.sidecar.as_deref() != Some(name))
                 .map(str::to_owned);
             log.never_started = never_started(&detail, task).then(|| task.message.clone());
+            log.is_launch_failure = task.reason == Some(EndReason::LaunchFailure);
             let is_starting = !has_ended && task.started_at.is_none();
             log.print(id, has_ended, is_starting).await?;
             if is_starting && !flags.follow && log.output.is_empty() {
@@ -252,7 +256,8 @@ impl Log {
                 Err(error) => break Some(error),
             }
         };
-        let is_absent = self.output.is_empty() && failure.as_ref().is_none_or(is_not_found);
+        let has_no_own_output = self.is_launch_failure || self.output.is_empty();
+        let is_absent = has_no_own_output && failure.as_ref().is_none_or(is_not_found);
         if let Some(message) = self.never_started.as_ref().filter(|_| is_absent) {
             let text = Output::describe_never_started(id, message);
             eprintln!("caprock: {}", one_line(&text));

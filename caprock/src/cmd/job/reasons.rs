@@ -5,6 +5,8 @@ use caprock_jobs::view::{Detail, RunState, Task};
 use super::{list, name_of};
 use crate::output::{self, first_paragraph};
 
+const PREVIOUS: &str = "previous attempt: ";
+
 /// The reasons that were printed last. Each is printed again only after it has changed.
 #[derive(Clone, Debug, Default)]
 pub struct Reasons {
@@ -33,7 +35,7 @@ impl Reasons {
         let mut runs = detail.runs.iter();
         if let Some((index, problem)) = runs.find_map(|it| Some((it.index, of_task(it)?)))
             && problem != self.of_task
-            && !job.reason.contains(&problem)
+            && !self.of_job.contains(problem.trim_start_matches(PREVIOUS))
         {
             print(&format!("task {index}: {problem}"));
             self.of_task = problem;
@@ -64,5 +66,5 @@ fn of_task(task: &Task) -> Option<String> {
         _ => return None,
     };
     let failure = first_paragraph(failure);
-    (!failure.is_empty()).then(|| format!("previous attempt: {failure}"))
+    (!failure.is_empty()).then(|| format!("{PREVIOUS}{failure}"))
 }

@@ -133,9 +133,9 @@ impl Output {
         self.tails.iter().all(|tail| tail.offset == 0)
     }
 
-    /// Explains that a task has no output, with the message of its last status.
+    /// Explains that a task has never run, with the message of its last status.
     pub fn describe_never_started(task: &str, message: &str) -> String {
-        let text = format!("task {task} has no output, because it never started");
+        let text = format!("task {task} never started");
         match crate::output::first_paragraph(message) {
             "" => text,
             message => format!("{text}: {message}"),
