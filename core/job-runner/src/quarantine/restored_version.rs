@@ -1,11 +1,10 @@
 //! Says what starts when an operator gives up the lost version of a service.
 
 use caprock_jobs::JobId;
-use caprock_jobs::record::{Key, Stored};
+use caprock_jobs::record::{Key, Stored, VolumeBindingRecord};
 use caprock_registry::Registry;
 
 use crate::job::{Job, Version};
-use crate::runner::VolumeBinding;
 use crate::task::volumes;
 
 /// The number of volumes that are named.
@@ -33,10 +32,10 @@ pub(super) fn describe(registry: &Registry, id: JobId) -> Option<String> {
         if let Some(Key::VolumeBinding(_, index)) = Key::parse(key)
             && index.0 < spec.count
         {
-            let host = VolumeBinding::decode(value).ok()?.hostname;
+            let binding: VolumeBindingRecord = serde_json::from_slice(value).ok()?;
             let ids = spec.persistent_volumes();
             let ids = ids.map(|(_, name, _)| volumes::id(&service, index, name));
-            found.extend(ids.map(|id| format!("{id} of {host}")));
+            found.extend(ids.map(|id| format!("{id} of {}", binding.hostname)));
         }
     }
     if !found.is_empty() {
