@@ -4,7 +4,7 @@
 use caprock_model::job_task::{JobTask, JobTaskId};
 use caprock_model::{FrameworkId, TaskId};
 
-use crate::{Agent, Framework, Registry, Task};
+use crate::{Agent, Executor, Framework, Registry, Task};
 
 impl Framework {
     /// Decodes one of its tasks, if this is the job runner. Like the rest of a task's description,
@@ -35,5 +35,11 @@ impl Registry {
         agent: &'a Agent,
     ) -> impl Iterator<Item = &'a (FrameworkId, TaskId)> {
         agent.tasks.iter().filter(|it| self.is_job_runner(&it.0))
+    }
+
+    /// Returns the executors of jobs on an agent.
+    pub fn job_executors_on<'a>(&'a self, agent: &'a Agent) -> impl Iterator<Item = &'a Executor> {
+        let executors = agent.executors.values().map(|it| &**it);
+        executors.filter(|it| self.is_job_runner(&it.framework_id))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_jobs::record::{Key, Stored};
 use caprock_jobs::{Index, JobId};
 use caprock_model::job_task::JobTaskId;
-use caprock_model::{AgentId, FrameworkId, Resources};
+use caprock_model::{AgentId, Resources};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1;
 use caprock_registry::Registry;
@@ -85,17 +85,13 @@ fn used_by(registry: &Registry, agent: &AgentId, (job, index): (JobId, Index)) -
     let Some(agent) = registry.agent(agent) else {
         return Resources::new();
     };
-    let is_own = |framework: &FrameworkId, id: &str| {
-        JobTaskId::parse(id).is_some_and(|it| (it.job, it.index) == (job.0, index.0))
-            && registry.is_job_runner(framework)
-    };
-    let tasks = agent
-        .tasks
-        .iter()
-        .filter(|(framework, id)| is_own(framework, id.as_str()));
+    let is_own =
+        |id: &str| JobTaskId::parse(id).is_some_and(|it| (it.job, it.index) == (job.0, index.0));
+    let tasks = registry.job_tasks_on(agent);
+    let tasks = tasks.filter(|(_, id)| is_own(id.as_str()));
     let tasks = tasks.filter_map(|(framework, id)| registry.task(framework, id));
     let tasks = tasks.filter(|it| !it.has_ended()).map(|it| &it.resources);
-    let executors = agent.executors.values();
-    let executors = executors.filter(|it| is_own(&it.framework_id, it.id.as_str()));
+    let executors = registry.job_executors_on(agent);
+    let executors = executors.filter(|it| is_own(it.id.as_str()));
     tasks.chain(executors.map(|it| &it.resources)).sum()
 }
