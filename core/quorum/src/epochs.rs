@@ -13,7 +13,7 @@ mod rivals;
 mod tests;
 
 pub use claim::{Activity, BadClaim, Claim};
-pub use rivals::{LogEnd, Origin, RIVAL_WAIT};
+pub use rivals::{LogEnd, Origin};
 
 use crate::faults::{self, Fault};
 

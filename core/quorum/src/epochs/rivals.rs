@@ -6,13 +6,9 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 use super::{Activity, BadClaim, Claim};
 use crate::faults::{self, Fault};
-
-/// How long a recovered master waits for a rival with a newer log before it first serves.
-pub const RIVAL_WAIT: Duration = Duration::from_secs(5);
 
 /// The end of a log. A newer one is greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

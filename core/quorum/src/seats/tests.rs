@@ -1,3 +1,5 @@
+//! Runs the leader's steps on a model of the membership.
+
 use caprock_model::Millis;
 
 use super::*;

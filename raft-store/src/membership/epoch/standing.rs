@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use caprock_proto::caprock::raft as pb;
-use caprock_quorum::epochs::{Claim, RIVAL_WAIT, Ruling, Testimony};
+use caprock_quorum::epochs::{Claim, Ruling, Testimony};
 use caprock_tls::Tls;
 use tokio::time::Instant;
 
@@ -18,6 +18,8 @@ const BREAK_MIN: Duration = Duration::from_secs(5);
 const WITNESS_INTERVAL: Duration = Duration::from_millis(1_900);
 /// How long a claim or a ruling counts. It spans two periodic rounds.
 const REMEMBERED: Duration = Duration::from_secs(5);
+/// How long a recovered master waits for a rival with a newer log before it first serves.
+const RIVAL_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Standing {
     break_after: Duration,
