@@ -146,6 +146,7 @@ const RULES: &[(&str, &str, &str, Rule)] = &[
     ("dev", "", "max-gap", Needs("chaos")),
     ("dev", "", "html", Needs("chaos")),
     ("job logs", "a", "previous", Excludes("follow")),
+    ("job submit", "a", "force", Excludes("dry-run")),
     ("job submit", "a", "idempotency-key", Excludes("dry-run")),
     ("job submit", "a", "if-revision", Excludes("dry-run")),
     ("job submit", "a", "wait", Excludes("dry-run")),

@@ -2,6 +2,7 @@
 //! `script/rolling-upgrade` runs the released binaries.
 
 use anyhow::{Result, ensure};
+use caprock_registry::REVISION;
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::{Cluster, fixtures};
 use serde_json::json;
@@ -23,9 +24,9 @@ async fn released_cluster_keeps_its_revision_until_the_last_pin_is_lifted() -> R
         succeeds(&cluster, &format!("weight set role{place} 2")).await;
         shows(&cluster, "quorum status", "Log revision: 8 of").await;
         shows(&cluster, "quorum status", "without --pin-revision").await;
-        restart(&mut cluster, place, "--pin-revision=9")?;
+        restart(&mut cluster, place, &format!("--pin-revision={REVISION}"))?;
     }
-    shows(&cluster, "quorum status", "Log revision: 9").await;
+    shows(&cluster, "quorum status", "(final;").await;
     cluster.assert_members_agree().await;
 
     for place in 0..members {

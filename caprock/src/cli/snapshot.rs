@@ -176,3 +176,25 @@ impl RestoreFlags {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Restore {
+        #[command(flatten)]
+        flags: RestoreFlags,
+    }
+
+    #[test]
+    fn restore_with_new_addresses_is_member_1_by_default() {
+        for flag in ["--listen=192.0.2.1:5050", "--quorum=1=a:5050,2=b:5050"] {
+            let parsed = Restore::parse_from(["restore", "file", "--data-dir=data", flag]);
+            let saved = Quorum::from([(7, "127.0.0.1:5050".to_owned())]);
+            assert_eq!(parsed.flags.members(saved).unwrap().0, 1, "{flag}");
+        }
+    }
+}

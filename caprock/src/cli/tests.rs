@@ -85,6 +85,8 @@ fn every_released_command_and_flag_is_still_accepted() {
             Some("--framework-reconnect-grace=30secs") => {
                 is_unchanged(command, "--framework-reconnect-grace=10mins")
             }
+            // A restore needed --listen or --quorum, and with either the default is still 1.
+            Some("--id=1") if name == "snapshot restore" => is_unchanged(command, "--id="),
             Some(flag) => is_unchanged(command, flag),
         };
         if !is_kept {
