@@ -65,6 +65,8 @@ pub struct JobHistory {
     killed: BTreeSet<String>,
     /// The tasks that had a replacement when the runner last decided to kill them.
     replaced: BTreeSet<String>,
+    /// The tasks that had not reported running when the runner decided to kill them.
+    killed_while_starting: BTreeSet<String>,
     /// The machine on which each instance with a volume first started, by job name and index.
     homes: BTreeMap<(String, u32), usize>,
     /// The service tasks with a volume that the runner has killed and whose replacement has not
@@ -299,7 +301,8 @@ impl World {
     }
 
     /// Records which tasks have a replacement when the runner decides to kill them. It makes the
-    /// calls only after its write, and an agent's removal may end a replacement in between.
+    /// calls only after its write, and an agent's removal may end a replacement in between. A task
+    /// that was starting may also begin to run.
     pub fn note_replacements(&mut self, member: usize, tasks: &[String]) {
         if !self.is_in_office(member) {
             return;
@@ -309,6 +312,11 @@ impl World {
                 true => self.oracles.jobs.replaced.insert(task.clone()),
                 false => self.oracles.jobs.replaced.remove(task),
             };
+            let mut known = self.members[member].registry.job_tasks();
+            let state = known.find(|it| it.id.as_str() == task).map(|it| it.state);
+            if let Some(TaskState::TaskStaging | TaskState::TaskStarting) = state {
+                self.oracles.jobs.killed_while_starting.insert(task.clone());
+            }
         }
     }
 
@@ -381,9 +389,10 @@ impl World {
         if !(is_first_kill && serves && is_available) {
             return;
         }
+        let was_starting = self.oracles.jobs.killed_while_starting.contains(task);
         if stops::is_single_writer(&job.spec) {
             self.judge_stop_in_place(member, task, slot, &job.spec);
-        } else if !is_replaced && !job.spec.every_agent {
+        } else if !is_replaced && !was_starting && !job.spec.every_agent {
             self.fail(
                 JOBS,
                 format!("{task} is killed before its replacement runs"),

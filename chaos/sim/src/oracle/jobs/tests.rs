@@ -56,6 +56,33 @@ fn kill_is_legal_only_if_it_was_decided_while_the_replacement_ran() {
 }
 
 #[test]
+fn kill_that_was_decided_before_the_task_ran_needs_no_replacement() {
+    let mut world = World::calm(submit(0, service("serve 0")));
+    let launched = (0..60_000).find_map(|_| {
+        world.run_until(world.now + 1);
+        let leader = world.quorum.leader?;
+        let task = world.members[leader].registry.job_tasks().next()?;
+        Some((leader, task.id.as_str().to_owned()))
+    });
+    let (leader, task) = launched.expect("the service is launched");
+    world.note_replacements(leader, std::slice::from_ref(&task));
+    world.run_until(world.now + 60_000);
+    let mut kill = Kill::default();
+    kill.task_id.value = task;
+    let call = Call {
+        kill: Some(kill),
+        ..Call::default()
+    };
+    world.observe_job_call(leader, &call);
+    assert!(world.violation.is_none());
+
+    world.oracles.jobs.killed.clear();
+    world.oracles.jobs.killed_while_starting.clear();
+    world.observe_job_call(leader, &call);
+    assert!(world.violation.is_some());
+}
+
+#[test]
 fn kill_without_a_replacement_is_legal_only_from_a_deposed_leader() {
     let mut world = World::calm(submit(0, service("serve 0")));
     world.run_until(world.now + 60_000);
