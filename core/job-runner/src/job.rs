@@ -395,9 +395,10 @@ impl Job {
         self.spec.service.as_ref().is_some_and(|it| it.stop_first)
     }
 
-    /// Returns whether the update in progress stops instances before their successors have room.
+    /// Returns whether the update in progress, or its rollback, stops instances before their
+    /// successors have room.
     pub fn forces_update(&self) -> bool {
-        self.is_forced && self.fallback.is_some() && self.pending.is_none()
+        self.is_forced && self.pending.is_none()
     }
 
     /// Returns every specification from which the job may still start tasks.

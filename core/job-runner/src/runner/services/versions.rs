@@ -168,11 +168,13 @@ impl Jobs {
     pub(crate) fn begin_deployment(&mut self, id: JobId, before: &Goals, origin: Origin<'_>) {
         let job = &mut self.jobs[&id];
         job.follow_goals(before, origin.request);
-        // Only the forced submission itself stops instances early, and no later update.
-        job.is_forced &= matches!(
-            origin.request,
-            DeploymentRequest::Scale | DeploymentRequest::Promote
-        );
+        // No later update is forced. A rollback that ends the forced one is, because the places fit
+        // the previous version, and there may be no room beside them.
+        job.is_forced &= match origin.request {
+            DeploymentRequest::Scale | DeploymentRequest::Promote => true,
+            DeploymentRequest::Rollback => job.fallback.is_none(),
+            _ => false,
+        };
         // An older leader would drop the deployments, and their numbers would be used again.
         if self.mode.supports(Feature::Deployments) {
             job.add_deployment(before, origin);

@@ -73,6 +73,25 @@ fn forced_update_that_finds_no_room_returns_to_its_place() {
 }
 
 #[test]
+fn forced_update_is_withdrawn_without_spare_capacity() {
+    for is_submitted in [false, true] {
+        let (mut world, id) = full(web(LONG, 2));
+        let mut update = web(NEW, 2);
+        update.service.as_mut().unwrap().canaries = 1;
+        force(&mut world, update).unwrap();
+        world.run(20);
+        assert!(world.commands("web").contains(&NEW));
+        match is_submitted {
+            true => force(&mut world, web(LONG, 2)).unwrap(),
+            false => world.act(id, Action::Rollback(None)).map(drop).unwrap(),
+        }
+        world.run(20);
+        assert_eq!(world.commands("web"), [LONG; 2]);
+        assert_eq!(world.starts("batch"), 2);
+    }
+}
+
+#[test]
 fn update_cannot_be_forced_below_its_log_revision() {
     let (mut world, _) = full(web(LONG, 1));
     world.jobs.set_common_revision(9);
