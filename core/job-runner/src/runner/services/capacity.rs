@@ -6,7 +6,7 @@ use caprock_allocator::{Accounts, Holder};
 use caprock_jobs::Index;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::spec::constraint::Constraints;
-use caprock_model::Resources;
+use caprock_model::{Quantities, Resources};
 
 use crate::cluster::{Host, Hosts};
 use crate::job::{Job, Live};
@@ -19,6 +19,8 @@ pub(crate) struct Capacity<'a> {
     hosts: &'a Hosts,
     need: Need<'a>,
     accounts: Accounts,
+    /// The part of the run's demand that may exceed the limit of its role.
+    beyond_limit: Quantities,
 }
 
 impl<'a> Capacity<'a> {
@@ -32,7 +34,21 @@ impl<'a> Capacity<'a> {
             hosts: &jobs.hosts,
             need: Need::for_spec(jobs, job, index, spec),
             accounts: jobs.hosts.supply.accounts(),
+            beyond_limit: Quantities::new(),
         }
+    }
+
+    /// Lets the run count on the quota of its only task, if that serves on a draining agent. The
+    /// queue does the same.
+    pub fn with_quota_of_drained_task(mut self) -> Self {
+        let mut tasks = self.need.job.runs[self.need.index.position()].kept();
+        if let (Some(task), None) = (tasks.next(), tasks.next())
+            && task.draining
+            && task.may_serve()
+        {
+            self.beyond_limit = task.resources.charged();
+        }
+        self
     }
 
     /// Returns whether the run could start on an agent once the agent's `leaving` tasks had exited.
@@ -51,6 +67,7 @@ impl<'a> Capacity<'a> {
         vacancy.give(&freed.unallocated(), Holder::Jobs);
         let room = vacancy.regular(&need.role);
         let charged = need.demand.clone() - &room.reserved().counts() - &freed.charged();
+        let charged = charged - &self.beyond_limit;
         let holders = self.accounts.holders().iter().cloned().collect();
         let mut neighbours = need.job.live().filter(|it| it.agent.id == **host.id);
         host.accepts_tasks()

@@ -117,7 +117,9 @@ pub(super) fn successors_of<'a>(jobs: &'a Jobs, job: &'a Job, role: &'a str) -> 
     let mut all = Vec::new();
     for (index, spec, kind) in queued.chain(requested) {
         let run = &job.runs[index.position()];
-        let predecessor = run.kept().find(|it| it.may_serve());
+        // Until a drained task has left, the run's other tasks use the turn of the drain.
+        let serving = run.kept().filter(|it| it.may_serve());
+        let predecessor = serving.max_by_key(|it| it.draining);
         let is_canary = job.awaits_promotion() && std::ptr::eq(spec, &*job.spec);
         let turn = predecessor.map(|it| &mut is_taken[usize::from(it.draining)]);
         let may_go_first = match &turn {

@@ -122,7 +122,8 @@ impl Jobs {
         if job.fallback.is_none() && idle.is_empty() {
             return false;
         }
-        let room = Capacity::new(self, job, lost).room_beside(&idle);
+        let capacity = Capacity::new(self, job, lost).with_quota_of_drained_task();
+        let room = capacity.room_beside(&idle);
         if let Room::Behind(index) = room {
             let tasks = self.jobs.run(id, index).into_iter().flat_map(Run::kept);
             let others = tasks.filter(|it| !is_idle(it));

@@ -197,6 +197,29 @@ fn only_a_drain_exceeds_the_limit_and_by_one_instance_at_a_time() {
 }
 
 #[test]
+fn drain_at_the_limit_finishes_beside_an_update_that_waits_for_the_limit() {
+    for count in [1, 2] {
+        let mut world = World::new(&[4]);
+        deploy(&mut world, web(OLD, count));
+        world.limits.insert("cpus".into(), f64::from(count).into());
+        world.agents.insert("a2".to_owned(), host(8));
+        world.run(1);
+        deploy(&mut world, web("sick 80000", count));
+        let count = count as usize;
+        assert_eq!(world.starts("web"), count);
+        world.agent("a1").state = AgentState::Draining;
+        for _ in 0..60 {
+            world.run(1);
+            assert!(world.serving("web").len() >= count && tasks_of(&world, "web") <= count + 1);
+        }
+        assert_eq!(world.places("web"), vec!["a2"; count]);
+        assert_eq!(world.commands("web"), vec![OLD; count]);
+        // The successor that was already waiting may get the drain's first turn.
+        assert!(world.starts("web") <= 2 * count + 1);
+    }
+}
+
+#[test]
 fn drain_at_the_limit_collects_room_beside_a_lower_share() {
     for stop_first in [false, true] {
         let mut world = World::new(&[4]);
