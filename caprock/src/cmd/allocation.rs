@@ -111,6 +111,13 @@ pub async fn show(target: &Target, format: Format) -> anyhow::Result<ExitCode> {
              towards\nquotas, and no other job can start on them."
         );
     }
+    if allocation.kept_by_others != Amounts::default() {
+        eprintln!(
+            "\nThe services of others keep these resources for their instances, so they are not \
+             free: {}",
+            describe(allocation.kept_by_others)
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

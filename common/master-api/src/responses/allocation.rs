@@ -26,6 +26,9 @@ pub struct Allocation {
     /// part of `unallocated`, unless its agent is away.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<KeptResources>,
+    /// What the other services keep, which are hidden from the caller or outside the selected team.
+    #[serde(default)]
+    pub kept_by_others: Amounts,
     /// The teams that the caller may see.
     pub teams: Vec<TeamAllocation>,
 }

@@ -32,7 +32,7 @@ pub(super) async fn show(reader: Reader, Extent { limit }: Extent) -> Built<Allo
     let build = move |reader: &Reader| {
         let mut allocation = add_up(reader, &jobs.unwrap_or_default());
         allocation.teams = teams(reader, &allocation.holders);
-        allocation.kept = kept(reader);
+        (allocation.kept, allocation.kept_by_others) = kept(reader);
         allocation.kept.truncate(limit.unwrap_or(usize::MAX));
         let holders = &mut allocation.holders;
         let listed = limit.unwrap_or(usize::MAX).min(holders.len());
@@ -131,12 +131,16 @@ fn add_up(reader: &Reader, jobs: &[Summary]) -> Allocation {
     allocation
 }
 
-fn kept(reader: &Reader) -> Vec<KeptResources> {
+/// Returns what the listed services keep, and the sum for all others.
+fn kept(reader: &Reader) -> (Vec<KeptResources>, Amounts) {
     let snapshot = reader.snapshot();
-    let mut kept = Vec::new();
+    let (mut kept, mut by_others) = (Vec::new(), Amounts::default());
     for (job, places) in unused_places(&snapshot.registry) {
         let team = job.spec.team();
         if !reader.caller.sees_job(job.spec.owner()) || !reader.selection.lists(team) {
+            for place in places {
+                by_others.add(Amounts::of(&place.resources));
+            }
             continue;
         }
         for place in places {
@@ -152,7 +156,7 @@ fn kept(reader: &Reader) -> Vec<KeptResources> {
             });
         }
     }
-    kept
+    (kept, by_others)
 }
 
 fn teams(reader: &Reader, holders: &[Holder]) -> Vec<TeamAllocation> {
