@@ -26,6 +26,8 @@ const SURVEY_TIMEOUT: DurationMs = DurationMs::from_secs(60);
 /// its duration, and at least for [`PAUSE_MIN`] unless the disk keeps filling.
 const PAUSE_FACTOR: i64 = 3;
 const PAUSE_MIN: DurationMs = DurationMs::from_secs(1);
+/// How long the agent watches whether a volume grows, before it takes it for idle.
+const WATCH: DurationMs = DurationMs::from_secs(5);
 /// A task of any size may have this many processes and threads, unless the machine has few.
 const PROCESSES_MIN: u64 = 4096;
 /// On such a machine it may have this part of them.
@@ -140,6 +142,8 @@ impl Shortage {
 /// What the surveys of one shortage have found.
 #[derive(Debug, Default)]
 struct Trend {
+    /// The time of the first survey, and what was free then.
+    first: Option<(Millis, u64)>,
     free: Option<u64>,
     /// The size of each container's volumes from which their growth is counted.
     volumes: BTreeMap<ContainerId, u64>,
@@ -148,8 +152,9 @@ struct Trend {
 impl Trend {
     /// Returns whether the disk may be filling, and the containers whose volumes have grown. Growth
     /// adds up over surveys until it is no longer negligible, so a slow writer is found too.
-    fn note(&mut self, now: &Shortage) -> (bool, BTreeSet<ContainerId>) {
+    fn note(&mut self, at: Millis, now: &Shortage) -> (bool, BTreeSet<ContainerId>) {
         let (before, mut growing) = (std::mem::take(self), BTreeSet::new());
+        self.first = before.first.or(Some((at, now.free)));
         for (container, size) in &now.volumes {
             let mut start = *before.volumes.get(container).unwrap_or(size).min(size);
             if size - start > now.negligible() {
@@ -161,6 +166,14 @@ impl Trend {
         self.free = Some(now.free);
         let has_fallen = |free: u64| free.saturating_sub(now.free) > now.negligible();
         (before.free.is_none_or(has_fallen), growing)
+    }
+
+    /// Returns whether it is too early to take a volume for idle. Twice the negligible amount
+    /// cannot be written to it unnoticed, so such a loss has another cause.
+    fn is_new(&self, at: Millis, now: &Shortage) -> bool {
+        self.first.is_some_and(|(began, free)| {
+            at.since(began) < WATCH && free.saturating_sub(now.free) <= 2 * now.negligible()
+        })
     }
 }
 
@@ -236,7 +249,11 @@ impl Agent {
         let mut is_filling = false;
         for shortage in measured.iter().filter(|it| it.lack > 0) {
             let trend = self.relief.trends.entry(shortage.of.condition());
-            let (has_fallen, growing) = trend.or_default().note(shortage);
+            let trend = trend.or_default();
+            let (has_fallen, growing) = trend.note(self.now, shortage);
+            if trend.is_new(self.now, shortage) && self.suspects_a_volume(shortage, &growing) {
+                return self.review_health();
+            }
             is_filling |= has_fallen && self.has_condition(shortage.of.condition());
             if self.relieve(shortage, &growing) {
                 return self.review_health();
@@ -277,6 +294,16 @@ impl Agent {
             (excess > shortage.negligible() && !is_killed(executor)).then_some((executor, excess))
         });
         excesses.collect()
+    }
+
+    /// Returns whether another task would be stopped if all volumes turned out to be growing.
+    fn suspects_a_volume(&self, shortage: &Shortage, growing: &BTreeSet<ContainerId>) -> bool {
+        let choice = |are_all_growing: bool| {
+            let mut all = self.excesses(shortage, |it| are_all_growing || growing.contains(it));
+            all.retain(|(it, _)| it.confinement.has(Protection::Limits));
+            largest(all).map(|it| &it.container)
+        };
+        choice(true) != choice(false)
     }
 
     /// Stops the task with the largest excess, or else names it. Returns whether it was stopped.

@@ -216,6 +216,35 @@ fn excess_of_a_volume_counts_only_while_it_grows() {
 }
 
 #[test]
+fn nothing_is_lost_before_a_larger_volume_has_been_watched() {
+    // Each step has the free space, and what the volume and the other task use.
+    for (steps, is_volume_stopped) in [
+        (
+            &[(300, 3000, 400), (300, 3000, 400), (150, 3150, 400)][..],
+            true,
+        ),
+        (
+            &[(300, 3000, 400), (190, 3090, 400), (140, 3160, 400)],
+            true,
+        ),
+        (&[(300, 3000, 400), (50, 3000, 650)], false),
+        (&[(300, 3000, 400); 6], false),
+    ] {
+        let mut rig = AgentRig::attached();
+        let [db, small] = ["db", "small"].map(|id| confined(&mut rig, id, "mem:32"));
+        for (number, (free, volume, other)) in steps.iter().enumerate() {
+            let mut measured = volumes(*free, &[(&db, *volume)]);
+            measured.used.insert(small.clone(), other * MB);
+            let effects = survey(&mut rig, measured);
+            let victim = if is_volume_stopped { &db } else { &small };
+            let expected = (number + 1 == steps.len()).then(|| victim.clone());
+            assert_eq!(killed(&effects), expected.as_slice(), "{steps:?}");
+            assert!(!deletes(&effects), "{steps:?}");
+        }
+    }
+}
+
+#[test]
 fn surveys_pause_while_nothing_changes() {
     let mut rig = AgentRig::attached();
     survey(&mut rig, disk(1200, &[]));
