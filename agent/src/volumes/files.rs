@@ -216,7 +216,15 @@ fn directory_below(base: &Path, inner: &Path, account: Option<&Account>) -> io::
         let created = mkdirat(&parent, name, Mode::RWXU);
         unless(Errno::EXIST, created)?;
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let directory = File::from(openat(&parent, name, flags, Mode::empty())?);
+        let directory = match openat(&parent, name, flags, Mode::empty()) {
+            Err(Errno::NOTDIR | Errno::LOOP) => {
+                return Err(io::Error::other(format!(
+                    "'{}' is a file, a link or a volume; put this file elsewhere",
+                    name.display()
+                )));
+            }
+            opened => File::from(opened?),
+        };
         if created.is_ok() {
             hand_over(&directory, 0o755, account)?;
         }
