@@ -56,7 +56,9 @@ pub fn take_agent_defaults(flags: &mut DoctorFlags, connection: &mut Connection)
 
 /// Returns `--data-dir` if it was given, or else the work directory that the settings name.
 pub(super) fn work_dir(flags: &DoctorFlags, agent: Option<&AgentConfig>) -> PathBuf {
-    let named = agent.map(|it| &it.work_dir).filter(|it| it.is_absolute());
+    // The default is relative, and says nothing unless an agent has run in this directory.
+    let named = agent.map(|it| &it.work_dir);
+    let named = named.filter(|it| it.is_absolute() || it.exists());
     let named = named.filter(|_| flags.data_dir == Path::new(STATE_DIR));
     named.unwrap_or(&flags.data_dir).clone()
 }
