@@ -170,7 +170,7 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "snapshots_overdue",
-        "No scheduled snapshot of a master has succeeded for two intervals.",
+        "No scheduled snapshot of the leader has succeeded for two intervals.",
         "Search its log for `scheduled snapshot failed`. Check the permissions and the free space \
          of `--snapshot-dir`, and `--snapshot-command`.",
     ),
