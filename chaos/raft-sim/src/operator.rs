@@ -104,7 +104,15 @@ impl Operator {
     }
 
     fn any_voter(&mut self) -> MemberId {
-        let voters: Vec<MemberId> = self.voters.iter().copied().collect();
+        let mut voters: Vec<MemberId> = self.voters.iter().copied().collect();
+        // With spares, the cluster outlives most of its intended voters. Waiting for their answers
+        // would use up the time for the repairs.
+        if self.world.plan().spares > 0 {
+            let lost = self.world.wiped();
+            if voters.iter().any(|id| !lost.contains(id)) {
+                voters.retain(|id| !lost.contains(id));
+            }
+        }
         self.rng.pick(&voters).unwrap_or(1)
     }
 
