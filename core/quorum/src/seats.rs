@@ -125,12 +125,14 @@ impl Seats<'_> {
         if let Some(replaced) = self.replaced().find(|old| !self.votes(*old)) {
             return Some(Step::Remove(replaced));
         }
-        let due = self
-            .seat_own_member()
-            .or_else(|| self.fill_vacancy())
-            .or_else(|| self.take_over())
-            .or_else(|| self.release_surplus())?;
-        if due.from != Some(self.survey.leader) {
+        let due = self.seat_own_members();
+        let due = due.chain(self.fill_vacancy()).chain(self.take_over());
+        // The leader's own vote moves last. Otherwise two members that are both to lose their votes
+        // could transfer leadership to each other without end.
+        let takes_own_vote = |it: &Move| it.from == Some(self.survey.leader);
+        let due = due.chain(self.release_surplus());
+        let due = due.min_by_key(takes_own_vote)?;
+        if !takes_own_vote(&due) {
             return Some(Step::Move(due));
         }
         if self.survey.successor(None).is_some() {
@@ -141,12 +143,12 @@ impl Seats<'_> {
         (due.to.is_some() && self.is_safe(first_half)).then_some(Step::Move(first_half))
     }
 
-    /// Gives a vote to a member that is entitled to one: a new voter, the replacement of a member
+    /// Gives a vote to each member that is entitled to one: a new voter, the replacement of a member
     /// that votes, or a voter that is back. The previous holder loses it in the same change. With
     /// two changes, the cluster would in between have two voters or four, and would not survive the
     /// loss of a zone that it survives before and afterwards.
-    fn seat_own_member(&self) -> Option<Move> {
-        let entitled = |id: MemberId| {
+    fn seat_own_members(&self) -> impl Iterator<Item = Move> {
+        let entitled = move |id: MemberId| {
             let intent = self.intent(id);
             let (from, reason) = match (intent.replaces, intent.part) {
                 (Some(old), _) if self.votes(old) => (Some(old), Reason::Join),
@@ -168,8 +170,8 @@ impl Seats<'_> {
             let to = Some(id);
             Some(Move { from, to, reason })
         };
-        let mut moves = self.candidates().filter_map(entitled);
-        moves.find(|it| self.is_safe(*it))
+        let moves = self.candidates().filter_map(entitled);
+        moves.filter(|it| self.is_safe(*it))
     }
 
     /// Fills a vacant seat without delay, because the cluster is short of a voter.
@@ -205,13 +207,13 @@ impl Seats<'_> {
     /// Takes a vote that no seat needs. A spare keeps it if the number of voters is odd, because
     /// the cluster would otherwise tolerate fewer failures, only because the operator has removed
     /// a member that was down.
-    fn release_surplus(&self) -> Option<Move> {
+    fn release_surplus(&self) -> impl Iterator<Item = Move> {
         let voters = self.voters().len();
         let has_surplus = voters > self.seats() && voters.is_multiple_of(2);
         let spare = self.voting_spare().filter(|_| has_surplus);
-        let mut holders = self.replaced().chain(spare);
-        let from = holders.find(|id| self.survey.check_removal(*id).is_ok())?;
-        Some(Move {
+        let holders = self.replaced().chain(spare);
+        let holders = holders.filter(|id| self.survey.check_removal(*id).is_ok());
+        holders.map(|from| Move {
             from: Some(from),
             to: None,
             reason: Reason::Surplus,

@@ -315,6 +315,22 @@ fn takeovers_never_rely_on_the_new_spare_and_the_intended_voters_return() {
     }
 }
 
+/// Replaces each member, under each leader, while a voter is back and any member is down.
+#[test]
+fn leaders_that_are_to_lose_their_votes_do_not_transfer_to_each_other() {
+    for (old, down) in (1..=4).flat_map(|old| (0..=4).map(move |down| (old, down))) {
+        for leader in [1, 2, 4].into_iter().filter(|id| *id != down) {
+            let mut cluster = Cluster::taken_over("s");
+            let part = if old == 4 { Part::Spare } else { Part::Joining };
+            cluster.enroll(9, part, Some(old));
+            cluster.elect(leader);
+            cluster.down = [down].into();
+            settle(&mut cluster);
+            assert!(!cluster.members().contains(&old), "{cluster:?}");
+        }
+    }
+}
+
 /// Lets delays pass until no step is left, and checks each move.
 fn settle(cluster: &mut Cluster) {
     let usable = cluster.survey().usable();
