@@ -1,6 +1,7 @@
 //! The process that holds the PID and IPC namespaces of a pod. It runs in the pod's cgroup, so it
 //! outlives the agent and is killed when that cgroup is removed.
 
+use std::io::Read;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -33,21 +34,28 @@ pub(super) fn start(spec_path: &Path) -> Result<(), Error> {
         .env_clear()
         .current_dir("/")
         .stdin(Stdio::null())
-        .stdout(Stdio::null())
+        .stdout(Stdio::piped())
         .stderr(Stdio::null());
     let spawn = || {
         command
             .spawn()
             .map_err(|error| Error::io("start the pod's init process", error))
     };
-    println!("{}", group.start(spawn)?.id());
+    let mut init = group.start(spawn)?;
+    // The agent recognizes the process by its arguments, which are empty until it begins to run.
+    if let Some(mut output) = init.stdout.take() {
+        let ready = output.read_exact(&mut [0]);
+        ready.map_err(|error| Error::io("wait for the pod's init process", error))?;
+    }
+    println!("{}", init.id());
     Ok(())
 }
 
-/// Reaps orphans until it is killed.
+/// Reports that it runs, and then reaps orphans until it is killed.
 pub(super) fn run() -> ! {
     // This fails only for a process that already leads a process group.
     let _ = rustix::process::setsid();
+    println!();
     loop {
         if rustix::process::wait(WaitOptions::empty()).is_err() {
             std::thread::sleep(IDLE);

@@ -165,9 +165,13 @@ impl FakeMaster {
                 from_agent::Message::Update(update) => Some(update),
                 _ => None,
             };
-            let update = self
-                .receive(&format!("{task} is {state:?}"), is_update)
-                .await;
+            let statuses = self.updates.iter().filter_map(|it| it.status.as_ref());
+            let others = statuses.map(|it| (&it.task_id.value, it.state(), it.message()));
+            let what = format!(
+                "{task} is {state:?}; it has said {:?}",
+                Vec::from_iter(others)
+            );
+            let update = self.receive(&what, is_update).await;
             if let Some(status) = &update.status
                 && let Some(uuid) = status.uuid.clone()
             {
