@@ -143,10 +143,10 @@ impl Seats<'_> {
         (due.to.is_some() && self.is_safe(first_half)).then_some(Step::Move(first_half))
     }
 
-    /// Gives a vote to each member that is entitled to one: a new voter, the replacement of a member
-    /// that votes, or a voter that is back. The previous holder loses it in the same change. With
-    /// two changes, the cluster would in between have two voters or four, and would not survive the
-    /// loss of a zone that it survives before and afterwards.
+    /// Gives a vote to each member that is entitled to one: a new voter, the replacement of a
+    /// member that votes, or a voter that is back. The previous holder loses it in the same change.
+    /// With two changes, the cluster would in between have two voters or four, and would not
+    /// survive the loss of a zone that it survives before and afterwards.
     fn seat_own_members(&self) -> impl Iterator<Item = Move> {
         let entitled = move |id: MemberId| {
             let intent = self.intent(id);
