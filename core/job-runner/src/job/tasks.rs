@@ -2,8 +2,8 @@
 
 use super::Live;
 
-/// A task enters with [`RunTasks::start`] or [`RunTasks::adopt`], and leaves only with
-/// [`RunTasks::remove`], so no other step can lose one.
+/// A task enters with `start` or `adopt`, and leaves only with
+/// `remove`, so no other step can lose one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RunTasks {
     live: Option<Live>,
