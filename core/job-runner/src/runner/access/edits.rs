@@ -17,7 +17,7 @@ use caprock_registry::Feature;
 use super::change::Request;
 use super::{Guarded, Rejection};
 use crate::job::{Job, Phase};
-use crate::runner::{Action, Refusal, Submission};
+use crate::runner::{Action, Submission};
 
 /// What all edits have in common.
 #[derive(Clone, Debug, Default)]
@@ -43,16 +43,7 @@ impl Guarded<'_> {
         edit: &Edit,
     ) -> Result<Submitted, Rejection> {
         let principal = self.judge().rights.principal().map(str::to_owned);
-        let mut jobs = match self.permit(Request::Submit(&specs)) {
-            Ok(jobs) => jobs,
-            Err(rejection) => {
-                // The only refusal at this point is for a missing secret.
-                if let Rejection::Refused(refusal) = &rejection {
-                    self.record_rejected_updates(&specs, principal.as_ref(), refusal);
-                }
-                return Err(rejection);
-            }
-        };
+        let mut jobs = self.permit(Request::Submit(&specs))?;
         // The receipt of a late retry has expired. Others may have changed its jobs since.
         let is_retry = jobs.preconditions().has_submitted(&edit.key)
             || jobs.jobs.repeated(&specs, &edit.key).is_some();
@@ -111,23 +102,6 @@ impl Guarded<'_> {
             revisions,
             warning,
         })
-    }
-
-    /// Fails the deployments of those services of a submission that the caller may stop.
-    fn record_rejected_updates(
-        &mut self,
-        specs: &[Spec],
-        principal: Option<&String>,
-        refusal: &Refusal,
-    ) {
-        for spec in specs {
-            let updated = self.jobs().jobs.updatable_named(&spec.qualified_name());
-            if let Some(id) = updated.map(|it| it.id)
-                && let Ok(mut jobs) = self.permit(Request::Cancel(id))
-            {
-                jobs.record_rejected_update(id, principal.cloned(), refusal);
-            }
-        }
     }
 
     /// Cancels a job and, if `with_runs` is set, the unfinished runs of a schedule.

@@ -117,9 +117,7 @@ impl Jobs {
             });
         }
         if let Err(refusal) = self.check_can_start(&jobs) {
-            for id in ids {
-                self.record_rejected_update(id, principal.clone(), &refusal);
-            }
+            self.record_rejected_updates(&jobs, &refusal);
             return Err(refusal);
         }
         self.check_admission(&jobs)?;
@@ -202,24 +200,23 @@ impl Jobs {
         Ok(())
     }
 
-    /// Gives an existing service a failed deployment. Otherwise the rollback in `submit --wait ||
-    /// rollback` would undo the deployment before it. An update in progress stays the newest
-    /// deployment, because clients and other jobs wait for that one.
-    pub(crate) fn record_rejected_update(
-        &mut self,
-        id: JobId,
-        principal: Option<String>,
-        refusal: &Refusal,
-    ) {
-        if self.mode.supports(Feature::Deployments)
-            && let Some(service) = self.jobs.get_mut(&id)
-            && service.is_service()
-            && service.fallback.is_none()
-            && service.pending.is_none()
-        {
-            let reason = format!("the update was rejected: {refusal}");
-            service.add_rejected_deployment(principal, &reason);
-            self.changed.insert(Key::Job(id));
+    /// Gives each existing service of a submission a failed deployment. Otherwise the rollback in
+    /// `submit --wait || rollback` would undo the deployment before it. An update in progress stays
+    /// the newest deployment, because clients and other jobs wait for that one.
+    fn record_rejected_updates(&mut self, jobs: &[Job], refusal: &Refusal) {
+        if !self.mode.supports(Feature::Deployments) {
+            return;
+        }
+        let reason = format!("the update was rejected: {refusal}");
+        for job in jobs {
+            if let Some(service) = self.jobs.get_mut(&job.id)
+                && service.is_service()
+                && service.fallback.is_none()
+                && service.pending.is_none()
+            {
+                service.add_rejected_deployment(job.principal.clone(), &reason);
+                self.changed.insert(Key::Job(job.id));
+            }
         }
     }
 

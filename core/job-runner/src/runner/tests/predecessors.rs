@@ -162,20 +162,6 @@ fn update_that_could_never_start_fails_the_deployments_of_its_submission() {
 }
 
 #[test]
-fn missing_secret_fails_the_deployment_unless_a_stranger_has_submitted_it() {
-    let mut world = World::new(&[4]);
-    let id = submit(&mut world, "ann", in_team("shop", web(OLD, 1))).unwrap();
-    world.run(40);
-    let mut update = in_team("shop", web(NEW, 1));
-    update.secrets.insert("KEY".to_owned(), "absent".to_owned());
-    submit(&mut world, "ben", update.clone()).unwrap_err();
-    assert_eq!(states(&world, id), [Ready]);
-    let rejection = submit(&mut world, "ann", update).unwrap_err().to_string();
-    assert!(rejection.contains("there is no secret"), "{rejection}");
-    assert_eq!(states(&world, id), [Ready, Failed]);
-}
-
-#[test]
 fn invalid_file_does_not_block_a_rollback() {
     let (mut world, id) = two_releases();
     let mut update = web("ok 90003", 2);
