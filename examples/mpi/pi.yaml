@@ -7,6 +7,7 @@ cpus: 0.5
 mem: 256MB
 ports: 1
 retries: 2
+lost_after: 30s
 fetch: {uri: "http://127.0.0.1:8000/pi", executable: true}
 command: |
   set -e

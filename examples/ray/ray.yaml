@@ -5,6 +5,7 @@ count: 2
 cpus: 1
 mem: 2GB
 ports: 1
+lost_after: 30s
 secrets: {RAY_AUTH_TOKEN: ray-token}
 env: {RAY_AUTH_MODE: token, RAY_USAGE_STATS_ENABLED: 0}
 # Without this file in $HOME, Ray queries the metadata addresses of cloud providers.

@@ -6,6 +6,7 @@ cpus: 1
 mem: 1GB
 ports: 1
 retries: 2
+lost_after: 30s
 env:
   OMP_NUM_THREADS: 1
 fetch: http://127.0.0.1:8000/train.py
