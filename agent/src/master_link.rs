@@ -21,6 +21,7 @@ use futures::TryStreamExt;
 use rand::Rng;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::transport::{self, Channel, Endpoint};
@@ -34,6 +35,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long attempts must fail before the leader learns of it. A restart of a master is shorter.
+const UNREACHED_AFTER: Duration = Duration::from_secs(5);
 /// How long to wait for the last message to be sent. A master that reads it closes the session
 /// sooner.
 const FLUSH_TIME: Duration = Duration::from_secs(1);
@@ -119,8 +122,9 @@ async fn keep_link<F>(
 {
     let mut backoff = BACKOFF_MIN;
     let mut has_warned = false;
+    let mut reach = Reach::new(address);
     loop {
-        match session(link, connect(), tls, &inbox).await {
+        match session(link, connect(), tls, &inbox, &mut reach).await {
             Ok(true) => backoff = BACKOFF_MIN,
             Ok(false) => {}
             Err(error) => {
@@ -135,9 +139,50 @@ async fn keep_link<F>(
                 }
             }
         }
+        reach.session_ended(&inbox).await;
         let pause = rand::rng().random_range(backoff / 2..=backoff);
         tokio::time::sleep(pause).await;
         backoff = (backoff * 2).min(BACKOFF_MAX);
+    }
+}
+
+/// Tracks whether a master responds, and notifies the agent when that changes.
+struct Reach<'a> {
+    address: &'a str,
+    /// The end of the last session in which the master responded, or else of the first attempt.
+    silent_since: Option<Instant>,
+    is_reached: bool,
+}
+
+impl<'a> Reach<'a> {
+    fn new(address: &'a str) -> Self {
+        Self {
+            address,
+            silent_since: None,
+            is_reached: true,
+        }
+    }
+
+    async fn master_responded(&mut self, inbox: &Inbox) {
+        self.silent_since = None;
+        self.set(true, inbox).await;
+    }
+
+    async fn session_ended(&mut self, inbox: &Inbox) {
+        if self.silent_since.get_or_insert_with(Instant::now).elapsed() >= UNREACHED_AFTER {
+            self.set(false, inbox).await;
+        }
+    }
+
+    async fn set(&mut self, is_reached: bool, inbox: &Inbox) {
+        if std::mem::replace(&mut self.is_reached, is_reached) != is_reached {
+            let address = self.address.to_owned();
+            let tried = inbox.input(Input::MasterTried {
+                address,
+                is_reached,
+            });
+            tried.await;
+        }
     }
 }
 
@@ -154,12 +199,13 @@ async fn session(
     channel: impl Future<Output = Result<Channel, SessionError>>,
     tls: Option<&Tls>,
     inbox: &Inbox,
+    reach: &mut Reach<'_>,
 ) -> Result<bool, SessionError> {
     let channel = channel.await?;
     let (outbox, messages) = mpsc::channel(QUEUE_CAPACITY);
     // Report the link first, because a master may respond only after it has received Hello.
     inbox.link_up(link, outbox).await;
-    let outcome = Box::pin(converse(channel, messages, link, tls, inbox)).await;
+    let outcome = Box::pin(converse(channel, messages, link, tls, inbox, reach)).await;
     inbox.link_down(link).await;
     outcome
 }
@@ -180,6 +226,7 @@ async fn converse(
     link: LinkId,
     tls: Option<&Tls>,
     inbox: &Inbox,
+    reach: &mut Reach<'_>,
 ) -> Result<bool, SessionError> {
     let mut client = AgentSessionClient::new(channel)
         .max_decoding_message_size(MESSAGE_MAX_BYTES)
@@ -202,6 +249,7 @@ async fn converse(
                 Some(input) => {
                     spoke = true;
                     inbox.boxed_input(input).await;
+                    reach.master_responded(inbox).await;
                 }
                 None => return Ok(spoke),
             },

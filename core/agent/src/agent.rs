@@ -205,6 +205,10 @@ impl Agent {
             Input::UsageMeasured(usage) => self.usage_measured(usage),
             Input::DiskSurveyed(shortages) => self.disk_surveyed(&shortages),
             Input::ProcessesCounted(shortage) => self.processes_counted(&shortage),
+            Input::MasterTried {
+                address,
+                is_reached,
+            } => self.master_tried(address, is_reached),
             Input::FeaturesChecked(missing) => self.features_checked(missing),
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
             Input::VolumeTended(work, outcome) => self.volume_tended(&work, outcome),

@@ -1,6 +1,6 @@
 //! Reports to the leader the agent's conditions, its revocable resources, its unusable volumes,
-//! volume directories that belong to no volume, the files that have mistakes, and the features
-//! that it is not set up for.
+//! volume directories that belong to no volume, the files that have mistakes, the features that
+//! it is not set up for, and the masters that it cannot reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +30,8 @@ pub(crate) struct Health {
     /// The flags whose files are used despite a mistake.
     doubtful_files: Vec<String>,
     missing_features: Vec<MissingFeature>,
+    /// The addresses at which no master responds.
+    unreached_masters: BTreeSet<String>,
     /// The current report, or `None` if there has never been anything to report.
     report: Option<session::Health>,
 }
@@ -103,6 +105,15 @@ impl Agent {
         self.review_health();
     }
 
+    pub(crate) fn master_tried(&mut self, address: String, is_reached: bool) {
+        if is_reached {
+            self.health.unreached_masters.remove(&address);
+        } else {
+            self.health.unreached_masters.insert(address);
+        }
+        self.review_health();
+    }
+
     /// Logs and reports any change.
     pub(crate) fn review_health(&mut self) {
         let unclaimed = self.health.unclaimed.iter().take(VOLUMES_MAX);
@@ -126,6 +137,7 @@ impl Agent {
             volume_problems: problems.collect(),
             refused_files: self.health.refused_files.clone(),
             doubtful_files: self.health.doubtful_files.clone(),
+            unreached_masters: self.health.unreached_masters.iter().cloned().collect(),
             ..raised
         };
         self.review_conditions();

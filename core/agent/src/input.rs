@@ -72,6 +72,9 @@ pub enum Input {
     LinkUp(LinkId),
     /// A session stream to a master has closed.
     LinkDown(LinkId),
+    /// The shell has failed for some seconds to open a session at this address, or has succeeded
+    /// after such a failure.
+    MasterTried { address: String, is_reached: bool },
     /// A message arrived from a master.
     Master { link: LinkId, message: FromMaster },
     /// An executor's SUBSCRIBE call, already authenticated. The shell responds with a stream only

@@ -6,7 +6,7 @@ use caprock_model::{Confinement, Resources};
 
 use crate::Status::{Critical, Ok, Unknown, Warning};
 use crate::verdict::counted;
-use crate::{Check, Problem};
+use crate::{Check, Problem, Quorum};
 
 /// The one word that describes an agent. They are counted in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +49,8 @@ pub struct Agents {
     pub launch_problems: Vec<(String, String)>,
     /// The hostname of each agent whose firewall blocks published ports, with the remedy.
     pub blocked_ports: Vec<(String, String)>,
+    /// The hostname of each agent that has no session with some masters, with their addresses.
+    pub unreached_masters: Vec<(String, Vec<String>)>,
     /// The hostname of each agent that lacks protections which a team has, with those protections.
     pub unconfined: Vec<(String, Confinement)>,
     /// The hostname of each agent that has refused to reload files, with their flags.
@@ -68,7 +70,7 @@ impl Agents {
         format!("{count} agents went missing at the same time")
     }
 
-    pub(crate) fn check(&self) -> Check {
+    pub(crate) fn check(&self, quorum: &Quorum) -> Check {
         let count = |state| self.states.get(&state).copied().unwrap_or(0);
         let mut parts = vec![format!("{} active", count(AgentState::Active))];
         for (state, count) in self.states.iter().filter(|it| *it.1 > 0) {
@@ -131,6 +133,7 @@ impl Agents {
             let message = format!("{agents} logged a mistake in a file; {hostname}: {flags}");
             check.report(Problem::new("agents_file_doubtful", Warning, message).times(count));
         }
+        self.check_reach(quorum, &mut check);
         self.check_volumes(&mut check);
         if let Some(count) = self.mass_loss {
             let advice = "so none is marked unreachable; check the network";
@@ -138,6 +141,21 @@ impl Agents {
             check.report(Problem::new("agents_missing", Critical, message).times(count));
         }
         check
+    }
+
+    /// This is only a remark, because the agent works while another master leads. Masters that are
+    /// down or removed do not count, because no agent reaches them.
+    fn check_reach(&self, quorum: &Quorum, check: &mut Check) {
+        let mut affected = (self.unreached_masters.iter()).filter_map(|(hostname, addresses)| {
+            let address = addresses.iter().find(|it| quorum.is_up_at(it))?;
+            Some((hostname, address))
+        });
+        if let Some((hostname, address)) = affected.next() {
+            let count = 1 + affected.count();
+            let agents = counted(count, "agent reaches", "agents reach");
+            let message = format!("{agents} only some masters; {hostname} cannot reach {address}");
+            check.report(Problem::new("agents_partly_connected", Ok, message).times(count));
+        }
     }
 
     fn check_volumes(&self, check: &mut Check) {

@@ -52,7 +52,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
     let members = [&facts.quorum.own].into_iter().chain(&facts.followers);
     let checks = [
         Some(facts.quorum.check()),
-        agents.map(Agents::check),
+        agents.map(|it| it.check(&facts.quorum)),
         facts.capacity.as_ref().map(Capacity::check),
         agents.and_then(Agents::check_of_hidden_volumes),
         facts.work.as_ref().map(|it| it.check(now_ms)),

@@ -84,6 +84,12 @@ impl Quorum {
         member.member_id == self.own_id() || silence.is_some_and(|ms| ms <= SILENCE_MAX_MS)
     }
 
+    /// Returns whether a member has this address, and responds.
+    pub(crate) fn is_up_at(&self, address: &str) -> bool {
+        let mut members = self.own.members.iter();
+        members.any(|it| it.address == address && self.answers(it))
+    }
+
     fn check_as_leader(&self) -> Check {
         let members = &self.own.members;
         let voters = members.iter().filter(|member| member.voter);

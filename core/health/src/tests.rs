@@ -119,6 +119,21 @@ fn firewall_that_blocks_published_ports_is_a_remark() {
     });
 }
 
+#[test]
+fn agent_that_cannot_reach_a_running_master_is_a_remark() {
+    let unreached = |facts: &mut Facts, address: &str| {
+        facts.quorum.own.members[1].address = "m2:5050".to_owned();
+        let agents = facts.agents.as_mut().unwrap();
+        agents.unreached_masters = vec![("a".to_owned(), vec![address.to_owned()])];
+    };
+    expect(Ok, "agents_partly_connected", |it| unreached(it, "m2:5050"));
+    expect(Ok, "", |it| unreached(it, "removed:5050"));
+    expect(Warning, "member_down!", |it| {
+        unreached(it, "m2:5050");
+        it.quorum.own.members[1].last_contact_ms = None;
+    });
+}
+
 fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
     Summary {
         id: JobId(1),

@@ -240,6 +240,10 @@ pub fn agents(
         let problem = health.launch_problems.first();
         (facts.launch_problems).extend(problem.map(|it| on_host(&it.message)));
         (facts.blocked_ports).extend(health.blocked_ports.as_ref().map(on_host));
+        if !health.unreached_masters.is_empty() {
+            let addresses = health.unreached_masters.clone();
+            (facts.unreached_masters).push((agent.info.hostname.clone(), addresses));
+        }
         if !health.refused_files.is_empty() {
             let refusal = (agent.info.hostname.clone(), health.refused_files.clone());
             facts.refused_files.push(refusal);

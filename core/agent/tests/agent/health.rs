@@ -152,6 +152,24 @@ fn broken_network_leaves_the_agent_in_service() {
 }
 
 #[test]
+fn unreached_master_is_reported_until_it_responds() {
+    let mut rig = AgentRig::attached();
+    let mut tried = |is_reached| {
+        let address = "m2:5050".to_owned();
+        report(&rig.step(Input::MasterTried {
+            address,
+            is_reached,
+        }))
+    };
+    let expected = Health {
+        unreached_masters: vec!["m2:5050".to_owned()],
+        ..Health::default()
+    };
+    assert_eq!(tried(false), Some(expected));
+    assert_eq!(tried(true), Some(Health::default()));
+}
+
+#[test]
 fn blocked_ports_are_reported_in_a_field_that_older_masters_ignore() {
     let reading = Reading {
         kind: Kind::PortsBlocked,

@@ -305,6 +305,11 @@ pub const REMARKS: &[Kind] = &[
         "Wait, or see what the drain is waiting for with `caprock agent status AGENT`.",
     ),
     kind(
+        "agents_partly_connected",
+        "Some agents cannot reach a running master, so they would be lost if it became the leader.",
+        "Check the firewall, the route and the name that the message shows.",
+    ),
+    kind(
         "agents_ports_blocked",
         "The [firewall](../mesos/networks.md#nftables) of some agents drops connections to the \
          published ports of their containers.",

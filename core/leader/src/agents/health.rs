@@ -16,6 +16,7 @@ use crate::state::LeaderState;
 /// Bounds on what the leader keeps of one report.
 const CONDITIONS_MAX: usize = 16;
 const FILES_MAX: usize = 16;
+const MASTERS_MAX: usize = 64;
 const NETWORKS_MAX: usize = 256;
 const VOLUMES_MAX: usize = 256;
 const TEXT_CHARS_MAX: usize = 512;
@@ -96,6 +97,7 @@ fn bounded(health: &Health) -> Health {
     let missing = health.missing_features.iter().take(CONDITIONS_MAX);
     // A shortened list would deny networks that the agent has.
     let missing = missing.filter(|it| it.except.len() <= NETWORKS_MAX);
+    let unreached = health.unreached_masters.iter().take(MASTERS_MAX);
     let files = |flags: &[String]| Vec::from_iter(flags.iter().take(FILES_MAX).cloned());
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
@@ -104,6 +106,7 @@ fn bounded(health: &Health) -> Health {
         launch_problems: launches.cloned().collect(),
         missing_features: missing.cloned().collect(),
         blocked_ports: health.blocked_ports.clone(),
+        unreached_masters: unreached.cloned().collect(),
         refused_files: files(&health.refused_files),
         doubtful_files: files(&health.doubtful_files),
         lending: health
@@ -140,6 +143,7 @@ fn bounded(health: &Health) -> Health {
         clip(&mut problem.id);
         clip(&mut problem.message);
     }
+    bounded.unreached_masters.iter_mut().for_each(clip);
     bounded.refused_files.iter_mut().for_each(clip);
     bounded.doubtful_files.iter_mut().for_each(clip);
     bounded
