@@ -33,10 +33,10 @@ pub(super) async fn open(
     let mut requests = batching::batches(rest, progress.clone(), peer.spare_check()).boxed();
     let mut sender = Sender {
         header: Some(peer.header()),
+        flow: Flow::new(&peer.network.uplink, Instant::now()),
         peer,
         out,
         takes_pieces: None,
-        flow: Flow::new(Instant::now()),
         rest: Bytes::new(),
         unanswered: VecDeque::new(),
     };

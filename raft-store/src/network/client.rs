@@ -25,7 +25,7 @@ use tonic::transport::Channel;
 use super::channels::{Channels, Lane};
 use super::pieces::RECEIPT_INTERVAL;
 use super::snapshot::send_snapshot;
-use super::{append, batching, header};
+use super::{Uplink, append, batching, header};
 use crate::MemberId;
 use crate::disk::identity::MemberIdentity;
 use crate::disk::rollback::Rollback;
@@ -71,6 +71,7 @@ pub(crate) struct Network {
     pub(crate) keys: Arc<KeyReports>,
     pub(crate) rollback: Arc<Rollback>,
     pub(crate) differing: Arc<Differing>,
+    pub(crate) uplink: Uplink,
 }
 
 /// The client for one member.

@@ -8,6 +8,7 @@ mod flow;
 mod pieces;
 mod server;
 mod snapshot;
+mod uplink;
 
 use caprock_proto::caprock::raft::Header;
 
@@ -17,6 +18,7 @@ use crate::disk::identity::MemberIdentity;
 pub(crate) use channels::{Channels, Lane};
 pub(crate) use client::Network;
 pub(crate) use server::{AdmitJoin, ConfirmRead, Service, Throttle};
+pub(crate) use uplink::Uplink;
 
 /// The maximum size of a message between members. It fits 2 MiB of entries plus one command of the
 /// maximum size, or a 4 MiB chunk.

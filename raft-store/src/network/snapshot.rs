@@ -69,7 +69,7 @@ async fn send_in_pieces(
     let (first, mut receipts) = opened.map_err(|_| Failure::Silent(peer.timeout()))??;
     let (mut next, mut rest) = (first.stored_chunks, Bytes::new());
     replicas.note_snapshot(peer.target, Some((first.stored_bytes, meta.byte_count)));
-    let mut flow = Flow::new(Instant::now());
+    let mut flow = Flow::new(&peer.network.uplink, Instant::now());
     loop {
         if rest.is_empty() && next < meta.chunk_count {
             rest = read(snapshot, &mut next).await?.encode_to_vec().into();

@@ -22,7 +22,7 @@ use crate::log::LogStore;
 use crate::machine::ErasedMachine;
 use crate::membership::epoch::Standing;
 use crate::membership::{formation, joint_configuration, seats};
-use crate::network::{MESSAGE_BYTES_MAX, Network, Service};
+use crate::network::{MESSAGE_BYTES_MAX, Network, Service, Uplink};
 use crate::node::lifecycle::Lifecycle;
 use crate::node::published::Published;
 use crate::node::shared_state::{Compaction, Followers, Integrity, Links};
@@ -111,6 +111,7 @@ impl Node {
             keys: followers.keys.clone(),
             rollback: integrity.rollback.clone(),
             differing: integrity.differing.clone(),
+            uplink: Uplink::default(),
         };
         let started = start(&options, network, log, state).await;
         let raft = started.map_err(|error| damaged(&options, &snapshots).unwrap_or(error))?;
