@@ -22,7 +22,6 @@ use crate::call::{CLIENT_PORT, PEER_PORT, Purpose, Request, Response, address, r
 use crate::event::{View, What};
 use crate::large_entries;
 use crate::machine::{Machine, Shared, first_of, rejection_of};
-use crate::plan::{MEMBERS_MAX, Scenario};
 use crate::world::World;
 
 /// The interval between comparisons of the members' digests.
@@ -136,18 +135,14 @@ async fn watch_lease(id: MemberId, store: Store<Machine>, world: World) {
 async fn watch_status(member: MemberId, life: u64, store: Store<Machine>, world: World) {
     let mut watch = store.watch();
     let mut before = None;
-    let plan = world.plan();
-    // A change of one voter needs no joint configuration, so only their number shows it.
-    let usual_voters = match plan.scenario {
-        Scenario::LostSpare => plan.members..=plan.members,
-        _ => 3..=MEMBERS_MAX,
-    };
+    let usual_voters = world.plan().members;
     loop {
         let status = watch.borrow_and_update().clone();
         if status.is_leader() {
             let voters = status.members.iter().filter(|it| it.voter).count();
             let is_joint = status.members.iter().any(|it| it.vote_changes);
-            world.set_votes_moving(is_joint || !usual_voters.contains(&(voters as u64)));
+            // One more voter needs no joint configuration, so only their number shows it.
+            world.set_votes_moving(is_joint || voters as u64 != usual_voters);
         }
         let view = view(&status);
         if before.as_ref() != Some(&view) {

@@ -359,11 +359,9 @@ impl Nemesis {
         }
     }
 
-    /// Returns whether the cluster would survive the permanent loss of a member. In the middle of a
-    /// takeover it would not, because it is still recovering from the first failure.
+    /// Returns whether the cluster must survive the permanent loss of a member.
     fn is_settled(&self) -> bool {
-        let is_taking_over = self.plan.spares > 0 && self.world.are_votes_moving();
-        self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole() && !is_taking_over
+        self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole()
     }
 
     /// Makes a member lose its disk or part of its log, once per run. The others always keep

@@ -240,7 +240,7 @@ impl World {
         self.get().barred_until_ms.insert(member, until_ms);
     }
 
-    /// Records whether the leader is changing the voters, or is between the steps of a takeover.
+    /// Records whether the leader is changing the voters, or has changed their number.
     pub fn set_votes_moving(&self, are_moving: bool) {
         self.get().are_votes_moving = are_moving;
     }

@@ -174,7 +174,8 @@ impl Seats<'_> {
         moves.filter(|it| self.is_safe(*it))
     }
 
-    /// Fills a vacant seat without delay, because the cluster is short of a voter.
+    /// Fills a vacant seat without delay, because the cluster is short of a voter. A seat becomes
+    /// vacant when the operator removes the spare that occupies it.
     fn fill_vacancy(&self) -> Option<Move> {
         if self.voters().len() >= self.seats() {
             return None;
@@ -182,9 +183,9 @@ impl Seats<'_> {
         self.substitution(None)
     }
 
-    /// Takes the vote from a member that has been unusable for the delay, if another can have it.
-    /// Giving first would make four voters of three, one of them down, and the loss of the spare
-    /// would then stop the cluster.
+    /// Moves the vote of a member that has been unusable for the delay, in one change. Giving first
+    /// would make four voters of three, one of them down, and the loss of the spare would then stop
+    /// the cluster. Taking first would leave two, and the loss of either would be permanent.
     fn take_over(&self) -> Option<Move> {
         let voters = self.voters().into_iter();
         let failed = voters.filter(|id| !self.is_eligible(*id) && self.has_lasted(*id, self.delay));
@@ -197,11 +198,7 @@ impl Seats<'_> {
                 ..whole
             });
         }
-        // A vote without a seat leaves no vacancy that `fill_vacancy` would see, so it moves whole.
-        if self.voters().len() > self.seats() {
-            return Some(whole);
-        }
-        Some(Move { to: None, ..whole })
+        Some(whole)
     }
 
     /// Takes a vote that no seat needs. A spare keeps it if the number of voters is odd, because

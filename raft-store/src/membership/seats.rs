@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::{Millis, marks};
-use caprock_quorum::seats::{Intent, Move, Part, Reason, Seats, Spells, Step};
+use caprock_quorum::seats::{Intent, Part, Reason, Seats, Spells, Step};
 use caprock_quorum::{Members, Survey, revision};
 use openraft::ChangeMembers;
 
@@ -129,13 +129,12 @@ impl Node {
     }
 
     /// Takes a step if it is still the next one after the members have stored a new entry.
-    /// Returns whether it was.
-    async fn take_step(&self, step: Step, spells: &Spells) -> Result<bool, MemberError> {
+    async fn take_step(&self, step: Step, spells: &Spells) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
         let confirms = |survey: &Survey| self.next_step(survey, spells) == Some(step);
         let survey = self.probe(self.probe_timeout(), confirms).await;
         if !survey.as_ref().is_some_and(confirms) {
-            return Ok(false);
+            return Ok(());
         }
         tracing::info!(?step, "moving towards the intended voters");
         match step {
@@ -143,8 +142,7 @@ impl Node {
                 let voters = change.applied_to(&self.voters());
                 let part = |id, part| change.part_after(id, part);
                 self.change_voters(voters, part).await?;
-                let is_takeover = change.reason == Reason::Takeover;
-                marks::reach_if("spare_takes_over", is_takeover && change.to.is_some());
+                marks::reach_if("spare_takes_over", change.reason == Reason::Takeover);
                 marks::reach_if("voter_gets_its_vote_back", change.reason == Reason::Return);
             }
             Step::Remove(id) => {
@@ -161,7 +159,7 @@ impl Node {
         }
         // This fails only if nobody subscribes.
         self.steps.send(step).ok();
-        Ok(true)
+        Ok(())
     }
 }
 
@@ -186,15 +184,8 @@ async fn lead(node: &Node, term: u64) {
     // learns nothing about single members, because it may itself be cut off or paused.
     let mut now = Millis(0);
     let mut spells = Spells::default();
-    let mut is_midway = false;
     loop {
-        // Between the two steps of a takeover, the failure of another voter stops the cluster even
-        // if the first one returns, so the second step follows immediately.
-        let pause = match std::mem::take(&mut is_midway) {
-            true => Duration::ZERO,
-            false => TICK,
-        };
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(TICK).await;
         let is_same_term = node.metrics().current_term == term;
         let Some(survey) = node.survey().filter(|_| is_same_term) else {
             return;
@@ -202,19 +193,14 @@ async fn lead(node: &Node, term: u64) {
         if !survey.can_commit() {
             continue;
         }
-        now = Millis(now.0 + duration_ms(pause).0);
+        now = Millis(now.0 + duration_ms(TICK).0);
         spells.note(now, &survey, &node.barred());
         let Some(step) = node.next_step(&survey, &spells) else {
             continue;
         };
-        match Box::pin(node.take_step(step, &spells)).await {
-            Ok(is_taken) => {
-                is_midway = is_taken && matches!(step, Step::Move(Move { to: None, .. }));
-            }
-            Err(error) => {
-                tracing::warn!(%error, ?step, "cannot change the voters yet; retrying");
-                tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
-            }
+        if let Err(error) = Box::pin(node.take_step(step, &spells)).await {
+            tracing::warn!(%error, ?step, "cannot change the voters yet; retrying");
+            tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
         }
     }
 }

@@ -118,12 +118,12 @@ impl Cluster {
 }
 
 #[test]
-fn spare_gets_a_vote_only_after_the_unusable_voter_has_lost_its_own() {
+fn spare_gets_the_vote_of_an_unusable_voter_in_one_change() {
     let mut cluster = Cluster::new("vvvs");
     cluster.down.insert(3);
     assert_eq!(cluster.run(DELAY), []);
     cluster.run(10 * DELAY);
-    assert_eq!(cluster.history, [[1, 2].into(), [1, 2, 4].into()]);
+    assert_eq!(cluster.history, [[1, 2, 4].into()]);
     assert_eq!(cluster.members(), [1, 2, 3, 4].into());
 }
 
@@ -183,18 +183,13 @@ fn voter_does_not_wait_for_the_vote_of_an_unusable_spare() {
 }
 
 #[test]
-fn next_leader_finishes_a_takeover_with_whichever_member_is_usable() {
-    for (down, voters) in [
-        ([3, 5], [1, 2, 4]),
-        ([3, 4], [1, 2, 5]),
-        ([4, 5], [1, 2, 3]),
-    ] {
-        let mut cluster = Cluster::new("vvvss");
-        cluster.down.insert(3);
-        cluster.run(DELAY + 1);
-        assert_eq!(cluster.voters, [1, 2].into());
+fn seat_of_a_removed_spare_is_filled_by_whichever_member_is_usable() {
+    for (down, voters) in [(3, [1, 2, 5]), (5, [1, 2, 3])] {
+        let mut cluster = Cluster::taken_over("ss");
+        cluster.intents.remove(&4);
+        cluster.voters.remove(&4);
         cluster.elect(2);
-        cluster.down = down.into();
+        cluster.down = [down].into();
         cluster.run(1);
         assert_eq!(cluster.voters, voters.into());
     }
@@ -310,6 +305,8 @@ fn takeovers_never_rely_on_the_new_spare_and_the_intended_voters_return() {
                 settle(&mut cluster);
             }
             assert_eq!(cluster.voters, intended, "{letters} {bits:b}");
+            let mut sizes = cluster.history.iter().map(Members::len);
+            assert!(sizes.all(|it| it == intended.len()), "{cluster:?}");
             assert_eq!(cluster.members().len(), 5);
         }
     }
