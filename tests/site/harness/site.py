@@ -76,6 +76,8 @@ class Site:
         self.reserve: dict[str, Machine] = {}
         for name, number in NUMBERS.items():
             layers = [directory / "settings" / name, (directory / "system").readlink()]
+            if (directory / "programs").exists():
+                layers.insert(1, (directory / "programs").readlink())
             # The laptop can run the checkout's scripts, with the Python that runs this one.
             mounts = [CHECKOUT, Path(sys.prefix)] if name == "laptop" else []
             group = self.reserve if name in RESERVE else self.machines
@@ -96,9 +98,16 @@ class Site:
         self.install(machine)
         return machine
 
-    def form_cluster(self, by_name: bool = True) -> None:
-        """Starts a master and an agent on each server, and logs the laptop in as `ops`."""
+    def form_cluster(
+        self, by_name: bool = True, configure: Callable[[Machine], None] | None = None
+    ) -> None:
+        """Starts a master and an agent on each server, and logs the laptop in as `ops`.
+
+        `configure` can change the settings of each server before its services start.
+        """
         on_each(self.machines.values(), self.install)
+        if configure:
+            on_each(self.servers, configure)
         masters = [full_name(it.name) if by_name else it.address for it in self.servers]
         first, *others = self.servers
         token = first.run(["caprock-setup", "master", "--new-cluster", *masters])
@@ -142,12 +151,20 @@ class Site:
 
 @contextmanager
 def empty_site(
-    package: Path, directory: Path | None = None, packages: list[str] = debian.SITE
+    package: Path,
+    directory: Path | None = None,
+    packages: list[str] = debian.SITE,
+    programs: Path | None = None,
 ) -> Iterator[Site]:
-    """Boots the machines of a site, on which Caprock is not installed yet."""
+    """Boots the machines of a site, on which Caprock is not installed yet.
+
+    Each disk has Debian with `packages`, and the contents of the directory `programs`.
+    """
     system = debian.system(packages)
     with workspace(directory) as directory:
         (directory / "system").symlink_to(system)
+        if programs:
+            (directory / "programs").symlink_to(programs.resolve(strict=True))
         (directory / "caprock.deb").symlink_to(package.resolve(strict=True))
         (directory / "shared").mkdir()
         (directory / "shared").chmod(0o1777)
