@@ -137,7 +137,7 @@ fn progress(parts: &SecretStore, member: Option<&MemberStatus>) -> Progress {
     let waiting = |what: &str| Progress::Waiting(format!("member {id} is {what}"));
     if matches!(parts.store.readiness(), Err(NotReady::NoLeader)) {
         return Progress::Asking(format!(
-            "member {id} has no contact with a leader, which must be able to connect to {}",
+            "member {id} is waiting for the leader, which must be able to connect to {}",
             parts.config.advertised_address()
         ));
     }
