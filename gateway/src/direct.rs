@@ -160,18 +160,6 @@ impl Gateway {
         event_stream::begin_direct(self, parts, subscribe, stream)
     }
 
-    /// Lets the direct streams end with the leadership, because this master is about to stop.
-    /// Resuming them at the next leader would only delay the schedulers' move to another master.
-    /// From now on, a stream that closes is not taken for a scheduler that has left.
-    pub fn prepare_to_stop(&self) {
-        self.is_stopping.store(true, Ordering::Release);
-    }
-
-    /// Returns whether this process is about to stop.
-    pub fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Acquire)
-    }
-
     /// Finds the way for a call that a scheduler has sent to this master while it leads.
     pub async fn route(&self, parts: &Parts, call: &Call) -> CallRoute {
         let stream_id = headers::text(&parts.headers, &STREAM_ID);

@@ -213,7 +213,8 @@ impl Session {
                 self.completion.confirm();
                 break;
             }
-            if end == End::Abandoned || faults::is(Fault::StreamsEndWithLeaders) {
+            let is_abandoned = end == End::Abandoned || self.gateway.is_stopping();
+            if is_abandoned || faults::is(Fault::StreamsEndWithLeaders) {
                 break;
             }
             self.shared.mark_resubscribing();
@@ -258,6 +259,7 @@ impl Session {
         loop {
             let frame = tokio::select! {
                 () = self.shared.scheduler_left() => return End::Finished,
+                () = self.gateway.closed() => return End::Abandoned,
                 () = self.gateway.leader.other_than(&answer.leader) => return End::Lost,
                 due = self.shared.due_offers() => {
                     let (gateway, parts) = (&self.gateway, &self.parts);
@@ -442,6 +444,7 @@ impl Session {
                 tokio::select! {
                     answered = &mut attempt => break answered,
                     () = self.shared.scheduler_left() => return Err(End::Finished),
+                    () = self.gateway.closed() => return Err(End::Abandoned),
                     _ = heartbeat.tick(), if is_subscribed => {
                         let event = Event {
                             r#type: Some(event::Type::Heartbeat as i32),

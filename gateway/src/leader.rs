@@ -25,10 +25,12 @@ impl LeaderAddress {
         address(&self.0.borrow()).map(str::to_owned)
     }
 
-    /// Waits until a leader is known, or until the deadline.
+    /// Waits until a leader is known, or until the deadline. A member that is stopping learns of no
+    /// further leader, so it does not keep its clients from another master.
     pub async fn by(&self, deadline: Instant) -> Option<String> {
         let mut leadership = self.0.clone();
-        let known = leadership.wait_for(|now| now.leader().is_some());
+        let known =
+            leadership.wait_for(|now| now.leader().is_some() || *now == Leadership::Stopped);
         let known = tokio::time::timeout_at(deadline, known).await.ok()?.ok()?;
         address(&known).map(str::to_owned)
     }
@@ -77,6 +79,16 @@ mod tests {
             member_id: 1,
             address: address.to_owned(),
         })
+    }
+
+    #[tokio::test]
+    async fn wait_for_a_leader_ends_when_the_member_stops() {
+        let (sender, receiver) = watch::channel(Leadership::Unknown);
+        let leader = LeaderAddress::new(receiver);
+        let stop = async { sender.send_replace(Leadership::Stopped) };
+        let found = leader.by(Instant::now() + Duration::from_secs(3_600));
+        let found = tokio::time::timeout(Duration::from_secs(30), found);
+        assert_eq!(tokio::join!(found, stop).0, Ok(None));
     }
 
     #[tokio::test]

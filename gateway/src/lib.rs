@@ -31,6 +31,7 @@ mod outage;
 pub mod relay;
 mod response;
 mod session_table;
+mod shutdown;
 mod small_call;
 mod standalone;
 mod subscription;
@@ -38,7 +39,6 @@ pub mod tracked;
 pub mod zookeeper;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -57,6 +57,7 @@ use caprock_tls::Connector;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use leader::LeaderAddress;
@@ -94,7 +95,7 @@ pub struct Gateway {
     forwarder: Forwarder,
     leader: LeaderAddress,
     sessions: GatewaySessions,
-    is_stopping: Arc<AtomicBool>,
+    phase: watch::Sender<shutdown::Phase>,
 }
 
 impl Gateway {
@@ -105,7 +106,7 @@ impl Gateway {
             settings: Arc::new(settings),
             leader,
             sessions: GatewaySessions::default(),
-            is_stopping: Arc::default(),
+            phase: watch::Sender::default(),
         }
     }
 
@@ -219,15 +220,15 @@ impl Gateway {
     /// Repeats a SUBSCRIBE that this master could not complete as the leader. `parts` has the key
     /// of the first attempt.
     pub async fn repeat_subscribe(&self, mut parts: Parts, subscribe: Subscribe) -> Reply {
-        if self.is_stopping() {
-            return unavailable(&ForwardError::NoLeader);
-        }
         remove_internal_headers(&mut parts.headers);
         self.subscribe(parts, subscribe).await
     }
 
     /// Opens a session. The key determines the ID of a new framework, so the call can be retried.
     async fn subscribe(&self, mut parts: Parts, subscribe: Subscribe) -> Reply {
+        if self.is_stopping() {
+            return unavailable(&ForwardError::NoLeader);
+        }
         subscribe.set_key(&mut parts);
         let deadline = Instant::now() + self.settings.hold;
         let mut request = parts.clone();

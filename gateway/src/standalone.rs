@@ -220,7 +220,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let stopping = gateway.clone();
     let shutdown = async move {
         shutdown.await;
-        stopping.prepare_to_stop();
+        stopping.close();
     };
     let service = Service {
         gateway,

@@ -205,6 +205,7 @@ async fn run_until_disk_full(
     discovery.shutdown().await;
     drop(driver_sessions);
     mesos_agents.stop().await;
+    master.gateway.close();
     drop(stopping);
     serving.await.context("the server failed")?;
     master.store.clone().shutdown().await;

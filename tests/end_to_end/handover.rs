@@ -294,6 +294,21 @@ async fn stream_breaks_off_when_its_process_stops() -> Result<()> {
     Ok(())
 }
 
+/// Its calls no longer arrive, so a stream that stayed until the drain's timeout would only keep the
+/// scheduler from another master.
+#[tokio::test]
+async fn stopping_gateway_ends_its_streams_without_waiting_for_a_timeout() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    let mut gateway = cluster.start_gateway(&["--log=debug"]).await?;
+    let address = gateway.address();
+    let _scheduler = WireScheduler::subscribe(&address, MediaType::Json, info("g")).await?;
+    assert!(gateway.stop().await.success());
+    let log = gateway.log();
+    assert!(log.contains("DEBUG"), "{log}");
+    assert!(!log.contains("after the drain timeout"), "{log}");
+    Ok(())
+}
+
 /// Released Rust clients send a key, and report a stream that breaks off as an error.
 #[tokio::test]
 async fn stream_with_an_idempotency_key_is_completed_when_its_leader_stops() -> Result<()> {
