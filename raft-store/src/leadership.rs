@@ -14,13 +14,16 @@ use crate::membership::{epoch, formation};
 use crate::node::Node;
 use crate::peers::upgrade;
 use crate::status::{Leadership, Role, Status};
-use crate::{Leader, ProposeError};
+use crate::{Leader, MemberId, ProposeError};
 
 /// How often a member without a working leader checks whether it has one again.
 const TICK: Duration = Duration::from_millis(20);
 /// The number of lease periods without a lease of its own, or without a message from the leader,
 /// after which a member publishes that no leader is known.
 const LEASES: u32 = 4;
+/// A leader that has missed this many heartbeats before an election was lost, and has not stepped
+/// down. The adaptive timeout is longer.
+const HEARTBEATS_MISSED: u32 = 3;
 
 /// Publishes leadership changes until this member stops.
 pub(crate) async fn run(node: Arc<Node>) {
@@ -66,6 +69,28 @@ pub(crate) async fn run(node: Arc<Node>) {
         tokio::select! {
             changed = status.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(next_check(&node)) => {}
+        }
+    }
+}
+
+/// See [`crate::Store::silent_leader_replaced`].
+pub(crate) async fn silent_leader_replaced(node: &Node, member: MemberId) {
+    let mut leadership = node.published.watch_leadership();
+    let is_followed =
+        |now: &Leadership| matches!(now, Leadership::Following(it) if it.member_id == member);
+    let is_replaced = |now: &Leadership| now.leader().is_some_and(|it| it.member_id != member);
+    let silence = Duration::from_millis(node.options.heartbeat_ms) * HEARTBEATS_MISSED;
+    // The sender lives as long as the node.
+    loop {
+        drop(leadership.wait_for(is_followed).await);
+        tokio::select! {
+            biased;
+            _ = leadership.wait_for(|now| !is_followed(now)) => continue,
+            () = node.contact.lost_for(silence) => {}
+        }
+        let replaced = tokio::time::timeout(grace(node), leadership.wait_for(is_replaced));
+        if replaced.await.is_ok() {
+            return;
         }
     }
 }

@@ -112,6 +112,17 @@ impl<S> Store<S> {
         self.node.published.watch_leadership()
     }
 
+    /// Waits until `member` has fallen silent as this member's leader, and another one leads. A
+    /// transfer of leadership does not count.
+    pub async fn silent_leader_replaced(&self, member: MemberId) {
+        crate::leadership::silent_leader_replaced(&self.node, member).await;
+    }
+
+    /// Returns this member's ID.
+    pub fn id(&self) -> MemberId {
+        self.node.id()
+    }
+
     /// Watches the addresses of all members.
     pub fn member_addresses(&self) -> watch::Receiver<Vec<String>> {
         self.node.published.watch_member_addresses()

@@ -1,11 +1,17 @@
 //! Tests that clients which were given one master continue without it, unless it is a tunnel.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use caprock_client::{Masters, Operator, Scheduler};
+use caprock_tests::cluster::LASTING_LEADER;
+use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::{Cluster, eventually, framework, process, scheduler};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::handover::lead;
 
 /// Runs a command with the cluster's directory as its home, and returns all of its output.
 async fn cli(cluster: &Cluster, masters: &str, command: &str) -> Result<String> {
@@ -108,6 +114,40 @@ async fn stream_of_a_scheduler_moves_away_from_its_frozen_master() -> Result<()>
         client.decline(Vec::new(), None).await
     })
     .await;
+    Ok(())
+}
+
+async fn read_until(connection: &mut TcpStream, end: &[u8]) -> Result<()> {
+    let mut received = Vec::new();
+    while !received.ends_with(end) {
+        received.push(tokio::time::timeout(WAIT_TIMEOUT, connection.read_u8()).await??);
+    }
+    Ok(())
+}
+
+/// Watches one master at another one. Both are given by their indexes.
+async fn watch(cluster: &Cluster, at: usize, watched: usize) -> Result<TcpStream> {
+    let mut connection = TcpStream::connect(cluster.masters[at].address()).await?;
+    let id = watched + 1;
+    let request = format!("GET /ready HTTP/1.1\r\nHost: localhost\r\nCaprock-Watch: {id}\r\n\r\n");
+    connection.write_all(request.as_bytes()).await?;
+    read_until(&mut connection, b"\r\n\r\n").await?;
+    Ok(connection)
+}
+
+#[tokio::test]
+async fn watch_reports_a_silent_leader_and_no_transfer() -> Result<()> {
+    let cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
+    lead(&cluster, 0).await;
+    let of_first = watch(&cluster, 2, 0).await?;
+    lead(&cluster, 1).await;
+    let watches = [watch(&cluster, 0, 1).await?, watch(&cluster, 2, 1).await?];
+    cluster.pause(1);
+    for mut connection in watches {
+        read_until(&mut connection, b"lost\n").await?;
+    }
+    let news = of_first.try_read(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(news, Err(ErrorKind::WouldBlock));
     Ok(())
 }
 

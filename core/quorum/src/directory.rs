@@ -8,6 +8,10 @@ use std::fmt;
 pub const DISCOVER_HEADER: &str = "caprock-discover";
 /// The response header that holds an [`Announcement`].
 pub const MEMBERS_HEADER: &str = "caprock-members";
+/// The header of `GET /ready` with the ID of a member whose loss the client wants to learn of.
+pub const WATCH_HEADER: &str = "caprock-watch";
+/// The body of the response to [`WATCH_HEADER`] if that member has fallen silent as the leader.
+pub const WATCHED_IS_LOST: &[u8] = b"lost\n";
 const HTTPS: &str = "https://";
 
 /// The two ends of a TCP connection, each as `IP:PORT`.
@@ -29,6 +33,8 @@ pub struct Membership {
 pub struct Announcement {
     pub membership: Membership,
     pub ends: Ends,
+    /// The ID of that master. Older releases do not send it.
+    pub member: Option<crate::MemberId>,
 }
 
 impl Announcement {
@@ -47,6 +53,7 @@ impl Announcement {
                 client: value("client")?.to_owned(),
                 server: value("server")?.to_owned(),
             },
+            member: value("member").and_then(|it| it.parse().ok()),
         })
     }
 }
@@ -59,7 +66,8 @@ impl fmt::Display for Announcement {
         write!(
             f,
             "cluster={cluster}; members={members}; client={client}; server={server}"
-        )
+        )?;
+        self.member.map_or(Ok(()), |id| write!(f, "; member={id}"))
     }
 }
 
@@ -174,6 +182,8 @@ mod tests {
     fn header_round_trips_and_may_have_unknown_keys() {
         let parsed = Announcement::parse(&format!("new=1; {HEADER}")).unwrap();
         assert_eq!(parsed.to_string(), HEADER);
+        let with_id = format!("{HEADER}; member=7");
+        assert_eq!(Announcement::parse(&with_id).unwrap().to_string(), with_id);
         assert_eq!(Announcement::parse(&HEADER.replace("a:1,b:1", "")), None);
     }
 

@@ -29,6 +29,7 @@ pub fn header<B>(store: &RegistryStore, request: &Request<B>) -> Option<(HeaderN
             client: text(request.extensions().get::<Peer>()?.address),
             server: text(request.extensions().get::<Dialled>()?.0),
         },
+        member: Some(store.id()),
     };
     let value = HeaderValue::try_from(announcement.to_string()).ok()?;
     Some((HeaderName::from_static(MEMBERS_HEADER), value))

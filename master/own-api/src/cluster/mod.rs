@@ -6,3 +6,4 @@ pub(crate) mod kill_task;
 pub mod migration;
 pub(crate) mod monitoring;
 pub(crate) mod own_log;
+pub(crate) mod readiness;

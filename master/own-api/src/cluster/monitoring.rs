@@ -1,4 +1,4 @@
-//! `GET /ready`, `GET /metrics` and `GET /clients`: what a master reports about itself.
+//! `GET /metrics` and `GET /clients`: what a master reports about itself.
 
 use std::sync::Arc;
 
@@ -8,18 +8,8 @@ use caprock_master_access::admission::Admission;
 use caprock_master_api::responses::clients::ClientLoad;
 use caprock_master_monitoring::metrics::{self, MetricSources};
 use caprock_master_state::published::Published;
-use http::StatusCode;
 
 use crate::api::{Answer, Head, Json, State, Text};
-
-/// Responds with 200 if this member is in contact with a leader, is caught up and has the keys, and
-/// otherwise with 503 and the reason.
-pub(crate) async fn ready(State(from): State<Arc<MetricSources>>) -> Answer<Text> {
-    Ok(Text(match from.store.why_not_ready() {
-        None => reply::text(StatusCode::OK, "ready\n"),
-        Some(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
-    }))
-}
 
 pub(crate) async fn metrics(
     State(from): State<Arc<MetricSources>>,

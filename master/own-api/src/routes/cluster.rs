@@ -8,7 +8,9 @@ use caprock_master_access::admission::Kind;
 
 use super::{Route, openapi};
 use crate::api::{Confirmation, Retry, leader, local};
-use crate::cluster::{agent_problems, explain, kill_task, migration, monitoring, own_log};
+use crate::cluster::{
+    agent_problems, explain, kill_task, migration, monitoring, own_log, readiness,
+};
 use crate::console::pages;
 use crate::jobs::{drains, restore};
 use crate::{audit, events};
@@ -20,7 +22,7 @@ const ADMINISTER: Acl = Require(ManageMembers);
 pub(super) fn routes() -> Vec<Route> {
     vec![
         local(GET, "/ready", Public, Open, "200 if in contact with a leader and caught up")
-            .named("getReadiness").without_slot().to(monitoring::ready),
+            .named("getReadiness").without_slot().to(readiness::ready),
         local(GET, "/openapi.json", Public, Open,
             "OpenAPI description of the routes that are not a Mesos API")
             .named("getDescription").to(openapi::show),
