@@ -8,6 +8,7 @@
 
 mod failures;
 pub(crate) mod handover;
+mod news;
 mod probe;
 pub(crate) mod source;
 #[cfg(test)]

@@ -54,6 +54,8 @@ pub(crate) struct Members {
     pub answered_at: BTreeMap<String, Instant>,
     /// When each address last reported that it is ready.
     pub ready_at: BTreeMap<String, Instant>,
+    /// The ID of the member that last answered at each address.
+    pub ids: BTreeMap<String, u64>,
     pub has_reached_a_master: bool,
     /// The key in the store, or `None` if nothing may be learned.
     key: Option<String>,
@@ -79,6 +81,7 @@ impl Members {
             preferred: None,
             answered_at: BTreeMap::new(),
             ready_at: BTreeMap::new(),
+            ids: BTreeMap::new(),
             has_reached_a_master: false,
             key,
             saved,
@@ -114,6 +117,8 @@ impl Members {
             return;
         }
         let announced = header.and_then(|it| Announcement::parse(it.to_str().ok()?));
+        let member = announced.as_ref().and_then(|it| it.member);
+        self.ids.extend(member.map(|id| (address.to_owned(), id)));
         let text = |it: SocketAddr| SocketAddr::new(it.ip().to_canonical(), it.port()).to_string();
         let ends = response.extensions().get::<HttpInfo>().map(|it| Ends {
             client: text(it.local_addr()),

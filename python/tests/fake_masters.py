@@ -36,6 +36,8 @@ class FakeMaster:
     frozen: tuple[float, float] = (math.inf, math.inf)
     not_ready: tuple[float, float] = (math.inf, math.inf)
     members: str = ""
+    # When it reports the member that a client watches as lost.
+    reports_at: float = math.inf
     answer: Callable[[Request], Answer] = lambda request: Answer(200, body=b"{}")
     # What each stream delivers before it becomes idle.
     events: list[bytes] = field(default_factory=list)
@@ -68,6 +70,8 @@ class Network:
             return self._send(step.request)
         if isinstance(step, Read):
             master, events = step.stream
+            if events is None:
+                return self._schedule(master, master.reports_at - self.now, b"lost\n")
             return self._schedule(master, 0, events.pop(0)) if events else Pending()
         if isinstance(step, Turn):
             return lambda: None
@@ -79,6 +83,10 @@ class Network:
         name = request.url.split("//")[1].split(":")[0]
         master = self._masters[name]
         headers = {"caprock-members": master.members}
+        if "Caprock-Watch" in request.headers:
+            has_news = self.now < master.reports_at
+            stream = (master, None if has_news else [])
+            return self._schedule(master, 0, Answer(200, headers, stream=stream))
         if request.is_probe:
             status = 503 if master.not_ready[0] <= self.now < master.not_ready[1] else 200
             return self._schedule(master, 0, Answer(status, headers))

@@ -108,6 +108,21 @@ def test_stream_moves_within_two_seconds_and_closes_after_its_successor_opens(fa
     ]
 
 
+@pytest.mark.parametrize("frozen_at", [7, 7.1, 7.2, 7.3, 7.4])
+def test_stream_moves_as_soon_as_another_master_reports_its_master_lost(frozen_at: float) -> None:
+    first = FakeMaster(events=SUBSCRIBED, members="member=1", frozen=(frozen_at, math.inf))
+    network = Network(a=first, b=FakeMaster(events=SUBSCRIBED, reports_at=frozen_at + 0.2))
+    subscribe(network, until=frozen_at + 0.3)
+    assert network.history == ["a", "SUBSCRIBED", "b", "close a", "SUBSCRIBED"]
+
+
+def test_report_does_not_move_a_stream_whose_master_is_ready() -> None:
+    first = FakeMaster(events=SUBSCRIBED, members="member=1")
+    network = Network(a=first, b=FakeMaster(events=SUBSCRIBED, reports_at=3))
+    subscribe(network, until=10)
+    assert network.history == ["a", "SUBSCRIBED"]
+
+
 def test_stream_stays_open_while_its_successor_is_not_subscribed() -> None:
     network = Network(a=FakeMaster(events=SUBSCRIBED, frozen=(1, 4)), b=FakeMaster())
     subscribe(network, until=10)

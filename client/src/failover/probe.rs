@@ -18,6 +18,8 @@ const HEAD_START: Duration = Duration::from_millis(150);
 /// How often the master of a stream or of a long request is probed. It is also the head start of a
 /// stream's master, because moving a stream costs more than repeating a request.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The head start of a stream's master that the other masters have already missed.
+const LAST_CHANCE: Duration = Duration::from_millis(50);
 /// The delay before a master that has failed a probe gets the next one.
 const RETRY: Duration = Duration::from_millis(250);
 /// For how long a response shows that a master is running.
@@ -152,7 +154,23 @@ impl Failover {
     /// Waits until the master of a stream is silent or cut off while another one is ready. Later
     /// requests start at that one.
     pub async fn lost(&self, address: &str) -> ClientError {
-        self.watch(address, Health::Ready, INTERVAL).await
+        let rule = Rule {
+            head_start: LAST_CHANCE,
+            keeps: Health::Alive,
+            attracts: Health::Ready,
+        };
+        let after_news = async {
+            loop {
+                self.reported_lost(address).await;
+                if let Some(error) = self.leave(address, rule).await {
+                    return error;
+                }
+            }
+        };
+        tokio::select! {
+            error = self.watch(address, Health::Ready, INTERVAL) => error,
+            error = after_news.boxed() => error,
+        }
     }
 
     /// Waits until a master has been silent for this long, and another one is ready.
@@ -192,16 +210,22 @@ impl Failover {
                 continue;
             }
             wait = INTERVAL;
-            let mut others = self.masters.servers();
-            others.retain(|it| it != address);
-            if let Some(better) = self.compare(address, &others, rule).boxed().await {
-                self.masters.members().prefer(&better);
-                return ClientError::Broken {
-                    address: address.to_owned(),
-                    reason: format!("the master is silent or cut off, but {better} is ready"),
-                };
+            if let Some(error) = self.leave(address, rule).await {
+                return error;
             }
         }
+    }
+
+    /// Starts later requests at a better master than this one, if there is one, and returns why.
+    async fn leave(&self, address: &str, rule: Rule) -> Option<ClientError> {
+        let mut others = self.masters.servers();
+        others.retain(|it| it != address);
+        let better = self.compare(address, &others, rule).boxed().await?;
+        self.masters.members().prefer(&better);
+        Some(ClientError::Broken {
+            address: address.to_owned(),
+            reason: format!("the master is silent or cut off, but {better} is ready"),
+        })
     }
 
     /// Probes until `current` turns out to be healthy, or returns a better one of `others`.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use caprock_model::scheduler_view::MOVED;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
+use caprock_quorum::directory::{WATCH_HEADER, WATCHED_IS_LOST};
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use http::{HeaderMap, Response};
 use http_body_util::{BodyExt, StreamBody};
@@ -16,6 +17,8 @@ use hyper_util::rt::TokioIo;
 use prost::Message;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
+use super::Failover;
+use crate::http::Http;
 use crate::{EventStream, Masters, Operator, Scheduler};
 
 /// This is below the timeout of an attempt, so a client that waits for that timeout fails.
@@ -84,7 +87,7 @@ impl Master {
         self: Arc<Self>,
         request: http::Request<Incoming>,
     ) -> Result<Reply, oneshot::error::RecvError> {
-        if request.uri().path() == "/ready" {
+        if request.uri().path() == "/ready" && !request.headers().contains_key(WATCH_HEADER) {
             self.probes.send_modify(|count| *count += 1);
             let mut readiness = self.readiness.subscribe();
             let status = readiness.wait_for(Option::is_some).await.unwrap().unwrap();
@@ -174,6 +177,31 @@ async fn repeated_change_has_the_same_key_and_its_first_attempt_can_still_win() 
     second.answer(503);
     first.answer(200);
     soon(result).await.unwrap();
+}
+
+#[tokio::test]
+async fn report_of_another_master_is_awaited_and_moves_no_client_of_a_ready_master() {
+    let (a, b, masters) = pair(Some(200), 200).await;
+    masters.members().ids.insert(a.address.clone(), 7);
+    // This keeps the regular probes away, so that only the reports cause any.
+    let later = tokio::time::Instant::now() + Duration::from_secs(3_600);
+    masters.members().ready_at.insert(a.address.clone(), later);
+    let (failover, address) = (Failover::new(masters, Http::default()), a.address.clone());
+    let report = async |news: &'static [u8]| {
+        let watch = b.next().await;
+        assert_eq!(watch.headers[WATCH_HEADER], "7");
+        let piece = Ok(Frame::data(Bytes::from_static(news)));
+        watch.answer(200).unbounded_send(piece).unwrap();
+    };
+    let lost = tokio::spawn(async move { failover.lost(&address).await });
+    report(b"ready\n").await;
+    assert_eq!(*a.probes.borrow(), 0);
+    report(WATCHED_IS_LOST).await;
+    let next = b.next().await;
+    assert!(*a.probes.borrow() > 0 && !lost.is_finished());
+    drop(next);
+    a.readiness.send_replace(None);
+    soon(lost).await.unwrap();
 }
 
 /// Sends an error, or else an offer.

@@ -58,6 +58,7 @@ class Masters:
         self._names = names
         # Which of the masters behind a name answered last.
         self._server = ""
+        self._member_ids: dict[str, str] = {}
         self._lock = threading.Lock()
         known = Known() if store is None else store.load()
         # A given address may belong to another cluster by now, and must get the chance to say so.
@@ -108,6 +109,10 @@ class Masters:
         cluster_id = _discovery(answer).get("cluster") or of_epoch or None
         return self.is_given(url) or cluster_id == self._known.cluster_id
 
+    def member_at(self, url: str) -> str:
+        """Returns the ID of the member that answered there last, or "" if it has named none."""
+        return self._member_ids.get(url, "")
+
     def prefer(self, url: str) -> None:
         server, (url, _) = url, split_ip(url)
         with self._lock:
@@ -119,8 +124,9 @@ class Masters:
         """Adopts the members that an answer names, unless it came through a proxy or a tunnel."""
         if answer.status >= 400:
             return
-        url, _ = split_ip(url)
         fields = _discovery(answer)
+        self._member_ids[url] = fields.get("member", "")
+        url, _ = split_ip(url)
         members = tuple(it.strip() for it in fields.get("members", "").split(",") if it)
         ends = fields.get("client"), fields.get("server")
         with self._lock:

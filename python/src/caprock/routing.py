@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 from .delivery import Call, Clock, Endpoint, Outcome
 from .masters import DISCOVER, Masters
+from .news import News
 from .resolver import LOOKUP_SECONDS
 from .steps import Answer, Pending, Request, Send, Steps, Wait
 
@@ -21,6 +22,8 @@ from .steps import Answer, Pending, Request, Send, Steps, Wait
 SLOW_SECONDS = 0.15
 # The same for streams and long polls, and the interval between checks after the first second.
 IDLE_SECONDS = 0.5
+# The head start of a stream's master that the other masters have already missed.
+LAST_CHANCE_SECONDS = 0.05
 # A master that has answered this recently gets a change without a probe.
 RECENT_SECONDS = 1
 # The least time between two probes of one master. Concurrent requests share them.
@@ -50,6 +53,7 @@ class AnyMaster:
         self._clock = clock
         self._probes: dict[str, _Probe] = {}
         self._answered_at: dict[str, float] = {}
+        self._news = News(masters, clock)
 
     def endpoints(self) -> list[Endpoint]:
         return [Endpoint(url) for url in self._masters.servers()]
@@ -89,8 +93,12 @@ class AnyMaster:
     def leave_if_silent(self, url: str, read: Pending) -> Steps[bool]:
         """Waits for a read from a stream. Returns True if the stream should move instead."""
         while not read.is_done:
-            yield Wait([read], IDLE_SECONDS)
-            if (yield from self._leave(url, IDLE_SECONDS, [read], RACE_SECONDS)):
+            if (yield from self._news.is_lost(url)):
+                head_start, work = LAST_CHANCE_SECONDS, [read]
+            else:
+                head_start, work = IDLE_SECONDS, [read, *self._news.pending()]
+                yield Wait(work, IDLE_SECONDS)
+            if (yield from self._leave(url, head_start, work, RACE_SECONDS)):
                 return True
         return False
 

@@ -27,6 +27,8 @@ class Request:
     body: bytes
     # A probe carries no token, and has a shorter timeout.
     is_probe: bool = False
+    # The master holds the body of this probe until it has news, so the timeout is that of a stream.
+    is_held: bool = False
 
 
 class Pending:

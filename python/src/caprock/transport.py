@@ -98,7 +98,8 @@ def request(
     # Compression could delay events until more of them have arrived.
     headers = {"Accept-Encoding": "identity", **wanted.headers}
     if wanted.is_probe:
-        return build(headers=headers, timeout=_timeout(RACE_SECONDS))
+        seconds = SILENCE_SECONDS if wanted.is_held else RACE_SECONDS
+        return build(headers=headers, timeout=_timeout(seconds))
     # Only masters accept the token, so an executor does not send it to its agent.
     is_for_master = not url.endswith("/api/v1/executor")
     current_token = bearer.token if tls is None else tls.token
