@@ -82,7 +82,11 @@ impl Cgroup {
     /// Creates the cgroup and its ancestors in all hierarchies that are in use. Idempotent.
     pub fn create(&self) -> io::Result<()> {
         for (hierarchy, dir) in self.process_dirs()? {
-            make(hierarchy, &dir).map_err(|error| explain(hierarchy, error))?;
+            // The ancestors usually exist, and a plain command needs nothing else of them in v1.
+            let skips_ancestors = self.is_plain && hierarchy.version == Version::V1;
+            if !skips_ancestors || make_one(hierarchy, &dir).is_err() {
+                make(hierarchy, &dir).map_err(|error| explain(hierarchy, error))?;
+            }
         }
         Ok(())
     }

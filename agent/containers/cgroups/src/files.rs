@@ -1,11 +1,14 @@
 //! Reads and writes cgroup files. Errors name the file.
 
 use std::fmt::Display;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
+
+/// Nearly all files of a cgroup fit into one read of this size.
+const READ_BYTES: usize = 2_048;
 
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {action} {}: {source}", path.display())]
@@ -38,7 +41,10 @@ pub fn is_gone(error: &io::Error) -> bool {
 }
 
 pub fn read(path: &Path) -> io::Result<String> {
-    let text = fs::read_to_string(path).map_err(|error| named("read", path, error))?;
+    // These files report no size, so `fs::read_to_string` would ask for it and read small pieces.
+    let mut text = String::with_capacity(READ_BYTES);
+    let read = File::open(path).and_then(|file| file.take(u64::MAX).read_to_string(&mut text));
+    read.map_err(|error| named("read", path, error))?;
     Ok(text.trim_end().to_string())
 }
 

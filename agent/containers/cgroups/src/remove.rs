@@ -33,7 +33,7 @@ impl Cgroup {
         }
     }
 
-    /// Handles the usual case, an empty leaf and no other child, without listing any directory. The
+    /// Handles the usual cases, no child or only an empty leaf, without listing any directory. The
     /// kernel refuses to remove a cgroup that has processes or children.
     fn remove_if_unused(&self) -> io::Result<bool> {
         let removes = |dir: &Path| {
@@ -42,7 +42,7 @@ impl Cgroup {
                 .is_none_or(|error| is_gone(&error))
         };
         let mut dirs = self.dirs()?.into_iter();
-        Ok(dirs.all(|(_, dir)| removes(&dir.join(LEAF)) && removes(&dir)))
+        Ok(dirs.all(|(_, dir)| removes(&dir) || (removes(&dir.join(LEAF)) && removes(&dir))))
     }
 
     /// Removes the cgroup and its descendants, which fails if they contain a process.
