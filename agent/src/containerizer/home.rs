@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_runtime::Login;
@@ -22,6 +22,12 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lookups that have timed out. They cannot be cancelled, so each is repeated only after it
 /// has returned.
 static BLOCKED: Mutex<BTreeMap<PathBuf, Receiver<bool>>> = Mutex::new(BTreeMap::new());
+
+/// For how long a home directory that was found counts as present. Each lookup needs a thread,
+/// which is a noticeable part of a short command.
+const FOUND_LIFETIME: Duration = Duration::from_secs(1);
+/// The home directory that was found last, and when.
+static FOUND: Mutex<Option<(PathBuf, Instant)>> = Mutex::new(None);
 
 /// Where `HOME` comes from.
 #[derive(Debug, Clone, Default)]
@@ -57,9 +63,7 @@ impl Home {
         let uid = uid.unwrap_or_else(|| rustix::process::geteuid().as_raw());
         let home = account::entry_of(uid).map(|user| user.dir);
         let home = home.filter(|home| view.is_none_or(|it| !it.covers(home)));
-        let is_other_user = config.account.is_some();
-        let lookup = move |path: &Path| may_exist(path, is_other_user);
-        let home = home.filter(|home| within(LOOKUP_TIMEOUT, home, lookup).unwrap_or(true));
+        let home = home.filter(|home| is_usable(home, config.account.is_some()));
         Self::Directory(home.unwrap_or_else(|| config.sandbox.path.clone()))
     }
 
@@ -80,6 +84,19 @@ impl Home {
             ..login.clone()
         })
     }
+}
+
+/// Asks [`may_exist`], unless it has just agreed. A file server that is down counts as agreement.
+fn is_usable(home: &Path, is_other_user: bool) -> bool {
+    let found = || FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_recent = |(path, at): &(PathBuf, Instant)| path == home && at.elapsed() < FOUND_LIFETIME;
+    if found().as_ref().is_some_and(is_recent) {
+        return true;
+    }
+    let lookup = move |path: &Path| may_exist(path, is_other_user);
+    let is_usable = within(LOOKUP_TIMEOUT, home, lookup).unwrap_or(true);
+    *found() = is_usable.then(|| (home.to_owned(), Instant::now()));
+    is_usable
 }
 
 /// Returns false only if a task certainly cannot use the directory.
@@ -131,6 +148,15 @@ mod tests {
         for path in ["", "/proc/missing", "/dev/null", "/dev/null/home"] {
             assert!(!may_exist(Path::new(path), true), "{path}");
         }
+    }
+
+    #[test]
+    fn home_that_was_missing_is_found_as_soon_as_it_exists() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = dir.path().join("home");
+        assert!(is_usable(dir.path(), true) && !is_usable(&home, true));
+        std::fs::create_dir(&home).unwrap();
+        assert!(is_usable(&home, true));
     }
 
     #[test]
