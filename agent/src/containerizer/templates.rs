@@ -165,8 +165,8 @@ impl Templates {
         for part in caprock_model::template::parse(template)? {
             let encoded;
             let value = match part {
-                Part::Encoded(name, filter) => {
-                    let value = self.value_of(Placeholder::Secret(name), location)?;
+                Part::Encoded(placeholder, filter) => {
+                    let value = self.value_of(placeholder, location)?;
                     encoded = filter.apply_to_bytes(value).ok_or(Cause::NotText)?;
                     encoded.as_bytes()
                 }
@@ -196,7 +196,13 @@ impl Templates {
                 self.secrets.get(name).map(|it| &it[..]).ok_or_else(missing)
             }
             // The job runner fills these in.
-            Placeholder::Port(_) | Placeholder::HostPort(_) | Placeholder::Index => Err(missing()),
+            Placeholder::Port(_)
+            | Placeholder::HostPort(_)
+            | Placeholder::Index
+            | Placeholder::Count
+            | Placeholder::Size(_)
+            | Placeholder::Attribute(_)
+            | Placeholder::Gang(..) => Err(missing()),
         }
     }
 }

@@ -62,7 +62,7 @@ pub struct Dependency {
     pub any: bool,
     /// Whether success is the exception to `any`.
     pub unless_succeeded: bool,
-    /// Set if the job is a service that only has to be ready.
+    /// Set if the job only has to start, or is a service that only has to be ready.
     pub readiness: Option<Readiness>,
 }
 
@@ -73,8 +73,21 @@ pub enum Readiness {
     Deployment(u32),
     /// When its current version serves. No deployment was open at the submission.
     Instances,
+    /// When all its tasks run, in a service those of this deployment. It may be a batch job.
+    Started(Option<u32>),
     /// It has been ready. Nothing that happens to it later matters.
     Reached,
+}
+
+impl Readiness {
+    /// Returns the wait for the start of the same tasks.
+    pub(crate) fn of_start(self) -> Self {
+        match self {
+            Self::Deployment(number) => Self::Started(Some(number)),
+            Self::Instances => Self::Started(None),
+            Self::Started(_) | Self::Reached => self,
+        }
+    }
 }
 
 /// One version of a service.
@@ -445,6 +458,8 @@ pub struct Run {
     pub joined: u32,
     /// Whether its instance has been ready. It is set only until a version is deployed completely.
     pub has_worked: bool,
+    /// Whether its instance was cut off, and has not been healthy for `min_healthy_time` since.
+    pub was_cut_off: bool,
     /// The tasks that are in the usage totals. It is absent until the first one is entered.
     pub counted: Option<Counted>,
     /// The number of a task that was given more time after its launch, and its new limit.

@@ -6,6 +6,7 @@ mod container;
 pub(crate) mod group;
 mod launch_needs;
 mod resources;
+mod site;
 mod stand_in;
 mod templates;
 pub(crate) mod volumes;
@@ -27,7 +28,9 @@ use checks::health_check;
 use command::command;
 pub(crate) use launch_needs::LaunchNeeds;
 pub(crate) use resources::{demand, divisible, fixed_ports, scalars, take, without_ports};
+pub(crate) use site::{Gang, Site};
 pub(crate) use stand_in::{add_routes, stand_in};
+use templates::Values;
 pub(crate) use warning::Warning;
 
 /// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.
@@ -163,10 +166,16 @@ pub(crate) fn info(
     agent: &AgentId,
     resources: &Resources,
     secret_stamps: Vec<String>,
+    site: Site<'_>,
 ) -> TaskInfo {
     let (spec, version) = job.target(place.index);
     let ports = assign_ports(spec, resources);
     let index = Index(spec.task_index(place.index));
+    let values = Values {
+        index,
+        ports: &ports,
+        site,
+    };
     let facts = JobTask {
         version: job.is_service().then_some(version),
         payer: job.is_service().then(|| job.paying_user()),
@@ -185,8 +194,8 @@ pub(crate) fn info(
         task_id: id(spec, place).to_string().into(),
         agent_id: agent.to_proto(),
         resources: resources.to_protos(),
-        command: Some(command(spec, (place.job, index), &ports)),
-        container: container::info(spec, index, &ports),
+        command: Some(command(spec, place.job, values)),
+        container: container::info(spec, values),
         health_check: health.map(|health| health_check(spec, health, &ports)),
         labels: facts.encode(&spec.labels),
         max_completion_time: spec.time_limit.map(|limit| limit.0.to_proto()),
@@ -200,6 +209,9 @@ pub(crate) fn info(
         let attempt = ((place.job, index.0), place.number);
         let variables = slurm::variables((spec, section), attempt, resources);
         add_variables(&mut info, &variables);
+    }
+    if let Some(gang) = site.gang {
+        add_variables(&mut info, &gang.variables());
     }
     info
 }

@@ -5,6 +5,7 @@ mod deadlines;
 mod dns_names;
 mod effects;
 mod fetch;
+mod gangs;
 mod identity;
 mod paths;
 mod placeholders;
@@ -51,6 +52,7 @@ fn problem(field: &'static str, text: impl Into<String>) -> Result<(), Problem> 
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_fields(spec)?;
+    gangs::check(spec)?;
     dns_names::check(spec)
 }
 
@@ -111,6 +113,7 @@ pub fn warnings(spec: &Spec) -> Vec<Problem> {
         deadlines::warnings(spec),
         placeholders::warnings(spec),
         fetch::warnings(spec),
+        gangs::warnings(spec),
         step,
     ]
     .concat()

@@ -16,6 +16,7 @@
 //! default. Jobs that need a new field are rejected until all masters are upgraded.
 
 mod deployments;
+pub mod lookup;
 pub mod quarantine;
 mod routes;
 mod slurm;
@@ -305,6 +306,8 @@ pub struct DependencyRecord {
 pub enum ReadinessRecord {
     Deployment(u32),
     Instances,
+    /// Added in log revision 11.
+    Started(Option<u32>),
     Reached,
 }
 
@@ -378,6 +381,9 @@ pub struct RunRecord {
     /// Added in log revision 10.
     #[serde(skip_serializing_if = "is_default")]
     pub worked: bool,
+    /// Added in log revision 11.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cut_off: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

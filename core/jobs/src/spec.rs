@@ -130,8 +130,8 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = Since(2))]
     pub lost_after: Option<Span>,
-    /// Jobs that must succeed first, and services that must be ready. `NAME:any` only has to
-    /// finish, and `NAME:failed` must not succeed.
+    /// Jobs that must succeed first, and services that must be ready. `NAME:started` only has to
+    /// run, `NAME:any` only has to finish, and `NAME:failed` must not succeed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "List::<String>")]
     #[schemars(transform = Since(2))]
@@ -279,6 +279,10 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(transform = Since(8))]
     pub warn_signal: Option<String>,
+    /// Only the main program gets the stop signal, instead of all processes of a task.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(11))]
+    pub stop_main_only: bool,
 }
 
 /// What a job in `after` has to achieve.
@@ -288,6 +292,8 @@ pub enum Awaited {
     Success,
     /// A service is ready.
     Ready,
+    /// All its tasks run, whether they are ready or not.
+    Start,
     Any,
     /// It fails or is cancelled.
     Failure,
@@ -540,6 +546,7 @@ impl Spec {
             slurm: None,
             warn_before: None,
             warn_signal: None,
+            stop_main_only: false,
         }
     }
 
@@ -622,6 +629,7 @@ impl Spec {
         self.after.iter().map(|text| match text.rsplit_once(':') {
             Some((name, "any")) => (name.trim(), Awaited::Any),
             Some((name, "ready")) => (name.trim(), Awaited::Ready),
+            Some((name, "started")) => (name.trim(), Awaited::Start),
             Some((name, "failed")) => (name.trim(), Awaited::Failure),
             _ => (text.trim(), Awaited::Success),
         })
@@ -700,6 +708,31 @@ impl Spec {
         let sidecars = self.sidecars.iter();
         let of_sidecars = sidecars.flat_map(|it| templates(&it.env, &it.files, &it.args));
         self.templates().chain(of_sidecars)
+    }
+
+    /// Returns the placeholders of all containers, each with the template that has it.
+    pub(crate) fn placeholders(&self) -> impl Iterator<Item = (Template<'_>, Placeholder<'_>)> {
+        self.all_templates().flat_map(|template| {
+            caprock_model::template::placeholders(template.text).map(move |it| (template, it))
+        })
+    }
+
+    /// Adds the constraints that keep the tasks on agents with the attributes in their templates.
+    pub fn require_attributes(&mut self) {
+        let needed = self.placeholders().filter_map(|(_, it)| match it {
+            Placeholder::Attribute(name) if name != constraint::HOSTNAME => {
+                Some(format!("{name} == *"))
+            }
+            _ => None,
+        });
+        let mut needed = BTreeSet::from_iter(needed);
+        needed.retain(|it| !self.constraints.contains(it));
+        self.constraints.extend(needed);
+    }
+
+    /// Returns whether each task has a DNS name.
+    pub(crate) fn has_dns_names(&self) -> bool {
+        self.service.is_some() || !self.named_ports.is_empty()
     }
 
     /// Returns whether each instance has persistent volumes.

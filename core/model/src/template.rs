@@ -1,14 +1,16 @@
 //! The templates in the `files` and `env` of a job: text with placeholders such as
 //! `{{ port.http }}`. There are no loops or conditions, and a value is never parsed.
 //!
-//! The job runner fills in the ports and the index. If placeholders remain, it sends the template
-//! to the agent as a [`crate::job_task::PseudoSecret`].
+//! The job runner fills in all that it knows. If placeholders remain, it sends the template to the
+//! agent as a [`crate::job_task::PseudoSecret`].
 
 mod filter;
+mod task_values;
 
 use std::fmt;
 
 pub use filter::{Filter, UnknownFilter};
+pub use task_values::{ATTRIBUTE_PREFIX, GangList, SIZE_PREFIX, Size};
 
 /// The variable with the value of [`Placeholder::DnsName`]. The leader sets it.
 pub const DNS_NAME_VARIABLE: &str = "CAPROCK_DNS_NAME";
@@ -31,7 +33,7 @@ pub enum Placeholder<'a> {
     Address,
     /// The IP address of the agent.
     HostAddress,
-    /// The DNS name of a service's instance, such as `0.db.shop.jobs.caprock`.
+    /// The task's own DNS name, such as `0.db.shop.jobs.caprock`.
     DnsName,
     /// The domain of the services of the job's team, such as `shop.jobs.caprock`.
     DnsDomain,
@@ -39,27 +41,49 @@ pub enum Placeholder<'a> {
     /// The path of the sandbox, as the task sees it.
     Sandbox,
     Secret(&'a str),
+    /// The job's number of tasks.
+    Count,
+    Size(Size<'a>),
+    /// An attribute of the agent.
+    Attribute(&'a str),
+    /// A list with commas, or its entry for the task with this index.
+    Gang(GangList, Option<u32>),
 }
 
 impl<'a> Placeholder<'a> {
     /// The placeholders that take no name.
-    pub const SIMPLE: [Self; 6] = [
+    pub const SIMPLE: [Self; 14] = [
         Self::Address,
         Self::HostAddress,
         Self::DnsName,
         Self::DnsDomain,
         Self::Index,
         Self::Sandbox,
+        Self::Count,
+        Self::Size(Size::of("cpus")),
+        Self::Size(Size::of("mem")),
+        Self::Size(Size::of("disk")),
+        Self::Size(Size::of("gpus")),
+        Self::Gang(GangList::Hosts, None),
+        Self::Gang(GangList::Ports, None),
+        Self::Gang(GangList::Peers, None),
     ];
 
     fn parse(text: &'a str) -> Option<Self> {
         let is_name = |c: char| !c.is_whitespace() && !matches!(c, '{' | '}' | '"' | '|');
+        // The name of an attribute also has to be valid in a constraint.
+        let is_plain = |c: char| c.is_alphanumeric() || "_-./".contains(c);
+        if let Some(size) = Size::parse(text) {
+            return Some(Self::Size(size));
+        }
         match text.split_once('.') {
             None => Self::SIMPLE.into_iter().find(|it| it.to_string() == text),
             Some((_, name)) if name.is_empty() || !name.chars().all(is_name) => None,
             Some(("port", name)) => Some(Self::Port(name)),
             Some(("host_port", name)) => Some(Self::HostPort(name)),
             Some(("secret", name)) => Some(Self::Secret(name)),
+            Some(("attribute", name)) if name.chars().all(is_plain) => Some(Self::Attribute(name)),
+            Some(("gang", name)) => GangList::parse(name).map(|(list, at)| Self::Gang(list, at)),
             Some(_) => None,
         }
     }
@@ -77,6 +101,11 @@ impl fmt::Display for Placeholder<'_> {
             Self::Index => f.write_str("index"),
             Self::Sandbox => f.write_str("sandbox"),
             Self::Secret(name) => write!(f, "secret.{name}"),
+            Self::Count => f.write_str("count"),
+            Self::Size(size) => write!(f, "{size}"),
+            Self::Attribute(name) => write!(f, "attribute.{name}"),
+            Self::Gang(list, None) => write!(f, "gang.{}", list.name()),
+            Self::Gang(list, Some(index)) => write!(f, "gang.{}.{index}", list.name()),
         }
     }
 }
@@ -86,8 +115,8 @@ impl fmt::Display for Placeholder<'_> {
 pub enum Part<'a> {
     Text(&'a str),
     Value(Placeholder<'a>),
-    /// The name of a secret, and the encoding of its value. No other value needs one.
-    Encoded(&'a str, Filter),
+    /// A secret, an attribute or a value of a gang, and its encoding. No other value needs one.
+    Encoded(Placeholder<'a>, Filter),
 }
 
 /// A mistake in a template, with the text that follows its opening braces.
@@ -99,7 +128,7 @@ pub enum Error {
     Unknown(String),
     #[error(transparent)]
     Filter(#[from] UnknownFilter),
-    #[error("'{0}' takes no filter: only secrets do")]
+    #[error("'{0}' takes no filter: only secrets, attributes and 'gang' do")]
     Filtered(String),
 }
 
@@ -139,7 +168,10 @@ fn parse_part(inside: &str) -> Result<(Part<'_>, &str), Error> {
     let placeholder = placeholder_in(name).ok_or_else(|| Error::Unknown(quote(name.trim())))?;
     let part = match (placeholder, Filter::split(name)?.1) {
         (_, None) => Part::Value(placeholder),
-        (Placeholder::Secret(name), Some(filter)) => Part::Encoded(name, filter),
+        (
+            Placeholder::Secret(_) | Placeholder::Attribute(_) | Placeholder::Gang(..),
+            Some(filter),
+        ) => Part::Encoded(placeholder, filter),
         (_, Some(_)) => return Err(Error::Filtered(quote(&placeholder.to_string()))),
     };
     Ok((part, rest))
@@ -163,8 +195,7 @@ pub fn placeholders(template: &str) -> impl Iterator<Item = Placeholder<'_>> {
         .flatten()
         .filter_map(|part| match part {
             Part::Text(_) => None,
-            Part::Value(placeholder) => Some(placeholder),
-            Part::Encoded(name, _) => Some(Placeholder::Secret(name)),
+            Part::Value(placeholder) | Part::Encoded(placeholder, _) => Some(placeholder),
         })
 }
 
@@ -181,7 +212,17 @@ pub enum Filled {
     Template(String),
 }
 
-/// Replaces the placeholders that have a value and no filter.
+/// Encodes a value. In JSON, a list becomes an array.
+fn encode(placeholder: Placeholder<'_>, filter: Filter, value: &str) -> String {
+    match (placeholder, filter) {
+        (Placeholder::Gang(_, None), Filter::Json) => {
+            serde_json::Value::from_iter(value.split(',')).to_string()
+        }
+        _ => filter.apply(value),
+    }
+}
+
+/// Replaces the placeholders that have a value.
 ///
 /// # Errors
 /// The template is invalid.
@@ -204,7 +245,13 @@ pub fn fill(
                 }
                 None => placeholder.to_string(),
             },
-            Part::Encoded(name, filter) => format!("{}|{filter}", Placeholder::Secret(name)),
+            Part::Encoded(placeholder, filter) => match value_of(placeholder) {
+                Some(value) => {
+                    text.push_str(&encode(placeholder, filter, &value));
+                    continue;
+                }
+                None => format!("{placeholder}|{filter}"),
+            },
         };
         remaining.push_str(&quoted(&std::mem::take(&mut text)));
         remaining.extend([OPEN, &unfilled, CLOSE]);
@@ -230,6 +277,10 @@ mod tests {
             ("{{port.http}}:{{  index }}", "<port.http>:<index>"),
             ("{{ secret.shop/tls.key }}", "<secret.shop/tls.key>"),
             ("{{{ host_port.0 }}}", "{<host_port.0>}"),
+            ("{{mem*0.5}}m {{ cpus }}", "<mem * 0.5>m <cpus>"),
+            ("{{ attribute.a.b | shell }}", "'<attribute.a.b>'"),
+            ("{{ gang.peers | json }}", r#"["<gang.peers>"]"#),
+            ("{{ gang.hosts.1 | json }}", r#""<gang.hosts.1>""#),
             (r#"{{ "{{ $labels.job }}" }}!"#, "{{ $labels.job }}!"),
             (r#"{{ "{{" }} index }}"#, "{{ index }}"),
         ] {
@@ -246,7 +297,7 @@ mod tests {
             ("{{ secret. }}", "there is no placeholder 'secret.'"),
             (
                 "{{ port.a | url }}",
-                "'port.a' takes no filter: only secrets do",
+                "'port.a' takes no filter: only secrets, attributes and 'gang' do",
             ),
             (
                 "{{ secret.a | b }}",

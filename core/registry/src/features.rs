@@ -5,7 +5,7 @@
 //! selects any new behaviour, and [`to_revision`](crate::to_revision) removes that field.
 
 /// The newest revision of the log that this build supports.
-pub const REVISION: u32 = 10;
+pub const REVISION: u32 = 11;
 
 macro_rules! features {
     ($($revision:literal => { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
@@ -162,5 +162,13 @@ features! {
         LastingPlaces,
         /// Spares, and masters that join with a token instead of an ID.
         Spares,
+    }
+    11 => {
+        /// A job can wait for the start of another.
+        AwaitedStarts,
+        /// A run records that its instance was cut off.
+        ReturningInstances,
+        /// Templates have a task's size, attributes and gang, and the DNS name of a batch task.
+        TaskValues,
     }
 }

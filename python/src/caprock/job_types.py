@@ -195,7 +195,7 @@ class Job(_Job, total=False):
     """A batch job, a service or a schedule. It needs `command` or `image`."""
 
     after: list[str]
-    """Jobs that must succeed first, and services that must be ready. `NAME:any` only has to finish, and `NAME:failed` must not succeed."""
+    """Jobs that must succeed first, and services that must be ready. `NAME:started` only has to run, `NAME:any` only has to finish, and `NAME:failed` must not succeed."""
     args: list[str | Template]
     """Arguments for the entrypoint of the image: text or templates."""
     array: str
@@ -286,6 +286,8 @@ class Job(_Job, total=False):
     """The agent attribute over whose values the tasks are distributed."""
     stop_grace: Duration
     """The time between the stop signal and SIGKILL."""
+    stop_main_only: bool
+    """Only the main program gets the stop signal, instead of all processes of a task."""
     stop_signal: str
     """The signal that stops a task instead of SIGTERM, such as SIGINT."""
     team: str

@@ -94,8 +94,8 @@ pub struct FieldFlags {
     /// Expected run time of a task, used to order the queue
     #[arg(long, value_parser = Span::parse, value_name = "DURATION")]
     pub duration: Option<Span>,
-    /// Job that must succeed first, or service that must be ready; JOB:any must finish, and
-    /// JOB:failed must fail; repeatable
+    /// Job that must succeed first, or service that must be ready; JOB:started must run, JOB:any
+    /// must finish, and JOB:failed must fail; repeatable
     #[arg(long, value_name = "JOB")]
     pub after: Vec<String>,
     /// Cron schedule: '0 3 * * *' is 03:00 every day

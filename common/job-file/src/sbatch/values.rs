@@ -248,7 +248,9 @@ pub fn dependencies(text: &str) -> anyhow::Result<Dependencies> {
             "afterok" | "aftercorr" => "",
             "afterany" | "afterburstbuffer" => ":any",
             "afternotok" => ":failed",
-            "after" => bail!("a job cannot wait for the start of another: write afterany"),
+            "after" => {
+                bail!("'after' is not supported: write afterany, or pass --after=ID:started")
+            }
             _ => bail!("'{kind}' is not a dependency: write afterok, afterany or afternotok"),
         };
         found.by_index |= kind == "aftercorr";

@@ -27,6 +27,7 @@ impl Stored for Job {
             readiness: dependency.readiness.map(|readiness| match readiness {
                 Readiness::Deployment(number) => ReadinessRecord::Deployment(number),
                 Readiness::Instances => ReadinessRecord::Instances,
+                Readiness::Started(number) => ReadinessRecord::Started(number),
                 Readiness::Reached => ReadinessRecord::Reached,
             }),
         };
@@ -106,6 +107,7 @@ impl Stored for Job {
             readiness: record.readiness.map(|readiness| match readiness {
                 ReadinessRecord::Deployment(number) => Readiness::Deployment(number),
                 ReadinessRecord::Instances => Readiness::Instances,
+                ReadinessRecord::Started(number) => Readiness::Started(number),
                 ReadinessRecord::Reached => Readiness::Reached,
             }),
         };
@@ -239,6 +241,7 @@ impl Stored for Run {
             failed_on: self.failed_on.clone(),
             joined: self.joined,
             worked: self.has_worked,
+            cut_off: self.was_cut_off,
             cancelled: self.is_cancelled,
             cancelled_by: self.cancelled_by.clone(),
             extension: self.extension.map(|(number, limit)| (number, limit.0)),
@@ -256,6 +259,7 @@ impl Stored for Run {
 
     fn withhold(record: &mut RunRecord, revision: u32) {
         record.worked &= Feature::LastingPlaces.is_in(revision);
+        record.cut_off &= Feature::ReturningInstances.is_in(revision);
         let attempts = record.earlier.iter_mut().chain(&mut record.last);
         attempts.for_each(|it| Ended::withhold(it, revision));
     }
@@ -277,6 +281,7 @@ impl Stored for Run {
             failed_on: record.failed_on,
             joined: record.joined,
             has_worked: record.worked,
+            was_cut_off: record.cut_off,
             is_cancelled: record.cancelled,
             counted: record.counted.map(|up_to| Counted {
                 up_to,

@@ -1,7 +1,7 @@
 //! What happens to a task after its launch, and what follows for its run and its job: status
 //! updates, lost agents, evictions, retries and completion.
 
-mod agents;
+pub(super) mod agents;
 pub(super) mod end;
 pub(super) mod eviction;
 mod failed_launches;

@@ -21,7 +21,8 @@ use caprock_jobs::view::{
 use caprock_jobs::{Index, JobId};
 use caprock_registry::readiness;
 
-use crate::job::{Job, Live, Outcome, Phase, Run, Version};
+use crate::job::{Job, Live, Outcome, Phase, Readiness, Run, Version};
+use crate::runner::lifecycle::agents::lost_after;
 use crate::runner::{Explainer, Jobs, Refusal};
 use obstacle::visible_obstacle;
 use reason::{Reader, Reason};
@@ -278,6 +279,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     }
     let blockers = || {
         let describe = |id: &JobId| match job.awaited_readiness(*id) {
+            Some(Readiness::Started(_)) => format!("{id} to start"),
             Some(_) => format!("{id} to be ready"),
             None => id.to_string(),
         };
@@ -342,12 +344,25 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
             job.spec.name
         ));
     }
+    parts.extend(silent_member_reason(job));
     parts.extend(eviction_reason(job, explainer));
     parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
     if parts.is_empty() && unreachable(job).is_some() {
         parts.push("no contact with an agent: see 'caprock agent list'".to_owned());
     }
     parts.join("; ")
+}
+
+/// Says that a gang waits for a task on an agent without contact.
+fn silent_member_reason(job: &Job) -> Option<String> {
+    let is_silent = |task: &&Live| task.lost_since().is_some() && task.killed.is_none();
+    let task = job.live().take_while(|_| job.spec.gang).find(is_silent)?;
+    Some(format!(
+        "no contact with the agent of task {}; the gang waits for it for up to {}, which \
+         'lost_after' sets",
+        task.index,
+        lost_after(job)
+    ))
 }
 
 /// Says why tasks were evicted that have not started again.

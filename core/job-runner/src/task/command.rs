@@ -10,23 +10,22 @@ use caprock_model::secrets::IDENTITY_VARIABLE;
 use caprock_model::template::Filled;
 use caprock_proto::mesos::v1::{CommandInfo, Environment, command_info, environment};
 
-use super::{AssignedPorts, container, templates};
+use super::templates::{self, Values};
+use super::{AssignedPorts, container};
 
 /// Builds a task's command and environment. The job's own `env` overrides the variables that are
 /// set here.
-pub(super) fn command(
-    spec: &Spec,
-    (job, index): (JobId, Index),
-    ports: &AssignedPorts,
-) -> CommandInfo {
-    let mut variables = default_variables(spec, (job, index), ports);
+pub(super) fn command(spec: &Spec, job: JobId, values: Values<'_>) -> CommandInfo {
+    let index = values.index;
+    let mut variables = values.site.variables(spec);
+    variables.extend(default_variables(spec, (job, index), values.ports));
     let secrets = spec.secrets.iter();
     let secrets = secrets.map(|(name, secret)| (name.clone(), container::reference(spec, secret)));
     let mut secrets: BTreeMap<String, _> = secrets.collect();
     for (name, value) in &spec.env {
         let value = match value {
             Variable::Text(text) => Filled::Text(text.clone()),
-            Variable::Template(text) => templates::fill(spec, text, index, ports),
+            Variable::Template(text) => templates::fill(spec, text, values),
         };
         match value {
             Filled::Text(text) => drop(variables.insert(name.clone(), text)),
@@ -45,7 +44,7 @@ pub(super) fn command(
         value: Some(value),
         ..environment::Variable::default()
     };
-    let (arguments, for_agent) = templates::arguments(spec, index, ports);
+    let (arguments, for_agent) = templates::arguments(spec, values);
     let uses_entrypoint = spec.command.is_empty();
     let variables = variables.into_iter().map(variable);
     CommandInfo {
@@ -110,6 +109,7 @@ fn default_variables(
             .stop_signal
             .as_ref()
             .and_then(|it| signal_name(it).ok()),
+        stops_main_only: spec.stop_main_only,
         warning: warning.as_ref().map(|it| it.signal),
         warning_mark: warning.and_then(|it| it.mark),
     };

@@ -1,6 +1,5 @@
 //! The container of a task: its image, network, files and volumes, and references to secrets.
 
-use caprock_jobs::Index;
 use caprock_jobs::spec::{Contents, Spec, Volume};
 use caprock_model::job_task::{PseudoSecret, slurm};
 use caprock_model::task::container_of;
@@ -11,10 +10,11 @@ use caprock_proto::mesos::v1::network_info::PortMapping;
 use caprock_proto::mesos::v1::volume::{Mode, Source, source};
 use caprock_proto::mesos::v1::{self, ContainerInfo, NetworkInfo, Secret, container_info, secret};
 
-use super::{AssignedPorts, templates, volumes};
+use super::templates::{self, Values};
+use super::{AssignedPorts, volumes};
 
 /// Builds the container info, or returns `None` for a task that needs only a sandbox.
-pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<ContainerInfo> {
+pub(super) fn info(spec: &Spec, values: Values<'_>) -> Option<ContainerInfo> {
     let plain = ContainerInfo {
         r#type: container_info::Type::Mesos as i32,
         ..ContainerInfo::default()
@@ -33,7 +33,7 @@ pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<C
     let files = spec
         .files
         .iter()
-        .map(|(path, it)| file(path, secret_of(spec, &it.contents, index, ports)));
+        .map(|(path, it)| file(path, secret_of(spec, &it.contents, values)));
     info.volumes = spec.volumes.iter().filter_map(mount).chain(files).collect();
     if spec.slurm.is_some() {
         let placeholder = |(path, _)| file(path, by_value(slurm::PLACEHOLDER.to_owned()));
@@ -43,8 +43,10 @@ pub(super) fn info(spec: &Spec, index: Index, ports: &AssignedPorts) -> Option<C
         let secret = by_name(name.to_owned());
         info.volumes.push(file(slurm::ENVIRONMENT, secret));
     }
-    info.network_infos
-        .extend(spec.own_network().map(|name| network(spec, name, ports)));
+    info.network_infos.extend(
+        spec.own_network()
+            .map(|name| network(spec, name, values.ports)),
+    );
     (info != plain).then_some(info)
 }
 
@@ -105,11 +107,11 @@ fn by_name(name: String) -> Secret {
 
 /// Returns the contents of a file. Text is passed as a secret by value, which is the only way to
 /// pass a file in Mesos' API.
-fn secret_of(spec: &Spec, contents: &Contents, index: Index, ports: &AssignedPorts) -> Secret {
+fn secret_of(spec: &Spec, contents: &Contents, values: Values<'_>) -> Secret {
     match contents {
         Contents::Secret(name) => reference(spec, name),
         Contents::Text(text) => by_value(text.clone()),
-        Contents::Template(text) => match templates::fill(spec, text, index, ports) {
+        Contents::Template(text) => match templates::fill(spec, text, values) {
             Filled::Text(text) => by_value(text),
             Filled::Template(rest) => PseudoSecret::Template(&rest).encode(),
         },

@@ -15,7 +15,8 @@ use caprock_proto::mesos::v1::{
 };
 
 use super::resources::select_scalars;
-use super::{AssignedPorts, Place, container, volumes};
+use super::templates::Values;
+use super::{AssignedPorts, Place, Site, container, volumes};
 use crate::job::Job;
 
 /// The least CPUs and memory that an executor may have, and disk space for a job that names none.
@@ -48,9 +49,15 @@ pub(crate) fn launch(
     mut main: TaskInfo,
     resources: &Resources,
     volumes: Vec<v1::Resource>,
+    site: Site<'_>,
 ) -> Option<LaunchGroup> {
     let spec = job.target(place.index).0;
     let ports = super::assign_ports(spec, resources);
+    let values = Values {
+        index: Index(spec.task_index(place.index)),
+        ports: &ports,
+        site,
+    };
     let (mut shared, mut rest) = resources.partition(|entry| entry.name().as_str() == "ports");
     let mut take = |amounts: &Quantities| {
         let part = select_scalars(&rest, amounts)?;
@@ -66,7 +73,7 @@ pub(crate) fn launch(
             sidecar,
             &main,
             &resources,
-            &ports,
+            values,
         ));
     }
     let members = tasks.iter().chain([&main]);
@@ -81,8 +88,7 @@ pub(crate) fn launch(
         ..ExecutorInfo::default()
     };
     main.resources = rest.to_protos();
-    let index = Index(spec.task_index(place.index));
-    main.container = Some(nested(Spec::clone(spec), &spec.volumes, index, &ports));
+    main.container = Some(nested(Spec::clone(spec), &spec.volumes, values));
     main.discovery = (!ports.is_empty()).then(|| super::discovery(spec, &ports));
     main.executor = Some(executor.clone());
     tasks.push(main);
@@ -99,11 +105,9 @@ fn sidecar_task(
     sidecar: &Sidecar,
     main: &TaskInfo,
     resources: &Resources,
-    ports: &AssignedPorts,
+    values: Values<'_>,
 ) -> TaskInfo {
     let alone = spec.of_sidecar(sidecar);
-    let index = Index(spec.task_index(place.index));
-    let instance = (place.job, index);
     let facts = JobTask {
         is_init: sidecar.init,
         ..super::shared_facts(spec)
@@ -113,12 +117,12 @@ fn sidecar_task(
         task_id: JobTaskId::of_sidecar(&main.task_id.value, &sidecar.name).into(),
         agent_id: main.agent_id.clone(),
         resources: resources.to_protos(),
-        command: Some(super::command(&alone, instance, ports)),
-        container: Some(nested(alone.clone(), &spec.volumes, index, ports)),
+        command: Some(super::command(&alone, place.job, values)),
+        container: Some(nested(alone.clone(), &spec.volumes, values)),
         health_check: sidecar
             .health
             .as_ref()
-            .map(|it| super::health_check(&alone, it, ports)),
+            .map(|it| super::health_check(&alone, it, values.ports)),
         labels: Some(facts.encode_sidecar()),
         max_completion_time: main.max_completion_time.filter(|_| sidecar.init),
         kill_policy: main.kill_policy,
@@ -148,9 +152,9 @@ fn network(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> {
 }
 
 /// Builds a container that has the executor's network, and mounts the job's volumes from it.
-fn nested(mut spec: Spec, shared: &[Volume], index: Index, ports: &AssignedPorts) -> ContainerInfo {
+fn nested(mut spec: Spec, shared: &[Volume], values: Values<'_>) -> ContainerInfo {
     (spec.network, spec.volumes) = (None, Vec::new());
-    let mut info = container::info(&spec, index, ports).unwrap_or_else(plain);
+    let mut info = container::info(&spec, values).unwrap_or_else(plain);
     let mounts = shared.iter().enumerate().filter_map(|(number, volume)| {
         let path = match (&volume.host_path, &volume.name) {
             (Some(_), _) => return container::mount(volume),

@@ -9,15 +9,29 @@ use caprock_model::job_task::Setting;
 use caprock_model::template::{Filled, Placeholder};
 use caprock_proto::mesos::v1::environment::Variable;
 
-use super::{AssignedPorts, container};
+use super::{AssignedPorts, Site, container, site};
 
-/// Fills in the ports and the index.
-pub(super) fn fill(spec: &Spec, template: &str, index: Index, ports: &AssignedPorts) -> Filled {
+/// What distinguishes a task from the others of its job.
+#[derive(Clone, Copy)]
+pub(super) struct Values<'a> {
+    pub index: Index,
+    pub ports: &'a AssignedPorts,
+    pub site: Site<'a>,
+}
+
+/// Fills in all values that do not depend on the container or on a secret.
+pub(super) fn fill(spec: &Spec, template: &str, values: Values<'_>) -> Filled {
+    let Values { index, ports, site } = values;
     let port = |name: &str| ports.get(placeholder_port(spec, name)?);
     let filled = caprock_model::template::fill(template, |placeholder| match placeholder {
         Placeholder::Port(name) => Some(container::inner_port(spec, port(name)?).to_string()),
         Placeholder::HostPort(name) => Some(port(name)?.1.to_string()),
         Placeholder::Index => Some(index.to_string()),
+        Placeholder::Count => Some(spec.count.to_string()),
+        Placeholder::Size(size) => Some(site::size(spec, size)),
+        Placeholder::Attribute(name) => site.attribute(name),
+        Placeholder::Gang(list, None) => Some(site.gang?.list(list).join(",")),
+        Placeholder::Gang(list, Some(at)) => site.gang?.list(list).get(at as usize).cloned(),
         Placeholder::Address
         | Placeholder::HostAddress
         | Placeholder::DnsName
@@ -30,16 +44,12 @@ pub(super) fn fill(spec: &Spec, template: &str, index: Index, ports: &AssignedPo
 }
 
 /// Returns the arguments, and the variables that carry those that the agent has to complete.
-pub(super) fn arguments(
-    spec: &Spec,
-    index: Index,
-    ports: &AssignedPorts,
-) -> (Vec<String>, Vec<Variable>) {
+pub(super) fn arguments(spec: &Spec, values: Values<'_>) -> (Vec<String>, Vec<Variable>) {
     let (mut arguments, mut variables) = (Vec::new(), Vec::new());
     for (position, argument) in spec.args.iter().enumerate() {
         let filled = match argument {
             spec::Variable::Text(text) => Filled::Text(text.clone()),
-            spec::Variable::Template(text) => fill(spec, text, index, ports),
+            spec::Variable::Template(text) => fill(spec, text, values),
         };
         arguments.push(match filled {
             Filled::Text(text) => text,

@@ -7,9 +7,9 @@ use crate::spec::Spec;
 
 pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     match spec.field_with(Placeholder::DnsName) {
-        Some(field) if spec.service.is_none() => problem(
+        Some(field) if !spec.has_dns_names() => problem(
             field,
-            "only the instances of a service have a 'dns_name': use 'address', or add 'service'",
+            "a batch job has a 'dns_name' only with 'named_ports': add one, or use 'address'",
         ),
         _ => Ok(()),
     }
@@ -41,13 +41,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_services_and_their_sidecars_have_a_name() {
+    fn services_and_batch_jobs_with_named_ports_have_a_name() {
         let env = json!({"ME": {"template": "{{ dns_name }}"}});
         let sidecars = json!([{"name": "proxy", "command": "true", "env": env}]);
         for (field, value) in [("env", env), ("sidecars", sidecars)] {
             let mut job = json!({"name": "db", "user": "me", "command": "true", field: value});
             let spec: Spec = serde_json::from_value(job.clone()).unwrap();
             assert_eq!(crate::check(&spec).unwrap_err().field, field);
+            job["named_ports"] = json!({"rpc": "auto"});
+            let spec: Spec = serde_json::from_value(job.clone()).unwrap();
+            crate::check(&spec).unwrap();
+            let (revision, _) = crate::spec::revision::needed_by(&spec);
+            assert_eq!(revision, caprock_registry::Feature::TaskValues.revision());
             job["service"] = json!({});
             let spec: Spec = serde_json::from_value(job).unwrap();
             crate::check(&spec).unwrap();

@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::template::{Part, Placeholder, braced, placeholder_in};
+use caprock_model::template::{
+    ATTRIBUTE_PREFIX, DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE, GangList, Part, Placeholder,
+    SIZE_PREFIX, braced, placeholder_in,
+};
 use serde_json::Value;
 
 use super::Problem;
@@ -24,9 +27,9 @@ pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
         }
         found.extend(unencoded_passwords(spec));
     }
-    found.extend(unexpanded_ports(spec, &spec.env, &spec.args));
+    found.extend(unexpanded_variables(spec, &spec.env, &spec.args));
     for sidecar in &spec.sidecars {
-        found.extend(unexpanded_ports(spec, &sidecar.env, &sidecar.args));
+        found.extend(unexpanded_variables(spec, &sidecar.env, &sidecar.args));
     }
     found
 }
@@ -207,8 +210,31 @@ fn unencoded_passwords(spec: &Spec) -> Vec<Problem> {
     found
 }
 
-/// Finds the variable of one of the job's ports in `env` or `args`, which no shell expands.
-fn unexpanded_ports(
+/// Returns the placeholder with the value of a variable that Caprock sets, if there is one.
+fn placeholder_for(variable: &str) -> Option<String> {
+    if let Some(name) = variable.strip_prefix(ATTRIBUTE_PREFIX) {
+        return Some(Placeholder::Attribute(&name.to_lowercase()).to_string());
+    }
+    if let Some(name) = variable.strip_prefix(SIZE_PREFIX) {
+        return placeholder_in(&name.to_lowercase()).map(|it| it.to_string());
+    }
+    let placeholder = match variable {
+        "CAPROCK_JOB_INDEX" => Placeholder::Index,
+        "CAPROCK_JOB_COUNT" => Placeholder::Count,
+        DNS_NAME_VARIABLE => Placeholder::DnsName,
+        DNS_DOMAIN_VARIABLE => Placeholder::DnsDomain,
+        _ => {
+            let list = GangList::ALL
+                .into_iter()
+                .find(|it| it.variable() == variable);
+            Placeholder::Gang(list?, None)
+        }
+    };
+    Some(placeholder.to_string())
+}
+
+/// Finds a variable that Caprock sets in `env` or `args`, which no shell expands.
+fn unexpanded_variables(
     spec: &Spec,
     env: &BTreeMap<String, Variable>,
     args: &[Variable],
@@ -229,17 +255,24 @@ fn unexpanded_ports(
         named.or(position.map(str::to_owned))
     };
     let problem = |(field, value): (&'static str, &Variable)| {
-        let (variable, port) = value.text().split('$').skip(1).find_map(|rest| {
+        let (variable, placeholder) = value.text().split('$').skip(1).find_map(|rest| {
             let rest = rest.trim_start_matches(['{', '(']);
             let variable = rest
                 .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
                 .next()?;
-            Some((variable, port_of(variable)?))
+            match port_of(variable) {
+                Some(port) => Some((variable, Some(Placeholder::Port(&port).to_string()))),
+                None if variable.starts_with("CAPROCK_") => {
+                    Some((variable, placeholder_for(variable)))
+                }
+                None => None,
+            }
         })?;
-        let text = format!(
-            "${variable} stays text, because no shell expands it here: write the entry as \
-             {{template: TEXT}}, with {{{{ port.{port} }}}}"
-        );
+        let remedy = match placeholder {
+            Some(it) => format!("write the entry as {{template: TEXT}}, with {{{{ {it} }}}}"),
+            None => "use it in 'command' instead".to_owned(),
+        };
+        let text = format!("${variable} stays text, because no shell expands it here: {remedy}");
         Some(Problem { field, text })
     };
     values.filter_map(problem).collect()
@@ -304,6 +337,21 @@ mod tests {
                 "{{ port.http }}",
             ),
             (json!({"args": ["--port=$(PORT0)"]}), "{{ port.0 }}"),
+            (json!({"env": {"A": "$CAPROCK_JOB_INDEX"}}), "{{ index }}"),
+            (
+                json!({"env": {"A": "${CAPROCK_GANG_HOSTS%%,*}"}}),
+                "{{ gang.hosts }}",
+            ),
+            (json!({"args": ["-Xmx${CAPROCK_TASK_MEM}m"]}), "{{ mem }}"),
+            (
+                json!({"env": {"A": "$CAPROCK_ATTRIBUTE_RACK"}}),
+                "{{ attribute.rack }}",
+            ),
+            (json!({"env": {"A": "$CAPROCK_JOB_ID"}}), "in 'command'"),
+            (
+                json!({"env": {"A": "{{ mem * 0.5 }}"}}),
+                "entry as {template",
+            ),
             (
                 json!({"env": {"A": "${{ secrets.db }}"}}),
                 "spelled {{ secret.db }}",

@@ -1,5 +1,7 @@
 //! Validates the size of a job, and of the strings that are passed to its processes.
 
+use caprock_model::template::Placeholder;
+
 use super::{Problem, problem};
 use crate::ids::{Index, JobId};
 use crate::spec::prologue::shell_command;
@@ -9,6 +11,8 @@ use crate::spec::{Spec, schema};
 const SPEC_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of the specification of a gang times its tasks, which are launched in one step.
 const GANG_BYTES_MAX: usize = 4 << 20;
+/// The size of an IPv4 address and its port in a JSON array.
+const PEER_BYTES: usize = 24;
 /// The longest argument or `NAME=VALUE` that Linux passes to a process: `MAX_ARG_STRLEN` with pages
 /// of 4 KB, without the final NUL byte.
 const STRING_BYTES_MAX: usize = 128 * 1024 - 1;
@@ -24,7 +28,11 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
         let subject = format!("the variable '{name}'");
         check_string("env", &subject, name.len() + 1 + value.text().len())?;
     }
-    let size = serde_json::to_vec(spec).map_or(0, |json| json.len());
+    let lists = spec
+        .placeholders()
+        .filter(|it| matches!(it.1, Placeholder::Gang(_, None)));
+    let filled_in = lists.filter(|_| spec.gang).count() * spec.count as usize * PEER_BYTES;
+    let size = serde_json::to_vec(spec).map_or(0, |json| json.len()) + filled_in;
     let limit = match spec.gang {
         true => SPEC_BYTES_MAX.min(GANG_BYTES_MAX / spec.count.max(1) as usize),
         false => SPEC_BYTES_MAX,

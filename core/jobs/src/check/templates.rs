@@ -1,6 +1,6 @@
 //! Validates the placeholders of templates.
 
-use caprock_model::template::{Error, Part, Placeholder};
+use caprock_model::template::{Error, Part, Placeholder, Size};
 
 use super::{Problem, problem};
 use crate::spec::{Spec, distance, placeholder_port};
@@ -54,17 +54,25 @@ fn suggest(spec: &Spec, unknown: &str) -> String {
         .flat_map(|it| [Placeholder::Port(it), Placeholder::HostPort(it)]);
     let is_secret_name = caprock_model::secrets::check_name(name).is_ok();
     let secret = is_secret_name.then_some(Placeholder::Secret(name));
-    let known = known.chain(Placeholder::SIMPLE).chain(secret);
+    let attribute = (kind != "attribute" && !name.is_empty()).then_some(name);
+    let named = secret
+        .into_iter()
+        .chain(attribute.map(Placeholder::Attribute));
+    let known = known.chain(Placeholder::SIMPLE).chain(named);
     let lower = unknown.to_lowercase();
     let close = known.map(|it| (distance(&it.to_string().to_lowercase(), &lower), it));
     match close.min_by_key(|it| it.0).filter(|it| it.0 <= 2) {
         Some((_, placeholder)) => format!("did you mean '{placeholder}'?"),
+        None if Size::RESOURCES.iter().any(|it| unknown.starts_with(it)) => {
+            "a size can only be multiplied by a positive number, as in {{ mem * 0.75 }}".to_owned()
+        }
         None if matches!(kind, "port" | "host_port") => {
             "add the port to 'named_ports', or use one that the job has".to_owned()
         }
         None => format!(
             "there are port.NAME, host_port.NAME, address, host_address, dns_name, dns_domain, \
-             index, sandbox and secret.NAME; {BRACES}"
+             index, count, cpus, mem, disk, gpus, attribute.NAME, gang.hosts, gang.ports, \
+             gang.peers, sandbox and secret.NAME; {BRACES}"
         ),
     }
 }

@@ -180,6 +180,9 @@ pub struct SpecRecord {
     warn_before: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_default")]
     warn_signal: Option<String>,
+    /// Added in log revision 11.
+    #[serde(default, skip_serializing_if = "is_default")]
+    stop_main_only: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     file_modes: Modes,
     /// The indexes of the entries in `args` that are templates.
@@ -387,6 +390,7 @@ impl Stored for Arc<Spec> {
             slurm: spec.slurm.map(Into::into),
             warn_before: spec.warn_before.map(store),
             warn_signal: spec.warn_signal,
+            stop_main_only: spec.stop_main_only,
             force_pull: spec.force_pull,
             image_user: spec.image_user,
             reserved: spec.resource_pool.map(|pool| pool == Pool::Reserved),
@@ -473,6 +477,7 @@ impl Stored for Arc<Spec> {
             slurm: record.slurm.map(Into::into),
             warn_before: record.warn_before.map(load),
             warn_signal: record.warn_signal,
+            stop_main_only: record.stop_main_only,
             force_pull: record.force_pull,
             image_user: record.image_user,
             resource_pool: record.reserved.map(|reserved| match reserved {

@@ -136,7 +136,7 @@ fn glob(pattern: &str, text: &str) -> bool {
 }
 
 /// The pseudo-attribute that holds an agent's host name.
-const HOSTNAME: &str = "hostname";
+pub(crate) const HOSTNAME: &str = "hostname";
 
 /// Returns a value that constraints can match: a text or numeric attribute, or `hostname`.
 pub fn attribute<'a>(agent: &'a AgentInfo, name: &str) -> Option<Cow<'a, str>> {

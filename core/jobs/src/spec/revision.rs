@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use caprock_model::template::Part;
+use caprock_model::template::{Part, Placeholder};
 use caprock_registry::Feature;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
@@ -58,8 +58,33 @@ pub fn needed_by(spec: &Spec) -> Need {
     let mut parts =
         templates().flat_map(|it| caprock_model::template::parse(it.text).unwrap_or_default());
     let zone = spec.time_zone.as_deref();
+    let is_task_value = |placeholder: Placeholder<'_>| match placeholder {
+        Placeholder::Count
+        | Placeholder::Size(_)
+        | Placeholder::Attribute(_)
+        | Placeholder::Gang(..) => true,
+        Placeholder::DnsName => spec.service.is_none(),
+        Placeholder::Port(_)
+        | Placeholder::HostPort(_)
+        | Placeholder::Address
+        | Placeholder::HostAddress
+        | Placeholder::DnsDomain
+        | Placeholder::Index
+        | Placeholder::Sandbox
+        | Placeholder::Secret(_) => false,
+    };
     // These values became valid later than their fields.
     let values = [
+        (
+            spec.placeholders().any(|it| is_task_value(it.1)),
+            Feature::TaskValues,
+            "a placeholder for a size, an attribute, a gang or the name of a batch task",
+        ),
+        (
+            spec.awaited().any(|it| it.1 == Awaited::Start),
+            Feature::AwaitedStarts,
+            "waiting for a start",
+        ),
         (
             spec.uses_dns_names(),
             Feature::DnsNames,

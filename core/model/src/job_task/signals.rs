@@ -1,6 +1,7 @@
 //! The environment variables that choose the signals of a task.
 
 const STOP: &str = "CAPROCK_STOP_SIGNAL";
+const STOP_MAIN_ONLY: &str = "CAPROCK_STOP_MAIN_ONLY";
 const WARNING: &str = "CAPROCK_WARN_SIGNAL";
 const WARNING_MARK: &str = "CAPROCK_WARN_MARK";
 
@@ -9,6 +10,8 @@ const WARNING_MARK: &str = "CAPROCK_WARN_MARK";
 pub struct Signals<'a> {
     /// The signal that replaces SIGTERM.
     pub stop: Option<&'a str>,
+    /// Whether only the main program gets the stop signal.
+    pub stops_main_only: bool,
     /// The signal that announces the time limit.
     pub warning: Option<&'a str>,
     /// The name of a variable. Processes that have it get the warning instead of the main program.
@@ -24,6 +27,7 @@ impl<'a> Signals<'a> {
         };
         Self {
             stop: get(STOP),
+            stops_main_only: get(STOP_MAIN_ONLY) == Some("true"),
             warning: get(WARNING),
             warning_mark: get(WARNING_MARK),
         }
@@ -40,9 +44,10 @@ impl<'a> Signals<'a> {
         Self::default().fields().iter().any(|it| it.0 == name)
     }
 
-    fn fields(self) -> [(&'static str, Option<&'a str>); 3] {
+    fn fields(self) -> [(&'static str, Option<&'a str>); 4] {
         [
             (STOP, self.stop),
+            (STOP_MAIN_ONLY, self.stops_main_only.then_some("true")),
             (WARNING, self.warning),
             (WARNING_MARK, self.warning_mark),
         ]

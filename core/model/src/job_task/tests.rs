@@ -123,6 +123,7 @@ fn job_can_set_no_label_of_the_runner_but_its_stop_delay() {
 fn signals_keep_their_released_variables() {
     let signals = Signals {
         stop: Some("SIGINT"),
+        stops_main_only: true,
         warning: Some("USR1"),
         warning_mark: Some("STEP"),
     };
@@ -131,7 +132,8 @@ fn signals_keep_their_released_variables() {
     let lines = variables.iter().map(|(name, it)| format!("{name}={it}"));
     assert_eq!(
         Vec::from_iter(lines).join(" "),
-        "CAPROCK_STOP_SIGNAL=SIGINT CAPROCK_WARN_SIGNAL=USR1 CAPROCK_WARN_MARK=STEP"
+        "CAPROCK_STOP_SIGNAL=SIGINT CAPROCK_STOP_MAIN_ONLY=true CAPROCK_WARN_SIGNAL=USR1 \
+         CAPROCK_WARN_MARK=STEP"
     );
 }
 

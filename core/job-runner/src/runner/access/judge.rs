@@ -206,6 +206,7 @@ impl Judge<'_> {
             ends_with_rank_0: _,
             warn_before: _,
             warn_signal: _,
+            stop_main_only: _,
         } = spec;
         let (rights, team) = (self.rights, spec.team());
         let denies = |action, object: &str| !rights.allows_in(action, team, Some(object));

@@ -241,7 +241,7 @@ impl Jobs {
     }
 }
 
-fn lost_after(job: &Job) -> DurationMs {
+pub(crate) fn lost_after(job: &Job) -> DurationMs {
     match (job.spec.lost_after, job.is_service()) {
         (Some(timeout), _) => timeout.0,
         (None, true) => SERVICE_LOST_AFTER,

@@ -11,14 +11,18 @@ use caprock_model::Millis;
 use crate::job::{Job, Outcome, Phase, Readiness, Run};
 use crate::runner::{JobTable, Jobs, linked};
 
-/// Pairs of an unfinished job and a job that waits for it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Dependents(BTreeSet<(JobId, JobId)>);
+pub(crate) struct Dependents {
+    /// Pairs of an unfinished job and a job that waits for it.
+    pairs: BTreeSet<(JobId, JobId)>,
+    /// The pairs that wait for the start of a batch job. A service reports its start itself.
+    starts: BTreeSet<(JobId, JobId)>,
+}
 
 impl Dependents {
     /// Returns the jobs that wait for another.
     pub fn waiting(&self) -> impl Iterator<Item = JobId> {
-        self.0.iter().map(|(_, id)| *id)
+        self.pairs.iter().map(|(_, id)| *id)
     }
 
     /// Indexes the unfinished dependencies of a blocked job or of a pending update.
@@ -34,15 +38,23 @@ impl Dependents {
             let is_open = other.is_some_and(|other| !other.phase.is_finished());
             if is_open && dependency.readiness != Some(Readiness::Reached) {
                 *blockers.entry(dependency.job).or_insert(true) &= dependency.any;
-                self.0.insert((dependency.job, id));
+                self.pairs.insert((dependency.job, id));
+                if dependency.readiness.is_some() && other.is_some_and(|it| !it.is_service()) {
+                    self.starts.insert((dependency.job, id));
+                }
             }
         }
         jobs[&id].blockers = blockers;
     }
 
+    fn remove(&mut self, pair: (JobId, JobId)) {
+        self.pairs.remove(&pair);
+        self.starts.remove(&pair);
+    }
+
     pub fn unlink(&mut self, jobs: &mut JobTable, id: JobId) {
         for blocker in std::mem::take(&mut jobs[&id].blockers).into_keys() {
-            self.0.remove(&(blocker, id));
+            self.remove((blocker, id));
         }
     }
 }
@@ -101,9 +113,9 @@ impl Jobs {
     fn report_end(&mut self, now: Millis, id: JobId) {
         let mut finished = vec![id];
         while let Some(done) = finished.pop() {
-            let dependents: Vec<JobId> = linked(&self.dependents.0, done).collect();
+            let dependents: Vec<JobId> = linked(&self.dependents.pairs, done).collect();
             for dependent in dependents {
-                self.dependents.0.remove(&(done, dependent));
+                self.dependents.remove((done, dependent));
                 if self.dependency_finished(now, dependent, done) {
                     finished.push(dependent);
                 }
@@ -162,19 +174,34 @@ impl Jobs {
         }
     }
 
-    /// Starts or fails the jobs whose wait for an unfinished service has ended.
+    /// Starts the jobs that have waited for the start of a batch job.
+    pub(crate) fn report_starts(&mut self, now: Millis) {
+        let mut awaited = Vec::from_iter(self.dependents.starts.iter().map(|(id, _)| *id));
+        awaited.dedup();
+        for id in awaited {
+            if self.jobs.get(&id).is_some_and(Job::has_started) {
+                self.report_readiness(now, id);
+            }
+        }
+    }
+
+    /// Starts or fails the jobs whose wait for an unfinished job has ended.
     pub(crate) fn report_readiness(&mut self, now: Millis, service: JobId) {
-        for id in Vec::from_iter(linked(&self.dependents.0, service)) {
+        for id in Vec::from_iter(linked(&self.dependents.pairs, service)) {
             // The failure of an earlier one may have ended this wait too.
-            let waits = self.dependents.0.contains(&(service, id));
+            let waits = self.dependents.pairs.contains(&(service, id));
             let readiness = self.jobs[&id].awaited_readiness(service).filter(|_| waits);
             match readiness.and_then(|it| self.jobs[&service].ends_wait(it)) {
                 None => {}
                 Some(Ok(())) => {
                     let job = &mut self.jobs[&id];
                     let named = job.after.iter_mut().filter(|it| it.job == service);
-                    for readiness in named.filter_map(|it| it.readiness.as_mut()) {
-                        *readiness = Readiness::Reached;
+                    for dependency in named.filter(|it| it.readiness == readiness) {
+                        dependency.readiness = Some(Readiness::Reached);
+                    }
+                    // A job may wait both for the start of a service and for its readiness.
+                    if job.awaited_readiness(service).is_some() {
+                        self.wake_service(service);
                     }
                     self.changed.insert(Key::Job(id));
                     self.dependents.unlink(&mut self.jobs, id);

@@ -21,7 +21,7 @@ use crate::cluster::Silence;
 use crate::faults::{self, Fault};
 use crate::runner::Jobs;
 use crate::scripts::default_partition;
-use crate::task::{self, Place};
+use crate::task::{self, Gang, Place, Site};
 
 impl Jobs {
     /// Lets a pause follow each costly round. The caller then has to honour [`Jobs::next_tick`].
@@ -192,19 +192,15 @@ impl Jobs {
 
     fn launch(&mut self, now: Millis, start: Start, claims: &mut Claims) {
         let job = &mut self.jobs[&start.job];
-        let (is_gang, mut variables) = (job.spec.gang, Vec::new());
+        let (is_gang, mut gang) = (job.spec.gang, Gang::default());
         if is_gang {
             let number = job.attempt().number;
             job.runs.iter_mut().for_each(|run| run.ended = number);
-            let hosts = start.tasks.iter().filter_map(|it| self.hosts.get(&it.1));
-            let hosts: Vec<&str> = hosts.map(|host| host.address()).collect();
-            let ports = start
-                .tasks
-                .iter()
-                .filter_map(|it| task::first_port(&job.spec, &it.2.resources));
-            let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
-            variables.push(("CAPROCK_GANG_HOSTS", hosts.join(",")));
-            variables.push(("CAPROCK_GANG_PORTS", ports.join(",")));
+            for (_, agent, allotment) in &start.tasks {
+                let host = self.hosts.get(agent).expect("the round has chosen it");
+                let port = task::first_port(&job.spec, &allotment.resources);
+                gang.add(host.address(), port);
+            }
         }
         let count = start.tasks.len() - usize::from(is_gang && faults::is(Fault::SplitGangs));
         let claim = claims.of(&start, is_gang);
@@ -215,19 +211,19 @@ impl Jobs {
                 (start.job, index),
                 (&agent, share),
                 allotment,
-                &variables,
+                is_gang.then_some(&gang),
             );
         }
     }
 
-    /// Adds the task of a run to the share of its agent, with these further environment variables.
+    /// Adds the task of a run to the share of its agent.
     fn launch_task(
         &mut self,
         now: Millis,
         (id, index): (JobId, Index),
         (agent, share): (&AgentId, &mut Share),
         allotment: Allotment,
-        variables: &[(&str, String)],
+        gang: Option<&Gang>,
     ) {
         let (job, run) = (&self.jobs[&id], &self.jobs[(id, index)]);
         let host = self.hosts.get(agent).expect("the round has chosen it");
@@ -248,8 +244,12 @@ impl Jobs {
             resources,
             volumes,
         } = allotment;
-        let mut info = task::info(job, &place, agent, &resources, self.secrets.stamps(&spec));
-        task::add_variables(&mut info, variables);
+        let site = Site {
+            agent: Some(&host.stock.info),
+            gang,
+        };
+        let stamps = self.secrets.stamps(&spec);
+        let mut info = task::info(job, &place, agent, &resources, stamps, site);
         if self.mode.supports(Feature::TaskRoutes) {
             task::add_routes(&mut info, &spec);
         }
@@ -270,7 +270,7 @@ impl Jobs {
             (live, launch(operation::Launch { task_infos }))
         } else {
             let run = (job, &place, self.framework_id());
-            let group = task::group::launch(run, info, &resources, volumes.resources);
+            let group = task::group::launch(run, info, &resources, volumes.resources, site);
             let Some(mut group) = group else { return };
             if needs_code {
                 let tasks = group.task_group.tasks.iter_mut();

@@ -99,7 +99,11 @@ impl JobTable {
                 job,
                 any,
                 unless_succeeded,
-                readiness: (is_service && !any).then_some(readiness),
+                readiness: match awaited {
+                    Awaited::Start if is_service => Some(readiness.of_start()),
+                    Awaited::Start => Some(Readiness::Started(None)),
+                    _ => (is_service && !any).then_some(readiness),
+                },
             });
         }
         Ok(found)

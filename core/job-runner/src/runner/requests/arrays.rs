@@ -213,7 +213,10 @@ impl Jobs {
             let service = self.jobs.get(&dependency.job);
             let unmet = (dependency.readiness.as_mut()).filter(|it| **it != Readiness::Reached);
             if let Some((readiness, service)) = unmet.zip(service) {
-                *readiness = service.readiness_to_await();
+                *readiness = match readiness {
+                    Readiness::Started(_) => service.readiness_to_await().of_start(),
+                    _ => service.readiness_to_await(),
+                };
             }
         }
         self.insert(job);

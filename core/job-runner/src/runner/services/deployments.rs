@@ -16,11 +16,12 @@ use caprock_jobs::deployment::{
 use caprock_jobs::spec::Spec;
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::view::RolloutState;
+use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::readiness::Reason;
 
 use super::Services;
 use super::rollout::FAILURES_MAX;
-use crate::job::{Job, Live, Phase, Readiness, Run};
+use crate::job::{Job, Live, Outcome, Phase, Readiness, Run};
 use crate::runner::JobTable;
 
 /// What a job is asked to run at one moment.
@@ -361,12 +362,28 @@ impl Job {
         open.map_or(Readiness::Instances, |it| Readiness::Deployment(it.number))
     }
 
-    /// Returns whether a wait for this unfinished service has ended. The error completes a sentence
-    /// about the service.
+    /// Returns whether each run has a running task of the current version, or has succeeded.
+    pub(crate) fn has_started(&self) -> bool {
+        let runs = |task: &Live| {
+            task.state == TaskState::TaskRunning
+                && (!self.is_service() || task.version == self.version)
+        };
+        let has_started =
+            |run: &Run| run.outcome == Some(Outcome::Succeeded) || run.kept().any(runs);
+        // Arrays start in the order of their indexes, so the last run usually decides.
+        self.phase == Phase::Active
+            && (self.is_service() || self.runs.last().is_some_and(has_started))
+            && self.used_runs().next().is_some()
+            && self.used_runs().all(|(_, run)| has_started(run))
+    }
+
+    /// Returns whether a wait for this unfinished job has ended. The error completes a sentence
+    /// about the job.
     pub(crate) fn ends_wait(&self, readiness: Readiness) -> Option<Result<(), &'static str>> {
         let number = match readiness {
             Readiness::Reached => return Some(Ok(())),
-            Readiness::Deployment(number) => number,
+            Readiness::Deployment(number) | Readiness::Started(Some(number)) => number,
+            Readiness::Started(None) => return self.has_started().then_some(Ok(())),
             Readiness::Instances => {
                 let serves = self.phase == Phase::Active
                     && self.used_runs().next().is_some()
@@ -380,9 +397,10 @@ impl Job {
             Some(DeploymentState::Failed) => Some(Err("failed to roll out")),
             Some(DeploymentState::Cancelled) => Some(Err("was cancelled")),
             Some(DeploymentState::Replaced) | None => Some(Err("was changed before it was ready")),
-            Some(
-                DeploymentState::Waiting | DeploymentState::Progressing | DeploymentState::Canary,
-            ) => None,
+            Some(DeploymentState::Progressing | DeploymentState::Canary) => {
+                (matches!(readiness, Readiness::Started(_)) && self.has_started()).then_some(Ok(()))
+            }
+            Some(DeploymentState::Waiting) => None,
         }
     }
 }

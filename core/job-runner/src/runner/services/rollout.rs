@@ -59,6 +59,7 @@ impl Jobs {
                 self.restore_spread(now, id);
                 let was_settled = self.jobs[&id].may_respread();
                 if self.hosts.are_known {
+                    self.note_returns(id);
                     self.extend_new_set(now, id, service.parallel as usize);
                     self.replace_instances(now, id, service.parallel as usize);
                 }

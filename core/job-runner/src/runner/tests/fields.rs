@@ -83,6 +83,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("slurm", r#"{"ntasks":2}"#, r#"{"umask":"8"}"#, &[Replaces]),
     ("warn_before", r#""1s""#, r#""1s""#, &[Replaces]),
     ("warn_signal", r#""usr2""#, r#""usr2""#, &[Replaces]),
+    ("stop_main_only", "true", ANY, &[Replaces]),
     ("service.health", "null", "{}", &[Replaces]),
     ("service.parallel", "2", "0", &[]),
     ("service.stop_first", "true", ANY, &[]),

@@ -32,7 +32,7 @@ fn contents(secret: &Secret) -> String {
     }
 }
 
-fn variable(task: &TaskInfo, name: &str) -> String {
+pub(super) fn variable(task: &TaskInfo, name: &str) -> String {
     let environment = task.command.as_ref().unwrap().environment.as_ref().unwrap();
     let found = environment
         .variables
@@ -117,7 +117,14 @@ fn modes_filters_and_arguments_are_stored_and_reach_the_agent() {
         .unwrap()[0];
     let place = jobs.jobs.place(&format!("web.{id}.0.1")).unwrap();
     let ports = caprock_model::Resources::parse("ports:[80-80]", "*").unwrap();
-    let task = crate::task::info(&jobs.jobs[&id], &place, &"a".into(), &ports, Vec::new());
+    let task = crate::task::info(
+        &jobs.jobs[&id],
+        &place,
+        &"a".into(),
+        &ports,
+        Vec::new(),
+        crate::task::Site::default(),
+    );
     let arguments = &task.command.as_ref().unwrap().arguments;
     assert_eq!(arguments[..2], ["{{ index }}", "80"]);
     assert_eq!(variable(&task, "caprock:argument=2"), "<{{address}}>");

@@ -51,6 +51,20 @@ fn tasks_learn_their_rank_and_the_addresses_of_all() {
     }
 }
 
+#[test]
+fn gang_names_lost_after_while_it_waits_for_a_silent_agent() {
+    let mut world = World::new(&[1, 1]);
+    let id = gang(&mut world, "mpi", "ok 9000", 2);
+    world.run(2);
+    assert_eq!(world.reason(id), "");
+    let (agent, now) = (world.processes()[1].0.agent_id.value.clone(), world.now);
+    world.agent(&agent).silent_since = Some(now);
+    world.run(2);
+    let expected = "no contact with the agent of task 1; the gang waits for it for up to 10mins, \
+                    which 'lost_after' sets";
+    assert_eq!(world.reason(id), expected);
+}
+
 /// Two jobs that each needed all nodes got half of them (volcano-sh/volcano#3373).
 #[test]
 fn two_gangs_that_each_need_the_cluster_run_in_turn() {

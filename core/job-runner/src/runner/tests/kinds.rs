@@ -81,6 +81,7 @@ const JOB: Rows = &[
     ("warn_before", "EEERRR", r#"{"warn_before":"1s","time_limit":"1h"}"#),
     ("warn_signal", "RRRRRR", r#"{"warn_signal":"usr2"}"#),
     ("warn_signal", "EEERRR", r#"{"warn_signal":"usr2","warn_before":"1s","time_limit":"1h"}"#),
+    ("stop_main_only", "EEEEEE", r#"{"stop_main_only":true}"#),
 ];
 
 /// In the three kinds of services.

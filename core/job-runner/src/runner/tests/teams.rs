@@ -66,6 +66,7 @@ fn task_carries_its_team_and_uses_its_secrets() {
             &"a".into(),
             &Resources::new(),
             Vec::new(),
+            task::Site::default(),
         );
         assert_eq!(label_of(&info, "caprock_team"), team);
         assert_eq!(Vec::from_iter(info.secret_names()), [secret]);

@@ -54,6 +54,7 @@ impl Request {
         for spec in &mut specs {
             self.assign_team(spec)?;
             judge.constrain_host_paths(spec);
+            spec.require_attributes();
             judge
                 .check_owner(spec.owner())
                 .map_err(|it| rejected(&it.into()))?;

@@ -119,11 +119,12 @@ impl<'a> Lineup<'a> {
     pub fn is_settled(&self) -> bool {
         match (self.goal, self.leaving) {
             (Some(goal), leaving) => {
-                goal.stable || (self.waits_to_join() && goal.is_healthy() && leaving.is_none())
+                goal.stable
+                    || (self.waits_to_join() && self.run.can_rely_on(goal) && leaving.is_none())
             }
             (None, Some(task)) => {
                 let is_running = self.run.live().is_some_and(|it| it.killed.is_none());
-                is_running && task.is_healthy() && !self.has_turn()
+                is_running && self.run.can_rely_on(task) && !self.has_turn()
             }
             (None, None) => false,
         }
