@@ -170,14 +170,17 @@ pub fn discards_signal(pid: u32, signal: i32) -> bool {
     is_unused() && process.wchan().is_ok_and(|name| is_elsewhere(&name)) && is_unused()
 }
 
-/// Returns whether a process is a shell that neither traps nor ignores a signal.
-pub fn is_shell_without_trap(pid: u32, signal: i32) -> bool {
+pub fn is_shell(pid: u32) -> bool {
     const SHELLS: [&str; 7] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"];
     let arguments = command_line(pid);
     let program = arguments.first().map_or("", String::as_str);
-    let name = program.rsplit(['/', '-']).next().unwrap_or_default();
+    SHELLS.contains(&program.rsplit(['/', '-']).next().unwrap_or_default())
+}
+
+/// Returns whether a process is a shell that neither traps nor ignores a signal.
+pub fn is_shell_without_trap(pid: u32, signal: i32) -> bool {
     let status = || open(pid)?.status().ok();
-    SHELLS.contains(&name) && status().is_some_and(|status| !is_handled(&status, signal))
+    is_shell(pid) && status().is_some_and(|status| !is_handled(&status, signal))
 }
 
 /// Returns whether a process ignores a signal.

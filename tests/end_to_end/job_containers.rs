@@ -78,6 +78,33 @@ async fn plain_task_gets_files_checksums_a_role_and_its_stop_signal() -> Result<
     Ok(())
 }
 
+#[tokio::test]
+async fn main_program_saves_its_state_before_its_helpers_are_stopped() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let helper = "trap 'echo helper >> host/$1; exit' TERM; : > host/$1; sleep 900 & wait";
+    let main = "trap 'sleep 1; echo saved >> host/$1; exit' TERM; sh helper $1 & wait";
+    for (name, command) in [
+        ("direct", "exec sh main direct"),
+        ("wrapped", "sh main wrapped\necho next >> host/wrapped"),
+    ] {
+        let spec = json!({
+            "name": name, "command": command, "stop_main_only": true, "stop_grace": "10m",
+            "files": {"main": main, "helper": helper}, "service": {"min_healthy_time": "1s"},
+            "volumes": {"host_path": cluster.dir.path(), "path": "host"},
+        });
+        assert_eq!(submit(&cluster, &spec)?, Ok(()));
+        let path = cluster.dir.path().join(name);
+        eventually("the helper to set its trap", async || fs::metadata(&path)).await;
+        job(&cluster, &["cancel", name]);
+        eventually("both programs to exit in order", async || {
+            let seen = fs::read_to_string(&path).unwrap_or_default();
+            (seen == "saved\nhelper\n").then_some(()).ok_or(seen)
+        })
+        .await;
+    }
+    Ok(())
+}
+
 #[test]
 fn private_image_runs_on_the_bridge_and_keeps_its_volume() -> Result<()> {
     if caprock_process::prerequisites::skip_without_root() {

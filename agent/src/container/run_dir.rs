@@ -39,6 +39,8 @@ const RESERVED_BYTES: usize = 16;
 /// Follows the exit status if the launcher has received SIGTERM. Both fit into the reserved bytes.
 const SIGNALLED: &str = " sigterm";
 const GRACE: &str = "grace";
+/// The processes that have received a stop signal which the others have not.
+const STOPPING: &str = "stopping.json";
 /// The limit that the container was killed for exceeding.
 const LIMITATION: &str = "limitation";
 /// The bundle of an OCI container.
@@ -453,6 +455,7 @@ impl RunDir {
             STATUS,
             RESERVED_STATUS,
             GRACE,
+            STOPPING,
             LIMITATION,
             CONSUMPTION,
             AGE,
@@ -655,6 +658,16 @@ impl RunDir {
             Grace::WhenCommandEnds if self.grace().is_some() => Ok(()),
             Grace::WhenCommandEnds => self.write_atomically(GRACE, "when the command ends"),
         }
+    }
+
+    /// Records that only these processes receive the stop signal.
+    pub fn record_stopping(&self, programs: &[Identity]) -> io::Result<()> {
+        self.write_atomically(STOPPING, &serde_json::to_string(programs)?)
+    }
+
+    /// Returns the processes that have received the stop signal, if the others have not.
+    pub fn stopping(&self) -> Option<Vec<Identity>> {
+        self.read_record(STOPPING)
     }
 
     /// Ends the grace period, so that all processes are killed when the command exits.

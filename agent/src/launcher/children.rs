@@ -8,10 +8,12 @@ use rustix::process::{Pid, PidfdFlags, Signal, WaitOptions, pidfd_open};
 
 use crate::container::members;
 use crate::container::run_dir::{Grace, LaunchInfo, RunDir};
-use crate::processes::{self, Process};
+use crate::processes::{self, Identity, Process};
 
 /// How soon the launcher notices the end of a grace period while it waits for an orphan.
 const ORPHAN_INTERVAL: Duration = Duration::from_millis(500);
+/// How soon it notices the exit of a main program that has outlived its shell.
+const PROGRAM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Waits for the command, and reaps orphans in the meantime.
 pub(super) fn wait_for(child: u32) -> io::Result<i32> {
@@ -39,13 +41,25 @@ pub(super) fn exits_within(child: u32, timeout: Duration) -> bool {
     wait() == Some(1)
 }
 
+/// Returns whether the remaining processes still have to get SIGTERM. If only the main program has
+/// received the stop signal, this first waits for its exit, because it may outlive its shell.
+fn await_turn_of_leftovers(run: &RunDir) -> bool {
+    let Some(programs) = run.stopping() else {
+        return run.grace() == Some(Grace::WhenCommandEnds);
+    };
+    while run.grace().is_some() && programs.iter().any(Identity::is_running) {
+        std::thread::sleep(PROGRAM_INTERVAL);
+    }
+    run.grace().is_some()
+}
+
 /// Waits until all processes have exited, and kills them unless there is a grace period.
 pub(super) fn end_leftovers(run: &RunDir) {
     // Most commands leave nothing behind, and scanning /proc is slow.
     if !has_children() {
         return;
     }
-    if run.grace() == Some(Grace::WhenCommandEnds) {
+    if await_turn_of_leftovers(run) {
         signal_descendants(Signal::TERM);
     }
     loop {
@@ -63,7 +77,7 @@ pub(super) fn end_leftovers(run: &RunDir) {
 /// Does the same for the processes that the init process of the container's team has adopted.
 pub(super) fn end_orphans(run: &RunDir, info: &LaunchInfo) -> io::Result<()> {
     let mut left = members::orphans(run, info)?;
-    if !left.is_empty() && run.grace() == Some(Grace::WhenCommandEnds) {
+    if !left.is_empty() && await_turn_of_leftovers(run) {
         signal_each(&left, Signal::TERM);
     }
     while let Some(first) = left.first() {
