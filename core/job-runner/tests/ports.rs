@@ -37,3 +37,12 @@ fn resting_ports_are_used_if_no_others_are_free() {
     assert_eq!(ports_of_a_task(&mut rig, "cid", 2), [100, 103]);
     assert_eq!(ports_of_a_task(&mut rig, "dan", 4), [100, 101, 102, 103]);
 }
+
+#[test]
+fn ports_outside_the_highest_large_range_are_used_last() {
+    let agent = "cpus:1;mem:512;ports:[100-399,1000-1099,9092-9092]";
+    let mut rig = ClusterRig::new(&[agent], &Lending::default());
+    let all = Vec::from_iter(1000..1100);
+    assert_eq!(ports_of_a_task(&mut rig, "ann", 100), all);
+    assert_eq!(ports_of_a_task(&mut rig, "bob", 100), all);
+}

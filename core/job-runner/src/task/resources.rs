@@ -57,12 +57,12 @@ pub(crate) fn without_ports(resources: Resources, ports: &Ranges) -> Resources {
 /// Takes a task's resources out of `free`, or nothing if they do not fit. Reserved resources are
 /// used first, because other roles cannot use them. The instance's `own` ports come first, and
 /// those that were recently freed last. Each of the run's `failures` selects other ports, because a
-/// program that the agent does not know may be using one.
+/// program that the agent does not know may be using one. `total` is all that the agent has.
 pub(crate) fn take(
     free: &mut Resources,
     spec: &Spec,
     failures: u32,
-    freed: &FreedPorts,
+    (total, freed): (&Resources, &FreedPorts),
     own: &Ranges,
 ) -> Option<Resources> {
     let selected = spec.resource_pool.map(|pool| pool.select(free));
@@ -75,7 +75,9 @@ pub(crate) fn take(
         let others = automatic.minus(own);
         let missing = spec.port_count() - ports.count();
         ports = ports.union(&first(&automatic.minus(&others), missing));
-        for group in freed.by_rest(&others) {
+        let spare = others.minus(&automatic_range(&total.ports()));
+        let parts = [others.minus(&spare), spare];
+        for group in parts.iter().flat_map(|it| freed.by_rest(it)) {
             let missing = spec.port_count() - ports.count();
             ports = ports.union(&choose_ports(&group, missing, failures));
         }
@@ -114,6 +116,16 @@ pub(super) fn select_scalars(free: &Resources, amounts: &Quantities) -> Option<R
         }
     }
     Some(taken)
+}
+
+/// Returns the ports that are handed out first. An agent lists its other ranges for jobs that ask
+/// for them by number, such as 9092 in `[9092-9093,31000-32000]`.
+fn automatic_range(ports: &Ranges) -> Ranges {
+    const PORTS_MIN: u64 = 100;
+    let large = ports
+        .iter()
+        .filter(|(begin, end)| end - begin >= PORTS_MIN - 1);
+    Ranges::new(large.max())
 }
 
 /// Returns `count` numbers, starting at an offset that differs for each number of failures.
@@ -162,14 +174,14 @@ mod tests {
         let (mut spec, freed) = (Spec::new("a", "true"), FreedPorts::default());
         let none = Ranges::default();
         (spec.cpus, spec.mem.0, spec.ports) = (2.0, 50.0, 3);
-        let taken = take(&mut free, &spec, 0, &freed, &none).unwrap();
+        let taken = take(&mut free, &spec, 0, (&Resources::new(), &freed), &none).unwrap();
         let expected = Resources::parse("cpus(jobs):1;cpus:1;mem:50;ports:[10-11,20-20]", "*");
         assert_eq!(taken, expected.unwrap());
         let left = free.clone();
         spec.mem.0 = 51.0;
-        assert!(take(&mut free, &spec, 0, &freed, &none).is_none());
+        assert!(take(&mut free, &spec, 0, (&Resources::new(), &freed), &none).is_none());
         (spec.mem.0, spec.ports) = (50.0, 10);
-        assert!(take(&mut free, &spec, 0, &freed, &none).is_none());
+        assert!(take(&mut free, &spec, 0, (&Resources::new(), &freed), &none).is_none());
         assert_eq!(free, left);
     }
 }

@@ -508,7 +508,8 @@ impl<'a> Need<'a> {
         }
         let own = self.own_ports.get(host.id.as_str());
         let own = own.cloned().unwrap_or_default();
-        let resources = task::take(&mut free, &spec, failures, &host.stock.freed_ports, &own)?;
+        let of_agent = (&host.stock.total, &host.stock.freed_ports);
+        let resources = task::take(&mut free, &spec, failures, of_agent, &own)?;
         Some(Allotment {
             claimed: (before - &free - &vacant).unallocated(),
             resources,

@@ -78,7 +78,13 @@ fn resource_pool_restricts_what_a_task_takes_and_where_a_dry_run_puts_it() {
             ..job(json!({}))
         };
         let freed = caprock_registry::FreedPorts::default();
-        let taken = crate::task::take(&mut all.clone(), &spec, 0, &freed, &Default::default());
+        let taken = crate::task::take(
+            &mut all.clone(),
+            &spec,
+            0,
+            (&all, &freed),
+            &Default::default(),
+        );
         assert_eq!(taken.is_some(), fits);
         assert!(taken.is_none_or(|taken| pool.select(&taken) == taken));
         let mut world = World::new(&[5]);
