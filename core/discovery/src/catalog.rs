@@ -12,9 +12,10 @@ use caprock_registry::{Agent, Framework, Map, Registry};
 use crate::holders::{self, Holder};
 use crate::instance::Entry;
 use crate::name::{self, Key};
+use crate::unlisted::Unlisted;
 use crate::view::State;
 
-type TaskKey = (FrameworkId, TaskId);
+pub(crate) type TaskKey = (FrameworkId, TaskId);
 
 /// The discoverable tasks of one state of the registry. A clone costs O(1).
 #[derive(Clone, Debug)]
@@ -29,6 +30,7 @@ pub struct Catalog {
     /// The host name of each scheduler that has one.
     schedulers: Map<(Key, FrameworkId), String>,
     instances: InstancesVersion,
+    pub(crate) unlisted: Unlisted,
 }
 
 /// Catalogs with equal versions have equal entries for the services of jobs.
@@ -46,6 +48,7 @@ impl Catalog {
     pub fn new(registry: Arc<Registry>) -> Self {
         let mut catalog = Self {
             silent: silent_agents(&registry),
+            unlisted: Unlisted::new(&registry),
             registry,
             holders: Arc::default(),
             tasks: Map::new_sync(),
@@ -99,6 +102,7 @@ impl Catalog {
         for agent in changed.filter_map(|id| registry.agent(id)) {
             tasks.extend(agent.tasks.iter().cloned());
         }
+        next.unlisted.follow_services(&registry, before);
         next.registry = registry;
         if may_be_renamed {
             tasks.extend(next.assign_names());
@@ -258,7 +262,9 @@ impl Catalog {
             self.tasks.remove_mut(&id);
         }
         let entry = self.registry.framework(&id.0).and_then(|framework| {
-            let task = framework.task(&id.1)?;
+            let unreachable = framework.unreachable_tasks.get(&id.1);
+            let task = (framework.task(&id.1))
+                .or(unreachable.filter(|it| framework.job_task(it).is_some()))?;
             let holder = self.holders.get(&id.0)?;
             Entry::of(
                 framework,
@@ -268,6 +274,11 @@ impl Catalog {
                 self.silent.contains(&task.agent_id),
             )
         });
+        let (entry, unlisted) = match entry {
+            Some(entry) if entry.is_batch || !entry.is_reachable => (None, Some(entry)),
+            listed => (listed, None),
+        };
+        self.unlisted.set(&id, unlisted);
         let is_of_job = |it: &&Entry| it.framework_user.is_none();
         if old.as_deref().filter(is_of_job) != entry.as_ref().filter(is_of_job) {
             self.instances = InstancesVersion::default();
@@ -285,7 +296,10 @@ fn silent_agents(registry: &Registry) -> Arc<BTreeSet<AgentId>> {
 }
 
 fn tasks_of(framework: &Framework) -> impl Iterator<Item = TaskKey> {
-    let ids = framework.tasks.keys();
+    let ids = framework
+        .tasks
+        .keys()
+        .chain(framework.unreachable_tasks.keys());
     ids.map(|task| (framework.id.clone(), task.clone()))
 }
 

@@ -32,8 +32,11 @@ pub struct Entry {
     /// protects.
     pub framework_user: Option<String>,
     pub(crate) key: Key,
-    /// The ID of its job, if it is the instance of a service.
+    /// The ID of its job, if it has one.
     pub(crate) job: Option<u64>,
+    pub(crate) is_batch: bool,
+    /// Whether its agent is reachable.
+    pub(crate) is_reachable: bool,
     /// `instance.address`, followed by the other addresses of its container.
     pub(crate) addresses: Vec<String>,
     /// Whether its container will get an address of its own, which is not known yet.
@@ -45,8 +48,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Builds the entry, or returns `None` for a task that is terminal, is a batch job, or has
-    /// opted out.
+    /// Builds the entry, or returns `None` for a task that is terminal, has opted out, or is a
+    /// batch task without named ports.
     pub(crate) fn of(
         framework: &Framework,
         holder: &Holder,
@@ -58,10 +61,15 @@ impl Entry {
             return None;
         }
         let job = framework.job_task(task);
-        if job.as_ref().is_some_and(|it| !it.is_instance()) {
+        let is_batch = job.as_ref().is_some_and(|it| !it.is_instance());
+        // Most batch tasks need not be decoded. The ports of a group belong to its executor.
+        if is_batch && !task.group && task.resources.ports().is_empty() {
             return None;
         }
         let info = task.info.without_resources();
+        if is_batch && !has_named_port(&info) {
+            return None;
+        }
         let labels = labels(&info);
         let is_job = job.is_some();
         if labels.get(DISCOVERY_LABEL).is_some_and(|it| it == "false") {
@@ -118,6 +126,8 @@ impl Entry {
             framework_user: (!is_job).then(|| holder.user.clone()),
             key,
             job: is_job.then(|| JobTaskId::parse(&task.id).map_or(u64::MAX, |it| it.job)),
+            is_batch,
+            is_reachable: agent.is_reachable(),
             addresses,
             awaits_address,
             agent_address,
@@ -130,6 +140,14 @@ impl Entry {
     pub fn is_healthy(&self) -> bool {
         self.instance.state == State::Healthy
     }
+}
+
+/// Returns whether a task publishes a port with a name, which gives a batch task a DNS name.
+pub fn has_named_port(info: &TaskInfo) -> bool {
+    let published = info.discovery.iter().flat_map(|it| &it.ports);
+    published
+        .flat_map(|it| &it.ports)
+        .any(|it| it.name.is_some())
 }
 
 fn labels(info: &TaskInfo) -> BTreeMap<String, String> {

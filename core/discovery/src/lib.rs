@@ -9,19 +9,20 @@
 //! ```
 //!
 //! Reading order: `name` (how tasks are named), `holders` (which framework has which name),
-//! `instance` (what a task contributes), `catalog` (the index), [`view`] (HTTP responses), `zone`
-//! (DNS names), [`dns`] (DNS messages).
+//! `instance` (what a task contributes), `catalog` and `unlisted` (the indexes), [`view`] (HTTP
+//! responses), `zone` (DNS names), [`dns`] (DNS messages).
 
 mod catalog;
 pub mod dns;
 mod holders;
 mod instance;
 mod name;
+mod unlisted;
 pub mod view;
 mod zone;
 
 pub use catalog::{Catalog, InstancesVersion};
-pub use instance::Entry;
+pub use instance::{Entry, has_named_port};
 pub use name::{instance_name, label, split_address, team_domain};
 pub use zone::Cluster;
 

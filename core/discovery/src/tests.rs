@@ -5,6 +5,7 @@ mod dns;
 mod instances;
 mod owners;
 mod readiness;
+mod unlisted;
 
 use std::sync::Arc;
 

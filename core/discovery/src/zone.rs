@@ -87,27 +87,71 @@ impl Cluster<'_> {
             [rest @ .., AGENTS] => self.tasks(rest, true),
             // `0.db.jobs` is never a name of a team `db`, which could otherwise stand in for an
             // instance of the default team's service while that is down.
-            [index, _, name::JOBS] if is_number(index) => self.instance(labels),
-            [index, _, _, name::JOBS] if is_number(index) => {
-                self.instance(labels).or_else(|| self.tasks(labels, false))
+            [index, _, name::JOBS] if is_number(index) => {
+                self.instance(labels).or_else(|| self.batch_task(labels))
             }
-            _ => self.tasks(labels, false),
+            [index, _, _, name::JOBS] if is_number(index) => self
+                .instance(labels)
+                .or_else(|| self.tasks(labels, false))
+                .or_else(|| self.batch_task(labels)),
+            _ => self
+                .tasks(labels, false)
+                .or_else(|| self.above_unlisted(labels)),
         })
     }
 
     /// Looks up `INDEX.SERVICE.jobs` or `INDEX.SERVICE.TEAM.jobs`, whether the instance is ready or
     /// not. Of two tasks, the successor has the name, because it may need it to become ready.
     fn instance(&self, labels: &[&str]) -> Option<Node> {
-        let (wanted, service) = labels.split_first()?;
+        let (index, service) = labels.split_first()?;
+        let key = key_of(service);
+        let unreachable = self.unlisted(&key).filter(|it| !it.is_batch);
+        self.latest_task(self.catalog.in_dns(key.clone()).chain(unreachable), index)
+    }
+
+    /// Looks up the same names for batch jobs. The oldest one has them, unless a service does.
+    fn batch_task(&self, labels: &[&str]) -> Option<Node> {
+        let (index, name) = labels.split_first()?;
+        let key = key_of(name);
+        let tasks = || self.unlisted(&key).filter(|it| it.is_batch);
+        let running = tasks().filter(|it| it.may_run(self.catalog.registry()));
+        let oldest = running.map(|it| it.job).min()?;
+        let has_instances = self.catalog.at(key.clone()).any(|it| it.job.is_some());
+        if has_instances || self.catalog.unlisted.is_service(&key) {
+            return None;
+        }
+        self.latest_task(tasks().filter(|it| it.job == oldest), index)
+    }
+
+    fn unlisted<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = &'a Entry> {
+        let entries = self.catalog.unlisted.starting_with(key);
+        entries.take_while(move |it| it.key == *key)
+    }
+
+    /// Returns the addresses of the task that has the name of an index.
+    fn latest_task<'a>(
+        &self,
+        tasks: impl Iterator<Item = &'a Entry>,
+        wanted: &str,
+    ) -> Option<Node> {
         let wanted: u32 = wanted.parse().ok()?;
-        let tasks = self.catalog.in_dns(key_of(service)).filter_map(|entry| {
+        let tasks = tasks.filter_map(|entry| {
             let JobTaskId { index, attempt, .. } = JobTaskId::parse(&entry.instance.task_id)?;
-            let rank = (entry.instance.state != State::Stopping, entry.job?, attempt);
-            (index == wanted).then_some((rank, entry))
+            let stays = entry.instance.state != State::Stopping;
+            let rank = (stays, entry.is_reachable, entry.job?, attempt);
+            (index == wanted && entry.may_run(self.catalog.registry())).then_some((rank, entry))
         });
         let (_, entry) = tasks.max_by_key(|(rank, _)| *rank)?;
         let addresses = entry.addresses.iter().filter(|_| !entry.awaits_address);
         Some(Node::with_hosts(addresses.map(String::as_str)))
+    }
+
+    /// Returns an empty node if only the names of single tasks are below a name.
+    fn above_unlisted(&self, labels: &[&str]) -> Option<Node> {
+        let key = key_of(labels);
+        let mut below = self.catalog.unlisted.starting_with(&key);
+        let exists = below.any(|it| it.may_run(self.catalog.registry()));
+        exists.then(Node::default)
     }
 
     fn infrastructure(&self, labels: &[&str]) -> Option<Node> {

@@ -293,6 +293,7 @@ impl Registry {
             .remove_mut(&(since, task_id.clone()));
         let task = framework.unreachable_tasks.get(task_id)?.clone();
         framework.unreachable_tasks.remove_mut(task_id);
+        self.journal.note_task(framework_id, task_id);
         self.ledger.exchange_task(&task, task.size(), 0);
         if let Some(agent) = self.agent_mut(&task.agent_id) {
             agent

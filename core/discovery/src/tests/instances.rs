@@ -6,7 +6,7 @@ use super::dns::ask;
 use super::owners::in_team;
 use super::*;
 
-fn address(world: &World, name: &str) -> String {
+pub(super) fn address(world: &World, name: &str) -> String {
     ask(world, &format!("{name}.jobs.caprock."), A)
 }
 

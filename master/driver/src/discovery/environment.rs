@@ -1,6 +1,6 @@
 //! Passes the addresses for service lookups, and their own DNS names, to the tasks of jobs.
 
-use caprock_discovery::{instance_name, team_domain};
+use caprock_discovery::{has_named_port, instance_name, team_domain};
 use caprock_job_runner::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
 use caprock_leader::JobCall;
 use caprock_master_state::config::DnsFlags;
@@ -40,7 +40,7 @@ pub fn add_to_launches(store: &RegistryStore, tls: &Tls, dns: &DnsFlags, call: &
         let tasks = single.map(|it| (it, false));
         for (task, is_in_group) in tasks.chain(group.rev().map(|it| (it, true))) {
             let job = JobTask::decode(task.labels.as_ref());
-            is_named = job.is_instance() || (is_in_group && is_named);
+            is_named = job.is_instance() || has_named_port(task) || (is_in_group && is_named);
             let team = job.team.as_deref();
             set(task, VARIABLE, urls(team));
             let Some(domain) = dns.domains.first() else {
