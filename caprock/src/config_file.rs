@@ -14,7 +14,7 @@ use crate::permanent::Permanent;
 /// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
 /// `--quorum` would make the master form a single-member cluster, and ignoring an empty key would
 /// let a repeated command submit twice. A drill without its commands would pass without a fault.
-const NEVER_EMPTY: &[&str] = &["quorum", "idempotency-key", "break", "repair"];
+const NEVER_EMPTY: &[&str] = &["quorum", "idempotency-key", "break", "repair", "probe"];
 
 /// The reason why parsing produced no command to run.
 #[derive(Debug)]
@@ -140,7 +140,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
             Some("masters" | "tls") if is_dev => argument,
             // Only the command line may ask for faults. `dev` refuses the rest without --chaos.
             Some("break" | "repair" | "chaos") => argument,
-            Some("seed" | "rounds" | "max-gap" | "html" | "output") if is_dev => argument,
+            Some("fault-duration" | "followers" | "probe" | "keep-going") => argument,
+            Some("seed" | "rounds" | "max-gap" | "html" | "junit" | "output") if is_dev => argument,
             Some("masters") if is_count(&argument) => argument,
             Some(name) => {
                 let variable = variable(released_name(&verb, name).unwrap_or(name));

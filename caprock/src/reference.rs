@@ -18,8 +18,8 @@ file. An empty value counts as unset. Flags may be spelled as in Mesos (`--work_
 Some flags ignore the environment, because an inherited value would do harm. They include `--port`,
 `--watch`, `--idempotency-key`, `--index` of `job cancel` and `job retry`, the filters of
 `job cancel`, `--masters` where it is a
-count, `--tls` of `dev`, `--chaos` with its flags, `--break`, `--repair`,
-and all flags of `context`.
+count, `--tls` of `dev`, `--chaos` with its flags, `--break`, `--repair`, `--fault-duration`,
+`--followers`, `--probe`, `--keep-going`, and all flags of `context`.
 ";
 
 const TUNING: &str = "The defaults of these flags suit nearly every cluster.";

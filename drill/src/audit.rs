@@ -1,19 +1,20 @@
 //! Compares the state of the cluster with what it had and has acknowledged, after every round.
 
 mod digests;
-mod listings;
+pub mod listings;
+mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use caprock_jobs::timeline::EndReason;
-use caprock_jobs::view::{State, Summary};
+use caprock_jobs::view::{Attempt, State, Summary};
 use caprock_master_api::responses::events::{Page, Severity};
-use caprock_verdict::drill::Census;
+use caprock_verdict::drill::{Census, Task, Work};
 use caprock_verdict::{Finding, checks};
 
-use crate::context::{Context, get, progress};
+use crate::context::{Context, get, is_outage, progress};
 use crate::probes::framework::Framework;
 use crate::probes::jobs::Jobs;
 pub use digests::compare_members;
@@ -24,6 +25,8 @@ const ADOPTED: &str = "no batch job fails while its task keeps running";
 const AGENTS: &str = "agents reconnect";
 const POLL_MIN: Duration = Duration::from_millis(100);
 const POLL_MAX: Duration = Duration::from_secs(1);
+/// The pause between the listings of a lasting fault. A listing that takes long extends it.
+const FOLLOW_PAUSE: Duration = Duration::from_secs(2);
 /// The shortest wait for an acknowledgement. By default, an agent repeats an update after 10 s.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -34,12 +37,15 @@ pub struct Audit<'a> {
     /// The host names of the agents that were active at the start, by their IDs.
     agents: BTreeMap<String, String>,
     census: Census,
+    pub work: Work,
     /// The frameworks that were removed with their tasks.
     removals: Vec<String>,
     /// How often each finished job has run.
     runs: BTreeMap<u64, usize>,
     /// The results of the latest audit. A violation stays.
     results: [Finding; 4],
+    /// The same for the recovery of jobs, once an agent has gone away with a fault.
+    recovery: Option<Finding>,
 }
 
 impl<'a> Audit<'a> {
@@ -51,6 +57,8 @@ impl<'a> Audit<'a> {
             jobs,
             agents: listings::active_agents(&cx.operator).await?,
             census: Census::default(),
+            work: Work::default(),
+            recovery: None,
             removals: Vec::new(),
             runs: BTreeMap::new(),
             results: [WRITES, JOBS, ADOPTED, AGENTS].map(|it| Finding::new(it, 0, Vec::new())),
@@ -60,13 +68,64 @@ impl<'a> Audit<'a> {
     }
 
     pub fn findings(&self) -> Vec<Finding> {
-        [&self.results[..], &self.census.findings(&self.removals)].concat()
+        let rounds = &self.cx.record.borrow().rounds;
+        let tasks = self.census.findings(&self.removals, rounds);
+        [&self.results[..], &tasks, self.recovery.as_slice()].concat()
     }
 
-    /// Runs all checks. Agents have until the timeout to return.
+    /// Returns whether an agent has failed to return.
+    pub fn lacks_agents(&self) -> bool {
+        (self.results.iter()).any(|it| it.promise == AGENTS && it.count > 0)
+    }
+
+    /// Keeps following the tasks and their recovery. It returns only if it cannot.
+    pub async fn keep_following(&mut self) -> anyhow::Error {
+        loop {
+            let began = Instant::now();
+            match Box::pin(self.follow_work()).await {
+                // The probes report an outage.
+                Err(error) if !is_outage(&error) => return error,
+                _ => tokio::time::sleep(FOLLOW_PAUSE + 4 * began.elapsed().min(POLL_MAX)).await,
+            }
+        }
+    }
+
+    async fn follow_work(&mut self) -> Result<Finding> {
+        let cx = self.cx;
+        let are_agents_back = cx.record.borrow().agents.gone().is_empty();
+        self.count_tasks().await?;
+        for (round, task) in self.jobs.left_behind.take() {
+            self.work.expect_recovery(round, &task);
+        }
+        for job in self.work.recovering(are_agents_back) {
+            let progress = recovery::progress_of(&cx.operator, &job).await?;
+            let after_ms = cx.now_ms() - cx.record.borrow().rounds[job.round - 1].begin_ms;
+            (self.work).note_progress(&job, &progress, after_ms, are_agents_back);
+        }
+        Ok(self.work.finding())
+    }
+
+    /// Waits for the jobs of the agents that went away, if there were any.
+    async fn check_recovery(&mut self, timeout: Duration) -> Result<()> {
+        let is_calm = (self.cx.record.borrow().rounds.iter()).all(|it| it.agents_away.is_empty());
+        if is_calm || self.recovery.as_ref().is_some_and(|it| it.count > 0) {
+            return Ok(());
+        }
+        self.recovery = Some(settled(timeout, async || self.follow_work().await).await?);
+        self.work.confirm();
+        Ok(())
+    }
+
+    /// Runs all checks. Agents have until the timeout to return, and so have their jobs.
     pub async fn run(&mut self, timeout: Duration) -> Result<()> {
         let max_gap = self.cx.settings.max_gap;
         let agents = settled(timeout, async || self.check_agents().await).await?;
+        let patience = if agents.count == 0 {
+            timeout
+        } else {
+            Duration::ZERO
+        };
+        Box::pin(self.check_recovery(patience)).await?;
         let writes = settled(max_gap, async || self.check_writes().await).await?;
         let jobs = self.check_jobs().await?;
         let adopted = settled(max_gap, async || self.check_adoption().await).await?;
@@ -84,17 +143,19 @@ impl<'a> Audit<'a> {
     }
 
     /// Updates the census, and returns the batch jobs that have running tasks.
-    async fn count_tasks(&mut self) -> Result<BTreeSet<u64>> {
-        let (tasks, frameworks) = Box::pin(listings::tasks(&self.cx.operator)).await?;
+    pub async fn count_tasks(&mut self) -> Result<BTreeSet<u64>> {
+        let listing = Box::pin(listings::tasks(&self.cx.operator)).await?;
         let limit_ms = self
             .cx
             .settings
             .max_gap
             .max(ACKNOWLEDGEMENT_TIMEOUT)
             .as_millis() as u64;
-        self.census
-            .note(self.cx.now_ms(), &tasks, &frameworks, limit_ms);
-        Ok(tasks.iter().filter_map(|it| Some(it.place?.0)).collect())
+        let rounds = &self.cx.record.borrow().rounds;
+        (self.census).note(self.cx.now_ms(), &listing, rounds, limit_ms);
+        self.work.note(&listing, rounds);
+        let places = listing.tasks.iter().filter_map(Task::place);
+        Ok(places.map(|it| it.0).collect())
     }
 
     /// A leader that has not adopted a task fails its job, because a second launch is rejected.
@@ -109,7 +170,11 @@ impl<'a> Audit<'a> {
 
     async fn check_agents(&self) -> Result<Finding> {
         let active = listings::active_agents(&self.cx.operator).await?;
-        let missing = self.agents.iter().filter(|it| !active.contains_key(it.0));
+        // The leader may not have noticed yet that an agent went away with a follower.
+        let record = self.cx.record.borrow();
+        let gone = record.agents.gone();
+        let is_missing = |id: &str| !active.contains_key(id) || gone.contains(id);
+        let missing = self.agents.iter().filter(|it| is_missing(it.0));
         let missing = missing.map(|(id, name)| format!("agent {name} ({id}) is not active"));
         let finding = Finding::new(AGENTS, self.agents.len() as u64, missing.collect());
         Ok(finding.unchecked_because("no agent was active"))
@@ -137,6 +202,13 @@ impl<'a> Audit<'a> {
         Ok(Finding::new(WRITES, acknowledged, Vec::from_iter(lost)))
     }
 
+    /// Returns whether an attempt of a probe's job had to be repeated.
+    fn is_excused(&self, attempt: &Attempt) -> bool {
+        let rounds = &self.cx.record.borrow().rounds;
+        let was_away = (rounds.iter()).any(|it| it.agents_away.contains_key(&attempt.agent.id));
+        attempt.reason == EndReason::Eviction || attempt.reason == EndReason::LostAgent && was_away
+    }
+
     async fn check_jobs(&mut self) -> Result<Finding> {
         let submitted = self.jobs.submitted.borrow().clone();
         let mut listed = self.jobs.list(self.cx).await?;
@@ -153,10 +225,8 @@ impl<'a> Audit<'a> {
             }
             if job.state == State::Succeeded && !self.runs.contains_key(&id) {
                 let attempts = self.jobs.show(id).await?.timeline;
-                let runs = attempts
-                    .iter()
-                    .filter(|it| it.reason != EndReason::Eviction);
-                self.runs.insert(id, runs.count());
+                let runs = attempts.iter().filter(|it| !self.is_excused(it)).count();
+                self.runs.insert(id, runs);
             }
         }
         let repeated = self.runs.iter().filter(|it| *it.1 > 1);

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use caprock_local_cluster::{Process, Signal};
-use caprock_verdict::drill::schedule::{self, Fault, Step};
+use caprock_verdict::drill::schedule::{Fault, Step};
 
-use crate::Child;
-use crate::context::progress;
-use crate::quorum::Quorum;
+use crate::agents::Watch;
+use crate::child::{Leftovers, run_to_end};
+use crate::context::{host_of, progress};
 
 /// Where the faults of a drill come from.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub enum Faults<'a> {
     Commands {
         fail: String,
         repair: String,
+        /// Whether they hit the followers instead of the leader.
+        followers: bool,
     },
     /// Signals to these masters, whose IDs are 1, 2, 3 and so on.
     Signals {
@@ -30,24 +32,38 @@ pub enum Faults<'a> {
 }
 
 impl Faults<'_> {
-    /// Returns the rounds, of which the caller takes as many as it needs.
-    pub(crate) fn steps(&self, quorum: &Quorum) -> Box<dyn Iterator<Item = Step>> {
-        let (voters, leader) = (Vec::from_iter(quorum.voters.keys().copied()), quorum.leader);
+    /// Returns the fault of every round, if they are all alike and the drill causes them.
+    pub(crate) fn kind(&self) -> Option<Fault> {
         match self {
-            Self::Transfers => Box::new(schedule::in_turn(Fault::Transfer, voters, leader)),
-            Self::Commands { .. } => Box::new(schedule::in_turn(Fault::Break, voters, leader)),
-            Self::Signals { seed, .. } => Box::new(schedule::seeded(*seed, voters)),
-            Self::Observed(_) => Box::new(std::iter::empty()),
+            Self::Transfers => Some(Fault::Transfer),
+            Self::Commands { followers, .. } if *followers => Some(Fault::BreakFollower),
+            Self::Commands { .. } => Some(Fault::Break),
+            Self::Signals { .. } | Self::Observed(_) => None,
+        }
+    }
+
+    pub(crate) fn watch(&self) -> Watch {
+        Watch {
+            asks: matches!(self, Self::Commands { .. } | Self::Observed(_)),
+            guards: matches!(self, Self::Commands { .. } | Self::Transfers),
         }
     }
 
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Transfers => "transfer the leadership to each master in turn".to_owned(),
-            Self::Commands { fail, repair } => format!(
-                "make each master the leader in turn, break it, and repair it\n\
-                 Break:   {fail}\nRepair:  {repair}"
-            ),
+            Self::Commands {
+                fail,
+                repair,
+                followers,
+            } => {
+                let what = if *followers {
+                    "break each follower in turn, and repair it"
+                } else {
+                    "make each master the leader in turn, break it, and repair it"
+                };
+                format!("{what}\nBreak:   {fail}\nRepair:  {repair}")
+            }
             Self::Signals { seed, .. } => {
                 format!("kill, freeze and restart each master as the leader, with --seed {seed}")
             }
@@ -100,22 +116,14 @@ fn process<'a>(masters: &'a mut [&mut Process], step: Step) -> Result<&'a mut Pr
 }
 
 async fn shell(script: &str, member: u64, address: &str, limit: Duration) -> Result<()> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let mut command = Command::new("sh");
     command
         .args(["-c", script])
         .env("MASTER_ID", member.to_string())
         .env("MASTER_ADDRESS", address)
-        .env("MASTER_HOST", host.trim_matches(['[', ']']));
-    // A repair that printed to a closed terminal or pipe would die before it has finished.
-    let log = tempfile::NamedTempFile::new()
-        .context("cannot create a file for its output; set TMPDIR")?;
-    command
-        .stdout(log.as_file().try_clone()?)
-        .stderr(log.as_file().try_clone()?);
-    let status = Child::spawn(&mut command)?.wait(limit).await;
-    let output = std::fs::read(log.path()).context("cannot read its output")?;
-    String::from_utf8_lossy(&output).lines().for_each(progress);
+        .env("MASTER_HOST", host_of(address));
+    let (status, output) = run_to_end(&mut command, Leftovers::Kept, limit).await?;
+    output.lines().for_each(progress);
     let status = status.with_context(|| format!("the command exceeded --deadline {limit:?}"))?;
     ensure!(status.success(), "the command failed with {status}");
     Ok(())

@@ -2,16 +2,17 @@
 //! public APIs of a cluster, and leaves the judgement to `caprock-verdict`.
 //!
 //! ```text
-//!   rounds ── faults ──► masters ◄── probes: write, read, job, stream, lookup
+//!   rounds ── faults ──► masters ◄── probes: write, read, job, stream, lookup, custom
 //!      │                    ▲           │
-//!      └────── audit ───────┘           ▼
+//!      └── audit, agents ───┘           ▼
 //!                └───► findings ──► Report ◄── Record
 //! ```
 //!
 //! Everything runs on one thread, and shares a `Context`.
 //!
-//! Reading order: `run`, `rounds`, `faults`, `probes`, `audit`, `quorum`.
+//! Reading order: `run`, `rounds`, `faults`, `probes`, `audit`, `agents`, `quorum`, `timeouts`.
 
+mod agents;
 mod audit;
 mod child;
 mod context;
@@ -20,6 +21,7 @@ mod probes;
 mod quorum;
 mod rounds;
 mod run;
+mod timeouts;
 
 pub use child::Child;
 pub use context::{Settings, progress};

@@ -1,18 +1,20 @@
 //! Uses the cluster as its users do, and records how long each success takes.
 
+pub mod custom;
 pub mod framework;
 pub mod jobs;
 
 use std::time::Duration;
 
 use anyhow::Result;
-use caprock_client::{ClientError, ErrorCode, Operator};
+use caprock_client::{ErrorCode, Operator};
 use caprock_master_api::responses::events::Page;
 use caprock_verdict::drill::{Election, Probe};
 use futures::FutureExt;
 use futures::future::join_all;
 
-use crate::context::{Context, get, until};
+use crate::context::{Context, get, is_outage, until};
+use custom::Custom;
 use framework::Framework;
 use jobs::Jobs;
 
@@ -28,9 +30,9 @@ pub enum Attempt {
 }
 
 /// Runs all probes until it is dropped.
-pub async fn run(cx: &Context, framework: &Framework, jobs: &Jobs) {
+pub async fn run(cx: &Context, framework: &Framework, jobs: &Jobs, custom: Option<&Custom>) {
     let (reader, resolver) = (cx.settings.operator(), cx.settings.operator());
-    join_all([
+    let mut probes = vec![
         repeat(cx, Probe::Write, async || framework.write().await).boxed_local(),
         repeat(cx, Probe::Read, async || framework.read(cx, &reader).await).boxed_local(),
         repeat(cx, Probe::Job, async || jobs.start_one(cx).await).boxed_local(),
@@ -38,8 +40,12 @@ pub async fn run(cx: &Context, framework: &Framework, jobs: &Jobs) {
         repeat(cx, Probe::Lookup, async || look_up(&resolver).await).boxed_local(),
         // Any master lists events, even one that is cut off. The reader leaves such a master.
         follow_elections(cx, &reader).boxed_local(),
-    ])
-    .await;
+    ];
+    if let Some(custom) = custom {
+        let attempt = async move || custom.attempt(cx).await;
+        probes.push(repeat(cx, Probe::Custom, attempt).boxed_local());
+    }
+    join_all(probes).await;
 }
 
 async fn repeat(cx: &Context, probe: Probe, attempt: impl AsyncFn() -> Result<Attempt>) {
@@ -77,7 +83,7 @@ async fn follow_elections(cx: &Context, operator: &Operator) {
         {
             Ok(page) => page,
             // The probes report an outage.
-            Err(error) if error.downcast_ref().is_some_and(ClientError::is_retryable) => continue,
+            Err(error) if is_outage(&error) => continue,
             Err(error) => return cx.give_up(format!("cannot read the elections: {error:#}")),
         };
         index = index.max(page.index);

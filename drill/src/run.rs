@@ -1,18 +1,22 @@
 //! A drill from its checks before the start to its report.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, Result, bail, ensure};
-use caprock_verdict::drill::Report;
+use caprock_verdict::drill::schedule::Fault;
+use caprock_verdict::drill::{About, Report, outlook};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::sync::Notify;
 
 use crate::audit::{Audit, compare_members};
 use crate::context::{Context, Settings, progress};
+use crate::probes::custom::Custom;
 use crate::probes::framework::Framework;
 use crate::probes::jobs::Jobs;
 use crate::quorum::{self, Quorum};
 use crate::rounds::{Halt, Rounds};
-use crate::{Child, Faults, probes};
+use crate::{Child, Faults, agents, probes, timeouts};
 
 const UNFIT: &str = "a drill needs to reach all masters, and all must be healthy \
                      (see 'caprock quorum status')";
@@ -22,11 +26,14 @@ const UNFIT: &str = "a drill needs to reach all masters, and all must be healthy
 pub struct Drill<'a> {
     /// What it will do. The report repeats this text.
     pub plan: String,
+    /// The user's commands by their purpose, for the report.
+    pub commands: BTreeMap<&'static str, String>,
     settings: Settings,
     faults: Faults<'a>,
     /// Without a number, Ctrl-C is a normal end.
     rounds: Option<usize>,
     jobs: Jobs,
+    custom: Option<Custom>,
 }
 
 impl<'a> Drill<'a> {
@@ -42,7 +49,7 @@ impl<'a> Drill<'a> {
                 .context(UNFIT)?;
             let voters = quorum.voters.len();
             ensure!(
-                voters >= 3,
+                voters >= quorum::VOTERS_MIN,
                 "the cluster cannot tolerate a failure, which needs 3 voting masters: it has \
                  {voters}; see 'caprock quorum add'"
             );
@@ -50,8 +57,14 @@ impl<'a> Drill<'a> {
                 quorum::check_right_to_transfer(&settings.operator()).await?;
             }
             let (jobs, obstacle) = Jobs::prepare(&settings).await?;
-            let is_finite = matches!(faults, Faults::Transfers | Faults::Commands { .. });
-            let rounds = rounds.or(is_finite.then_some(voters));
+            let custom = settings.probe.as_deref().map(Custom::new).transpose()?;
+            let turns = |fault| voters - usize::from(fault == Fault::BreakFollower);
+            let rounds = rounds.or(faults.kind().map(turns));
+            let mut commands = BTreeMap::new();
+            if let Faults::Commands { fail, repair, .. } = &faults {
+                commands.extend([("break", fail.clone()), ("repair", repair.clone())]);
+            }
+            commands.extend(custom.as_ref().map(|it| ("probe", it.describe())));
             let masters = Vec::from_iter(quorum.voters.iter().map(|(id, at)| format!("{id}={at}")));
             let Settings {
                 user,
@@ -68,19 +81,27 @@ impl<'a> Drill<'a> {
                 format!("Faults:  {}", faults.describe()),
             ];
             plan.extend(rounds.map(|it| format!("Rounds:  {it}")));
+            plan.extend(Box::pin(describe_duration(&settings, &quorum, faults.kind())).await?);
             plan.push(format!(
                 "Probes:  a framework and small jobs of user {user} in team {team}"
             ));
-            plan.push(format!(
-                "Limit:   stop at the first loss, or at a gap above {max_gap:?}"
-            ));
+            plan.extend(commands.get("probe").map(|it| format!("Custom:  {it}")));
+            plan.push(if settings.keeps_going {
+                format!(
+                    "Limit:   no loss, and no gap above {max_gap:?}; continue after a violation"
+                )
+            } else {
+                format!("Limit:   stop at the first loss, or at a gap above {max_gap:?}")
+            });
             plan.extend(obstacle.map(|it| format!("Note:    jobs may stay unchecked: {it}")));
             Ok(Self {
                 plan: plan.join("\n"),
+                commands,
                 settings,
                 faults,
                 rounds,
                 jobs,
+                custom,
             })
         })
     }
@@ -100,7 +121,7 @@ impl<'a> Drill<'a> {
                 .context(UNFIT)?;
             let causes_faults = !matches!(self.faults, Faults::Observed(_));
             let framework = Framework::new(&settings, causes_faults);
-            let cx = Context::new(settings, quorum.leader, quorum.applied_index);
+            let cx = Context::new(settings, &quorum, self.faults.watch());
             let aborted = async {
                 interrupts.notified().await;
                 cx.is_interrupted.set(true);
@@ -110,6 +131,7 @@ impl<'a> Drill<'a> {
             tokio::select! {
                 report = self.conduct(&cx, &quorum, &framework, command).boxed_local() => report,
                 () = framework.stay_subscribed(&cx) => unreachable!("it never returns"),
+                () = cx.watch.run(&cx).boxed_local() => unreachable!("it never returns"),
                 () = aborted => bail!("a master may still be broken: see 'caprock quorum status'"),
             }
         })
@@ -123,19 +145,37 @@ impl<'a> Drill<'a> {
         command: Option<Child>,
     ) -> Result<Report> {
         let tests_a_framework = matches!(self.faults, Faults::Signals { .. });
+        let about = About {
+            plan: self.plan,
+            started_at: format!("{:.0}", jiff::Timestamp::now()),
+            cluster_id: quorum.cluster_id.clone(),
+            masters: quorum.masters.clone(),
+            drill_version: env!("CARGO_PKG_VERSION").to_owned(),
+            commands: self.commands,
+        };
         let mut rounds = Rounds {
             cx,
+            framework,
             audit: Audit::begin(cx, framework, &self.jobs).await?,
             faults: self.faults,
             command,
             recoveries: 0,
             master_problem: None,
         };
-        let ended = tokio::select! {
-            ended = rounds.run(quorum, self.rounds) => ended,
-            () = probes::run(cx, framework, &self.jobs) => unreachable!("the probes never end"),
+        let all_rounds = async {
+            let ended = Box::pin(rounds.run(quorum, self.rounds)).await;
+            // The transfers of the guard belong to no round.
+            let (record, end_ms) = (cx.record.borrow().clone(), cx.now_ms());
+            if cx.watch.guards {
+                Box::pin(agents::stand_guard(cx)).await;
+            }
+            (ended, record, end_ms)
         };
-        let (record, end_ms) = (cx.record.take(), cx.now_ms());
+        let probes = probes::run(cx, framework, &self.jobs, self.custom.as_ref());
+        let (ended, record, end_ms) = tokio::select! {
+            ended = all_rounds => ended,
+            () = probes => unreachable!("the probes never end"),
+        };
         let mut errors = Vec::new();
         match ended {
             Err(Halt::Failed(error)) => errors.push(format!("{error:#}")),
@@ -169,10 +209,35 @@ impl<'a> Drill<'a> {
         if let Some(command) = rounds.command {
             command.stop().await;
         }
-        findings.push(compare_members(masters, quorum).await);
+        let voters = cx.voters.borrow().clone();
+        findings.push(compare_members(masters, &voters).await);
         clean_up(cx, framework, &self.jobs).await;
-        Ok(Report::new(self.plan, &record, end_ms, findings, errors))
+        let work = &rounds.audit.work;
+        Ok(Report::new(about, &record, work, end_ms, findings, errors))
     }
+}
+
+/// Returns the lines of the plan about a lasting fault, with the timeouts that it will trigger.
+async fn describe_duration(
+    settings: &Settings,
+    quorum: &Quorum,
+    fault: Option<Fault>,
+) -> Result<Vec<String>> {
+    let Some(time) = settings.fault_duration else {
+        return Ok(Vec::new());
+    };
+    let mut lines = vec![format!("Length:  each master stays broken for {time:?}")];
+    if let Some(fault) = fault {
+        let operator = settings.operator();
+        let timeouts = timeouts::read(&operator, quorum, fault).await;
+        let timeouts = timeouts.context("cannot find the timeouts that the fault will trigger")?;
+        let mut expiring = outlook::expiring(timeouts, time.as_millis() as u64);
+        if expiring.is_empty() {
+            expiring.push("no spare's delay, and no lost_after on a master's machine".to_owned());
+        }
+        lines.extend(expiring.iter().map(|it| format!("Expires: {it}")));
+    }
+    Ok(lines)
 }
 
 /// Removes the probes. A failure does not change the verdict, because they expire by themselves.

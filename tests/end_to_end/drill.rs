@@ -218,6 +218,61 @@ async fn drill_repairs_and_cleans_up_after_ctrl_c_or_a_failed_command() -> Resul
 }
 
 #[tokio::test]
+async fn drill_keeps_followers_broken_and_reports_for_ci() -> Result<()> {
+    let cluster = Cluster::start(3, 1).await?;
+    let (masters, xml) = (cluster.addresses(), cluster.dir.path().join("drill.xml"));
+    let job = "{name: db, service: {}, lost_after: 20s, command: sleep 600}";
+    let file = cluster.dir.path().join("db.yaml").display().to_string();
+    std::fs::write(&file, job)?;
+    output(&["job", "submit", "--wait", &file, "--masters", &masters]).await?;
+    let [fail, repair] = freezing(&cluster);
+    let junit = format!("--junit={}", xml.display());
+    let probe = format!("--probe=http://{}/health", cluster.agents[0].address());
+    let lasting = ["--followers", "--fault-duration=3s", PATIENT];
+    let flags = [&lasting[..], &[fail.as_str(), &repair, &junit, &probe]].concat();
+    let report = drill(&masters, &flags, "clean").await?;
+    let plan = report["plan"].as_str().context("no plan")?;
+    assert!(
+        plan.contains("after 20.0 s, if the repair is slow, lost_after"),
+        "{plan}"
+    );
+    let rounds = report["rounds"].as_array().context("no rounds")?;
+    assert_eq!(rounds.len(), 2);
+    for round in rounds {
+        assert_eq!(round["fault"], "break_follower");
+        assert!(round["held_until_ms"].as_u64() >= round["begin_ms"].as_u64().map(|it| it + 3000));
+        assert!(round["gaps_ms"]["custom"].is_u64(), "{round}");
+    }
+    assert_eq!(report["restarts"][0]["name"], "db");
+    let (xml, id) = (std::fs::read_to_string(xml)?, &report["cluster_id"]);
+    assert!(xml.contains(&format!("\"cluster\" value={id}")), "{xml}");
+    assert!(xml.contains("your own probe succeeds in time"), "{xml}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn own_probe_breaks_a_drill_that_may_keep_going() -> Result<()> {
+    let cluster = Cluster::start(3, 0).await?;
+    let (masters, down) = (cluster.addresses(), cluster.dir.path().join("down"));
+    let refused = ["cluster", "drill", "-y", "--probe=echo no database; false"];
+    let refusal = failure(&[&refused[..], &[PATIENT, "--masters", &masters]].concat()).await?;
+    assert!(refusal.contains("without a fault") && refusal.contains("no database"));
+
+    // The probe fails in the first round, until its repair.
+    let ([fail, repair], down) = (freezing(&cluster), down.display());
+    let fail = format!("{fail}; [ -e {down}.once ] || touch {down} {down}.once");
+    let repair = format!("{repair}; rm -f {down}");
+    let probe = format!("--probe=test ! -e {down}");
+    let flags = [fail.as_str(), &repair, &probe, "--rounds=2", "--keep-going"];
+    let report = drill(&masters, &flags, "broken").await?;
+    let own = Value::from("your own probe succeeds in time");
+    assert!(promises(&report, "broken").contains(&&own), "{report}");
+    assert!(report["rounds"][0]["gaps_ms"]["custom"].as_u64() > Some(10_000));
+    assert!(report["rounds"][1]["resumed_ms"].is_u64(), "{report}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn second_drill_may_observe_but_causes_no_faults() -> Result<()> {
     let cluster = Cluster::start(3, 0).await?;
     let (masters, hold) = (cluster.addresses(), cluster.dir.path().join("hold"));

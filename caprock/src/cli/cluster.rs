@@ -26,7 +26,8 @@ pub enum ClusterCommand {
     /// The drill keeps writing, reading, starting jobs, receiving events and looking up a service,
     /// and watches the frameworks, agents and tasks. By default it only transfers the leadership to
     /// each master in turn. Pass --break and --repair for real faults. It shows its plan and asks
-    /// first, waits for full health between rounds, and stops at the first violation.
+    /// first, waits for full health between rounds, and stops at the first violation unless
+    /// you pass --keep-going.
     ///
     /// The exit status is 0 if the drill is clean, 1 if it found a violation or could not start,
     /// and 3 if it is incomplete. See docs/operating/failover.md.

@@ -22,11 +22,19 @@ pub struct DrillFlags {
     #[arg(long, value_name = "COMMAND", requires = "fail")]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub repair: Option<String>,
+    /// Keep each master broken for this time, so that timeouts expire [default: until the probes
+    /// and frameworks have resumed]
+    #[arg(long, value_name = "DURATION", requires = "fail", value_parser = duration)]
+    pub fault_duration: Option<Duration>,
+    /// Break the followers instead of the leader
+    #[arg(long, requires = "fail")]
+    pub followers: bool,
     /// Cause no faults, and judge the failovers that happen within this time or until Ctrl-C
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     #[arg(conflicts_with_all = ["fail", "repair", "rounds", "deadline"])]
+    #[arg(conflicts_with_all = ["fault_duration", "followers"])]
     pub observe: Option<Duration>,
-    /// Number of faults [default: one for each master]
+    /// Number of faults [default: one for each master, or for each follower]
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     pub rounds: Option<u16>,
     /// Fail if a probe has no success, or a framework is disconnected, for longer than this
@@ -35,12 +43,21 @@ pub struct DrillFlags {
     /// Maximum time for each command, for its effect, and for the return to full health
     #[arg(long, value_name = "DURATION", default_value = "5mins", value_parser = duration)]
     pub deadline: Duration,
+    /// Shell command or http(s) URL to run continuously as one more probe
+    #[arg(long, value_name = "COMMAND|URL", value_parser = NonEmptyStringValueParser::new())]
+    pub probe: Option<String>,
+    /// Continue after a violation, as long as all masters and agents return
+    #[arg(long)]
+    pub keep_going: bool,
     /// User that runs the probes' jobs [default: the team's first user, or you]
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
     /// Write the report with its timeline to this HTML file
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
+    /// Write the report to this file as JUnit XML
+    #[arg(long, value_name = "FILE")]
+    pub junit: Option<PathBuf>,
     /// Start without asking for confirmation
     #[arg(short, long)]
     pub yes: bool,
@@ -67,6 +84,9 @@ pub struct ChaosFlags {
     /// Write the report with its timeline to this HTML file
     #[arg(long, value_name = "FILE", requires = "chaos")]
     pub html: Option<PathBuf>,
+    /// Write the report to this file as JUnit XML
+    #[arg(long, value_name = "FILE", requires = "chaos")]
+    pub junit: Option<PathBuf>,
     /// Format of the report
     #[arg(short, long, value_enum, default_value_t, requires = "chaos")]
     pub output: Format,

@@ -1,14 +1,13 @@
 //! `caprock cluster drill`: tests a failover on a running cluster.
 
 use std::fs::File;
-use std::io;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use caprock_drill::{Child, Drill, Faults, Settings, progress};
 use caprock_model::team;
-use caprock_verdict::drill::Outcome;
+use caprock_verdict::drill::{Outcome, Report};
 use tokio::sync::Notify;
 
 use super::{interaction, lookup};
@@ -20,12 +19,46 @@ use crate::{block_on, stop};
 /// The exit status of a drill that has found no violation, but has not finished.
 const INCOMPLETE: u8 = 3;
 
+/// Where a report goes.
+#[derive(Clone, Copy)]
+pub struct Outputs<'a> {
+    pub html: Option<&'a Path>,
+    pub junit: Option<&'a Path>,
+    pub format: Format,
+}
+
+impl Outputs<'_> {
+    /// A wrong path must fail before the first fault. An earlier report is not truncated yet.
+    fn check_files(self) -> anyhow::Result<()> {
+        for path in self.html.into_iter().chain(self.junit) {
+            let opened = File::options().create(true).append(true).open(path);
+            opened.with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    fn write_files(self, report: &Report) -> anyhow::Result<()> {
+        let html = self.html.map(|path| (path, report.html()));
+        let junit = self.junit.map(|path| (path, report.junit()));
+        for (path, text) in html.into_iter().chain(junit) {
+            std::fs::write(path, text)
+                .with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(())
+    }
+}
+
 pub fn run(flags: &DrillFlags) -> anyhow::Result<ExitCode> {
     block_on(async {
         let drill = prepare(flags).await?;
         progress(&visible_lines(&drill.plan));
         interaction::confirm(flags.yes, "start the drill")?;
-        conduct(drill, None, flags.html.as_deref(), flags.query.output).await
+        let outputs = Outputs {
+            html: flags.html.as_deref(),
+            junit: flags.junit.as_deref(),
+            format: flags.query.output,
+        };
+        conduct(drill, None, outputs).await
     })?
 }
 
@@ -47,9 +80,16 @@ async fn prepare(flags: &DrillFlags) -> anyhow::Result<Drill<'static>> {
         user: user.cloned().unwrap_or_else(crate::user::current),
         max_gap: flags.max_gap,
         deadline: flags.deadline,
+        fault_duration: flags.fault_duration,
+        keeps_going: flags.keep_going,
+        probe: flags.probe.clone(),
     };
     let faults = match (flags.fail.clone().zip(flags.repair.clone()), flags.observe) {
-        (Some((fail, repair)), _) => Faults::Commands { fail, repair },
+        (Some((fail, repair)), _) => Faults::Commands {
+            fail,
+            repair,
+            followers: flags.followers,
+        },
         (None, Some(time)) => Faults::Observed(time),
         (None, None) => Faults::Transfers,
     };
@@ -68,22 +108,9 @@ async fn prepare(flags: &DrillFlags) -> anyhow::Result<Drill<'static>> {
 pub async fn conduct(
     drill: Drill<'_>,
     command: Option<&mut Command>,
-    html: Option<&Path>,
-    format: Format,
+    outputs: Outputs<'_>,
 ) -> anyhow::Result<ExitCode> {
-    let write_page = |write: &dyn Fn(&Path) -> io::Result<()>| {
-        html.map_or(Ok(()), |path| {
-            write(path).with_context(|| format!("cannot write {}", path.display()))
-        })
-    };
-    // A wrong path must fail before the first fault. An earlier report is not truncated yet.
-    write_page(&|path| {
-        File::options()
-            .create(true)
-            .append(true)
-            .open(path)
-            .map(drop)
-    })?;
+    outputs.check_files()?;
     let interrupts = Notify::new();
     let mut running = drill.run(command.map(Child::start).transpose()?, &interrupts);
     // A terminal that closes can send SIGHUP twice, which must not skip the repair.
@@ -97,8 +124,8 @@ pub async fn conduct(
         is_stopping = true;
         interrupts.notify_one();
     };
-    let written = write_page(&|path| std::fs::write(path, report.html()));
-    match format {
+    let written = outputs.write_files(&report);
+    match outputs.format {
         Format::Json => output::print_one(&report),
         Format::Table => {
             let text = visible_lines(report.to_string().trim_end());

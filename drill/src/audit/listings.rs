@@ -1,15 +1,15 @@
 //! The agents and tasks of a cluster, reduced to what the audit compares.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::Result;
 use caprock_client::Operator;
-use caprock_model::job_runner;
-use caprock_model::job_task::{JobTask, JobTaskId};
+use caprock_model::job_task::{self, JobTaskId};
 use caprock_model::task::is_terminal;
+use caprock_model::{job_runner, team};
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::{self, TaskState};
-use caprock_verdict::drill::{Life, Task};
+use caprock_verdict::drill::{JobTask, Life, Listing, Task};
 
 use crate::probes::NAME;
 
@@ -28,8 +28,8 @@ pub async fn active_agents(operator: &Operator) -> Result<BTreeMap<String, Strin
         .collect())
 }
 
-/// Returns the tasks that belong to no drill, and the IDs of the registered frameworks.
-pub async fn tasks(operator: &Operator) -> Result<(Vec<Task>, BTreeSet<String>)> {
+/// Returns the tasks that belong to no drill, and the registered frameworks.
+pub async fn tasks(operator: &Operator) -> Result<Listing> {
     let listed = operator
         .get(call::Type::GetTasks)
         .await?
@@ -42,38 +42,45 @@ pub async fn tasks(operator: &Operator) -> Result<(Vec<Task>, BTreeSet<String>)>
     let frameworks = frameworks.unwrap_or_default().frameworks.into_iter();
     let frameworks = frameworks.filter_map(|it| Some((it.framework_info.id.clone()?.value, it)));
     let frameworks = BTreeMap::from_iter(frameworks);
-    let live = listed.tasks.iter().map(|it| {
+    let task = |it: &v1::Task, unless_lost: Life| {
         let framework = frameworks.get(&it.framework_id.value);
         let is_of_job = framework.is_some_and(|it| job_runner::describes(&it.framework_info));
         // A scheduler that is away receives no updates.
         let is_connected = framework.is_some_and(|it| it.connected);
+        let key = (it.framework_id.value.clone(), it.task_id.value.clone());
         Task {
-            place: is_of_job.then(|| place(it)).flatten(),
-            unacknowledged: waiting_update(it).filter(|_| is_connected),
-            ..task(it, Life::Live)
+            job: is_of_job.then(|| job(it)).flatten(),
+            unacknowledged: waiting_update(it)
+                .filter(|_| is_connected && unless_lost == Life::Live),
+            ..Task::new(key, &it.agent_id.value, life(it, unless_lost))
         }
-    });
+    };
+    let live = listed.tasks.iter().map(|it| task(it, Life::Live));
     let others = listed
         .completed_tasks
         .iter()
         .chain(&listed.unreachable_tasks);
     let all = live.chain(others.map(|it| task(it, Life::Completed)));
-    let all = all.filter(|it| !it.key.1.starts_with(NAME)).collect();
-    Ok((all, frameworks.into_keys().collect()))
+    let schedulers = frameworks.iter().filter_map(|(id, it)| {
+        let info = &it.framework_info;
+        let is_own = job_runner::describes(info) || info.name.starts_with(NAME);
+        // A line break would let the name forge a line of the report.
+        (!is_own).then(|| (id.clone(), info.name.replace('\n', "\\n")))
+    });
+    Ok(Listing {
+        tasks: all.filter(|it| !it.key.1.starts_with(NAME)).collect(),
+        schedulers: schedulers.collect(),
+        frameworks: frameworks.keys().cloned().collect(),
+    })
 }
 
-fn task(task: &v1::Task, unless_lost: Life) -> Task {
+fn life(task: &v1::Task, unless_lost: Life) -> Life {
     use TaskState::{TaskDropped, TaskGone, TaskLost, TaskUnreachable};
-    Task {
-        key: (task.framework_id.value.clone(), task.task_id.value.clone()),
-        life: match task.state() {
-            state @ (TaskLost | TaskDropped | TaskGone | TaskUnreachable) => {
-                Life::Lost(state.as_str_name())
-            }
-            _ => unless_lost,
-        },
-        place: None,
-        unacknowledged: None,
+    match task.state() {
+        state @ (TaskLost | TaskDropped | TaskGone | TaskUnreachable) => {
+            Life::Lost(state.as_str_name())
+        }
+        _ => unless_lost,
     }
 }
 
@@ -86,9 +93,15 @@ fn waiting_update(task: &v1::Task) -> Option<&'static str> {
     (is_terminal(sent) || sent != task.state()).then(|| sent.as_str_name())
 }
 
-/// The instances of a service are left out, because they overlap during an update.
-fn place(task: &v1::Task) -> Option<(u64, u32)> {
+fn job(task: &v1::Task) -> Option<JobTask> {
     let id = JobTaskId::parse_main(&task.task_id.value)?;
-    let is_batch = !JobTask::decode(task.labels.as_ref()).is_instance();
-    (is_batch && task.state() == TaskState::TaskRunning).then_some((id.job, id.index))
+    let labels = job_task::JobTask::decode(task.labels.as_ref());
+    let is_healthy = task.statuses.iter().rev().find_map(|it| it.healthy);
+    Some(JobTask {
+        id: id.job,
+        index: id.index,
+        name: team::qualify(id.name, labels.team.as_deref()),
+        is_service: labels.is_instance(),
+        works: task.state() == TaskState::TaskRunning && is_healthy != Some(false),
+    })
 }

@@ -30,6 +30,8 @@ pub struct Framework {
     info: RefCell<FrameworkInfo>,
     /// The client of the current stream, or why there is none.
     scheduler: RefCell<Result<Scheduler, String>>,
+    /// The master of the latest stream.
+    pub address: RefCell<String>,
     echoed: Notify,
     /// The value of the latest acknowledged write, which is also the number of such writes.
     pub acknowledged: Cell<u64>,
@@ -50,6 +52,7 @@ impl Framework {
         Self {
             info: info.into(),
             scheduler: RefCell::new(Err("not subscribed yet".to_owned())),
+            address: RefCell::default(),
             echoed: Notify::new(),
             acknowledged: Cell::new(0),
         }
@@ -98,6 +101,7 @@ impl Framework {
             if let Some(subscribed) = event.subscribed {
                 scheduler.set_framework_id(subscribed.framework_id.clone());
                 self.info.borrow_mut().id = Some(subscribed.framework_id);
+                *self.address.borrow_mut() = events.address().to_owned();
                 *self.scheduler.borrow_mut() = Ok(scheduler.clone());
             } else if event.update.is_some() {
                 self.echoed.notify_one();

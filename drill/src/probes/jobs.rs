@@ -4,13 +4,15 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 use caprock_client::{ClientError, Operator};
 use caprock_jobs::view::dry_run::DryRun;
 use caprock_jobs::view::{Detail, State, Summary};
 use caprock_model::role;
 use caprock_proto::mesos::v1::master::call;
 use caprock_verdict::checks::Known;
+use caprock_verdict::drill::schedule::Fault;
+use caprock_verdict::drill::{JobTask, Probe};
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -22,6 +24,13 @@ const POLL: Duration = Duration::from_millis(25);
 /// How long a lack of capacity may be the failover's fault: a new leader waits for its agents.
 const CAPACITY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A job that has been accepted, and has not run yet.
+#[derive(Debug, Clone, Copy)]
+struct Pending {
+    id: u64,
+    submitted_ms: u64,
+}
+
 #[derive(Debug)]
 pub struct Jobs {
     operator: Operator,
@@ -31,8 +40,10 @@ pub struct Jobs {
     /// Why no job is submitted in the whole drill.
     risk: Option<String>,
     had_capacity: Cell<bool>,
-    /// The job of the previous attempt, if that timed out. Its success still ends the gap.
-    overdue: Cell<Option<u64>>,
+    /// The probe waits for this job, even across failed attempts. Another one would hide its delay.
+    pending: Cell<Option<Pending>>,
+    /// The jobs whose agent went away with a fault, each with the number of its round.
+    pub left_behind: RefCell<Vec<(usize, JobTask)>>,
     /// The names of all submitted jobs.
     pub submitted: RefCell<BTreeMap<String, Known>>,
 }
@@ -54,7 +65,8 @@ impl Jobs {
             spec,
             risk,
             had_capacity: Cell::default(),
-            overdue: Cell::default(),
+            pending: Cell::default(),
+            left_behind: RefCell::default(),
             submitted: RefCell::default(),
         };
         let obstacle = jobs.obstacle().await.with_context(|| {
@@ -92,11 +104,13 @@ impl Jobs {
         struct Submitted {
             ids: [u64; 1],
         }
+        if let Some(job) = self.pending.get() {
+            return self.wait_for(cx, job).await;
+        }
         let (began, timeout) = (Instant::now(), cx.settings.max_gap / 2);
         while let Some(obstacle) = self.obstacle().await? {
             if !self.had_capacity.get() || began.elapsed() > CAPACITY_TIMEOUT.min(timeout) {
                 self.had_capacity.set(false);
-                self.overdue.set(None);
                 return Ok(Attempt::Skipped(obstacle));
             }
             tokio::time::sleep(4 * POLL).await;
@@ -108,6 +122,7 @@ impl Jobs {
             .borrow_mut()
             .insert(name.clone(), Known::Open);
         self.had_capacity.set(false);
+        let submitted_ms = cx.now_ms();
         let body = match Box::pin(self.operator.post_path("/jobs", spec.to_string())).await {
             Err(ClientError::Status {
                 status: 409, text, ..
@@ -118,35 +133,79 @@ impl Jobs {
         };
         self.submitted.borrow_mut().insert(name, Known::There);
         let Submitted { ids: [id] } = serde_json::from_slice(&body)?;
-        self.wait_for(cx, id, timeout).await?;
-        self.had_capacity.set(true);
-        Ok(Attempt::Succeeded)
+        self.wait_for(cx, Pending { id, submitted_ms }).await
     }
 
-    /// Gives up early enough for another job, in case this one's agent has failed with the master.
-    async fn wait_for(&self, cx: &Context, id: u64, timeout: Duration) -> Result<()> {
-        let (began, overdue) = (Instant::now(), self.overdue.take());
+    async fn wait_for(&self, cx: &Context, job: Pending) -> Result<Attempt> {
+        self.pending.set(Some(job));
         loop {
             tokio::time::sleep(POLL).await;
-            if let Some(id) = overdue
-                && self.show(id).await?.summary.state == State::Succeeded
-            {
-                return Ok(());
+            let detail = self.show(job.id).await?;
+            if let Some(result) = Box::pin(self.outcome(cx, job, detail)).await? {
+                self.pending.set(None);
+                return result.map_err(anyhow::Error::msg);
             }
-            let Summary { state, reason, .. } = self.show(id).await?.summary;
-            match state {
-                State::Succeeded => return Ok(()),
-                State::Failed if cx.record.borrow().rounds.is_empty() => cx.give_up(format!(
-                    "the drill's job {id} has failed: {reason}; see 'caprock job status {id}', \
-                     and pass a --user that exists on the agents"
-                )),
-                State::Failed | State::Cancelled => {}
-                _ if began.elapsed() < timeout => continue,
-                State::Queued => self.cancel(id).await?,
-                _ => self.overdue.set(Some(id)),
-            }
-            bail!("job {id} has not run: {reason}");
         }
+    }
+
+    /// Returns how the attempt ends, or `None` while the probe has to wait for its job.
+    async fn outcome(
+        &self,
+        cx: &Context,
+        Pending { id, submitted_ms }: Pending,
+        Detail { summary, runs, .. }: Detail,
+    ) -> Result<Option<Result<Attempt, String>>> {
+        let Summary { state, reason, .. } = &summary;
+        let problem = format!("job {id} has not run: {reason}");
+        let is_late = cx.now_ms() > submitted_ms + cx.settings.max_gap.as_millis() as u64 / 2;
+        match state {
+            State::Succeeded => {
+                self.had_capacity.set(true);
+                return Ok(Some(Ok(Attempt::Succeeded)));
+            }
+            State::Failed | State::Cancelled => {
+                if *state == State::Failed && cx.record.borrow().rounds.is_empty() {
+                    cx.give_up(format!(
+                        "the drill's job {id} has failed: {reason}; see 'caprock job status \
+                         {id}', and pass a --user that exists on the agents"
+                    ));
+                }
+                return Ok(Some(Err(problem)));
+            }
+            // Other work has taken the capacity that was free at the submission.
+            State::Queued if is_late => {
+                if let Some(obstacle) = self.obstacle().await? {
+                    self.cancel(id).await?;
+                    return Ok(Some(Ok(Attempt::Skipped(obstacle))));
+                }
+            }
+            _ => {}
+        }
+        let mut record = cx.record.borrow_mut();
+        let agent = runs.first().and_then(|it| it.agent.as_ref());
+        let Some(agent) = agent.filter(|_| *state == State::Running) else {
+            record.probe(Probe::Job).fail(problem);
+            return Ok(None);
+        };
+        let problem = format!("job {id} waits for the agent at {}", agent.address);
+        if !record.excuses_job(&agent.id, submitted_ms) {
+            record.probe(Probe::Job).fail(problem);
+            return Ok(None);
+        }
+        let task = JobTask {
+            id,
+            index: 0,
+            name: summary.name,
+            is_service: false,
+            works: false,
+        };
+        (self.left_behind.borrow_mut()).push((record.rounds.len(), task));
+        // Without an election, the leader uses the agent until it has missed a ping.
+        let fault = record.rounds.last().map(|it| it.fault);
+        Ok(Some(match fault {
+            Some(Fault::BreakFollower) => Ok(Attempt::Skipped(problem)),
+            _ => Err(problem),
+        }))
     }
 
     pub async fn show(&self, id: u64) -> Result<Detail> {

@@ -9,6 +9,7 @@ use caprock_model::team;
 
 use super::Member;
 use crate::cli::drill::ChaosFlags;
+use crate::cmd::drill::{Outputs, conduct};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// It includes the wait for a framework, whose command may have to compile it first.
@@ -28,6 +29,9 @@ pub async fn run(
         user: crate::user::current(),
         max_gap: flags.max_gap,
         deadline: DEADLINE,
+        fault_duration: None,
+        keeps_going: false,
+        probe: None,
     };
     let faults = Faults::Signals {
         masters: masters.iter_mut().map(|it| &mut it.process).collect(),
@@ -35,7 +39,11 @@ pub async fn run(
             .seed
             .unwrap_or_else(|| uuid::Uuid::new_v4().as_fields().0.into()),
     };
-    let drill = Drill::prepare(settings, faults, flags.rounds.map(usize::from)).await?;
+    let mut drill = Drill::prepare(settings, faults, flags.rounds.map(usize::from)).await?;
+    if !flags.command.is_empty() {
+        let words = Vec::from_iter(flags.command.iter().map(|it| it.to_string_lossy()));
+        drill.commands.insert("framework", words.join(" "));
+    }
     progress(&drill.plan);
     let identity = tls.map(|it| it.of_first_master().path().display().to_string());
     let mut variables = vec![("CAPROCK_MASTERS", addresses.to_owned())];
@@ -55,5 +63,10 @@ pub async fn run(
             progress(&format!("  export {name}={value}"));
         }
     }
-    crate::cmd::drill::conduct(drill, command.as_mut(), flags.html.as_deref(), flags.output).await
+    let outputs = Outputs {
+        html: flags.html.as_deref(),
+        junit: flags.junit.as_deref(),
+        format: flags.output,
+    };
+    conduct(drill, command.as_mut(), outputs).await
 }

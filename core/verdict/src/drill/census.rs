@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::Round;
 use crate::Finding;
 
 /// An update that has waited this long when its framework leaves was not about to be acknowledged.
@@ -17,27 +18,79 @@ pub enum Life {
     Lost(&'static str),
 }
 
+/// What a task is for its job. Sidecars have none of this.
+#[derive(Debug, Clone)]
+pub struct JobTask {
+    pub id: u64,
+    pub index: u32,
+    pub name: String,
+    pub is_service: bool,
+    /// Whether it runs, and fails no health check.
+    pub works: bool,
+}
+
 /// One task of a listing.
 #[derive(Debug, Clone)]
 pub struct Task {
     /// The ID of its framework, and its own.
     pub key: (String, String),
+    /// The ID of its agent.
+    pub agent: String,
     pub life: Life,
-    /// The ID of its batch job and its index there, while it runs.
-    pub place: Option<(u64, u32)>,
+    pub job: Option<JobTask>,
     /// The state in an update that is known to wait for its acknowledgement.
     pub unacknowledged: Option<&'static str>,
 }
 
-type Key = (String, String);
+impl Task {
+    /// Creates a task that belongs to no job, and has no waiting update.
+    pub fn new(key: (String, String), agent: &str, life: Life) -> Self {
+        Self {
+            key,
+            agent: agent.to_owned(),
+            life,
+            job: None,
+            unacknowledged: None,
+        }
+    }
+
+    /// Returns the ID of its batch job and its index there, while it runs. The instances of a
+    /// service are left out, because they overlap during an update.
+    pub fn place(&self) -> Option<(u64, u32)> {
+        let job = self.job.as_ref().filter(|it| it.works && !it.is_service)?;
+        Some((job.id, job.index))
+    }
+}
+
+/// The tasks that belong to no drill, at one time.
+#[derive(Debug, Clone, Default)]
+pub struct Listing {
+    pub tasks: Vec<Task>,
+    /// The IDs of the frameworks that were registered just afterwards.
+    pub frameworks: BTreeSet<String>,
+    /// The names of those that users run, by their IDs.
+    pub schedulers: BTreeMap<String, String>,
+}
+
+pub(super) type Key = (String, String);
+
+/// How and where a task was lost.
+#[derive(Debug)]
+struct Loss {
+    state: &'static str,
+    agent: String,
+    /// The number of rounds that had begun.
+    round: usize,
+}
 
 /// The tasks that a drill has seen.
 #[derive(Debug, Default)]
 pub struct Census {
-    latest: BTreeMap<Key, Life>,
+    /// The life and the agent of each task.
+    latest: BTreeMap<Key, (Life, String)>,
     latest_ms: Option<u64>,
     followed: BTreeSet<Key>,
-    lost: BTreeMap<Key, &'static str>,
+    lost: BTreeMap<Key, Loss>,
     /// The most tasks that have run in each place at the same time.
     copies: BTreeMap<(u64, u32), usize>,
     /// When each waiting update was first seen.
@@ -46,31 +99,23 @@ pub struct Census {
 }
 
 impl Census {
-    /// Takes a listing, and the IDs of the frameworks that were registered just after it. An update
-    /// counts as ignored when it has waited for `limit_ms`.
-    pub fn note(
-        &mut self,
-        now_ms: u64,
-        tasks: &[Task],
-        frameworks: &BTreeSet<String>,
-        limit_ms: u64,
-    ) {
-        let mut listed = BTreeMap::new();
-        for task in tasks {
+    /// Takes a listing. An update counts as ignored when it has waited for `limit_ms`.
+    pub fn note(&mut self, now_ms: u64, listing: &Listing, rounds: &[Round], limit_ms: u64) {
+        let mut listed = BTreeMap::<Key, (Life, String)>::new();
+        for task in &listing.tasks {
             // A framework may use the ID of a completed task again.
-            if listed.get(&task.key) != Some(&Life::Live) {
-                listed.insert(task.key.clone(), task.life);
+            if listed.get(&task.key).is_none_or(|it| it.0 != Life::Live) {
+                listed.insert(task.key.clone(), (task.life, task.agent.clone()));
             }
         }
+        // An agent that is away receives no acknowledgement, and its tasks are started again.
+        let tasks = (listing.tasks.iter()).filter(|it| !is_away(rounds, rounds.len(), &it.agent));
         if self.latest_ms.is_some() {
-            self.compare(&listed);
-            self.count_copies(tasks);
+            self.compare(&listed, rounds.len());
+            self.count_copies(tasks.clone());
         }
         let mut before = std::mem::take(&mut self.waiting);
-        for update in tasks
-            .iter()
-            .filter_map(|it| Some((it.key.clone(), it.unacknowledged?)))
-        {
+        for update in tasks.filter_map(|it| Some((it.key.clone(), it.unacknowledged?))) {
             let since_ms = before.remove(&update).unwrap_or(now_ms);
             if now_ms - since_ms >= limit_ms {
                 self.ignored.insert(update.clone());
@@ -78,33 +123,43 @@ impl Census {
             self.waiting.insert(update, since_ms);
         }
         before.retain(|((framework, _), _), since_ms| {
-            !frameworks.contains(framework) && self.latest_ms >= Some(*since_ms + ABANDONED_MS)
+            !listing.frameworks.contains(framework)
+                && self.latest_ms >= Some(*since_ms + ABANDONED_MS)
         });
         self.ignored.extend(before.into_keys());
         (self.latest, self.latest_ms) = (listed, Some(now_ms));
     }
 
-    fn compare(&mut self, listed: &BTreeMap<Key, Life>) {
+    fn compare(&mut self, listed: &BTreeMap<Key, (Life, String)>, round: usize) {
+        let mut lose = |key: &Key, state, agent: &String| {
+            let loss = Loss {
+                state,
+                agent: agent.clone(),
+                round,
+            };
+            self.lost.insert(key.clone(), loss);
+        };
         // A framework's history drops its oldest tasks first. While it still has one from the
         // previous listing, it has dropped none that has completed since.
         let mut with_whole_history = BTreeSet::new();
-        for (key, life) in listed {
-            match (self.latest.get(key), life) {
+        for (key, (life, agent)) in listed {
+            match (self.latest.get(key).map(|it| it.0), *life) {
                 (Some(Life::Completed), Life::Completed) => _ = with_whole_history.insert(&key.0),
                 (Some(Life::Lost(_)), Life::Lost(_)) => {}
-                (_, Life::Lost(state)) => _ = self.lost.insert(key.clone(), *state),
+                (_, Life::Lost(state)) => lose(key, state, agent),
                 _ => _ = self.followed.insert(key.clone()),
             }
         }
-        for (key, _) in self.latest.iter().filter(|it| *it.1 == Life::Live) {
-            if !listed.contains_key(key) && with_whole_history.contains(&key.0) {
-                self.lost.insert(key.clone(), "unknown to the leader");
+        for (key, (life, agent)) in &self.latest {
+            let has_vanished = *life == Life::Live && !listed.contains_key(key);
+            if has_vanished && with_whole_history.contains(&key.0) {
+                lose(key, "unknown to the leader", agent);
             }
         }
     }
 
-    fn count_copies(&mut self, tasks: &[Task]) {
-        let mut places = Vec::from_iter(tasks.iter().filter_map(|it| it.place));
+    fn count_copies<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>) {
+        let mut places = Vec::from_iter(tasks.filter_map(Task::place));
         places.sort_unstable();
         for same in places.chunk_by(PartialEq::eq) {
             let most = self.copies.entry(same[0]).or_default();
@@ -118,13 +173,15 @@ impl Census {
         waiting.any(|(update, since_ms)| *since_ms <= at_ms && !self.ignored.contains(update))
     }
 
-    /// Judges the tasks and their updates. `removals` describe frameworks that have lost theirs.
-    pub fn findings(&self, removals: &[String]) -> [Finding; 3] {
+    /// Judges the tasks and their updates. `removals` describe frameworks that have lost theirs. A
+    /// task is excused only if its agent went away with the fault of the round that lost it.
+    pub fn findings(&self, removals: &[String], rounds: &[Round]) -> [Finding; 3] {
         let name = |(framework, task): &Key| format!("task {task} of framework {framework}");
-        let lost = self
-            .lost
+        let (excused, lost): (Vec<_>, Vec<_>) =
+            (self.lost.iter()).partition(|(_, it)| is_away(rounds, it.round, &it.agent));
+        let lost = lost
             .iter()
-            .map(|(key, state)| format!("{} is {state}", name(key)));
+            .map(|(key, it)| format!("{} is {}", name(key), it.state));
         let lost = removals.iter().cloned().chain(lost).collect();
         let ignored = self.ignored.iter();
         let ignored =
@@ -134,8 +191,8 @@ impl Census {
             .map(|((job, index), copies)| format!("task {index} of job {job} runs {copies} times"));
         let places = self.copies.len() as u64;
         let checked = self.followed.len() as u64;
-        [
-            Finding::new("no task is lost", checked, lost),
+        let mut findings = [
+            Finding::new("no task is lost", checked + excused.len() as u64, lost),
             Finding::new(
                 "frameworks acknowledge status updates",
                 checked,
@@ -147,6 +204,18 @@ impl Census {
                 doubled.collect(),
             ),
         ]
-        .map(|it| it.unchecked_because("the cluster has run no such tasks of its own"))
+        .map(|it| it.unchecked_because("the cluster has run no such tasks of its own"));
+        if let count @ 1.. = excused.len() {
+            findings[0].note = Some(format!(
+                "except {count} whose agent went away with the fault"
+            ));
+        }
+        findings
     }
+}
+
+/// Returns whether an agent went away in the round with this number.
+fn is_away(rounds: &[Round], number: usize, agent: &str) -> bool {
+    let round = number.checked_sub(1).and_then(|at| rounds.get(at));
+    round.is_some_and(|it| it.agents_away.contains_key(agent))
 }

@@ -1,7 +1,7 @@
 //! The page of a drill, with a timeline of its faults, leaders and gaps.
 
 use super::report::{Lane, measured};
-use super::{Probe, Report, duration};
+use super::{Report, duration};
 use crate::page::{Page, escape};
 
 const LEFT: u64 = 150;
@@ -37,10 +37,7 @@ impl Report {
         ));
         page.findings(&self.findings);
         let rounds = self.rounds.iter().map(|it| {
-            let fault = format!(
-                "{}. {} member {}",
-                it.number, it.round.fault, it.round.member
-            );
+            let fault = format!("{}. {}", it.number, it.round.title());
             let leader = it.new_leader.map_or("none".to_owned(), |it| it.to_string());
             let gaps = it.gaps_ms.values().copied().chain([it.frameworks_ms]);
             [fault, leader]
@@ -48,9 +45,18 @@ impl Report {
                 .chain(gaps.map(measured))
                 .collect()
         });
-        let probes = Probe::ALL.map(Probe::name);
+        let probes = Vec::from_iter(self.probes.iter().map(|it| it.name.as_str()));
         let titles = [&["round", "new leader"][..], &probes, &["frameworks"]].concat();
         page.table("Longest gaps", &titles, &Vec::from_iter(rounds));
+        let numbers = Vec::from_iter(self.rounds.iter().map(|it| it.number.to_string()));
+        let titles = ["round"]
+            .into_iter()
+            .chain(numbers.iter().map(String::as_str));
+        page.table("In each round", &Vec::from_iter(titles), &self.by_round());
+        let losses = self.agent_losses();
+        if !losses.is_empty() {
+            page.listing("Recovery", &losses.join("\n"));
+        }
         let frameworks = self.frameworks.iter().map(|it| {
             vec![
                 it.name.clone(),
@@ -63,7 +69,8 @@ impl Report {
             &["name", "ID", "longest absence"],
             &Vec::from_iter(frameworks),
         );
-        page.listing("Plan", &self.plan);
+        page.listing("Plan", &self.about.plan);
+        page.listing("About this drill", &self.about.to_string());
         page.finish()
     }
 }
@@ -107,7 +114,7 @@ impl<'a> Timeline<'a> {
         for round in self.report.rounds.iter().map(|it| &it.round) {
             let times = (
                 round.begin_ms,
-                round.resumed_ms.unwrap_or(self.report.duration_ms),
+                round.end_ms().unwrap_or(self.report.duration_ms),
             );
             let name = format!("{} {}", round.fault, round.member);
             self.bar(times, height, "#0000000d", &name);

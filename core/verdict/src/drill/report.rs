@@ -5,9 +5,15 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::schedule::Fault;
 use super::track::Gap;
-use super::{Election, Probe, Record, Round, Track, duration};
+use super::{Election, Probe, Record, Recovery, Round, Tally, Track, Work, duration};
 use crate::{Finding, Status};
+
+/// The text shows only the slowest recoveries of each round.
+const RECOVERIES_SHOWN: usize = 5;
+/// One long name does not widen all rows.
+const TITLE_WIDTH_MAX: usize = 60;
 
 /// The verdict of a drill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -46,14 +52,60 @@ pub struct Lane {
     pub(super) observed: Option<Gap>,
 }
 
+/// A voter at the start of a drill.
+#[derive(Debug, Clone, Serialize)]
+pub struct Master {
+    pub member: u64,
+    pub address: String,
+    pub version: String,
+}
+
+/// What was tested, when, and how.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct About {
+    /// The description of the cluster and the faults, for people.
+    pub plan: String,
+    /// The time in UTC, as in RFC 3339.
+    pub started_at: String,
+    pub cluster_id: String,
+    pub masters: Vec<Master>,
+    /// The version of the binary that has run the drill.
+    pub drill_version: String,
+    /// The user's commands, by their purpose: `break`, `repair`, `probe` or `framework`.
+    pub commands: BTreeMap<&'static str, String>,
+}
+
+impl About {
+    /// Returns all but the plan, as names and values.
+    pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
+        let masters = self.masters.iter();
+        let masters = masters.map(|it| format!("{}={} ({})", it.member, it.address, it.version));
+        let mut facts = vec![
+            ("date", self.started_at.clone()),
+            ("cluster", self.cluster_id.clone()),
+            ("masters", Vec::from_iter(masters).join(", ")),
+            ("drill", self.drill_version.clone()),
+        ];
+        facts.extend(self.commands.clone());
+        facts
+    }
+}
+
+impl fmt::Display for About {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut facts = self.facts().into_iter();
+        facts.try_for_each(|(name, value)| writeln!(f, "{name:<9} {value}"))
+    }
+}
+
 /// Everything that a drill has found.
 #[derive(Debug, Clone, Serialize)]
 pub struct Report {
     pub verdict: Outcome,
     /// What kept the drill from finishing its plan.
     pub errors: Vec<String>,
-    /// The description of the cluster and the faults, for people.
-    pub plan: String,
+    #[serde(flatten)]
+    pub about: About,
     pub duration_ms: u64,
     pub max_gap_ms: u64,
     pub findings: Vec<Finding>,
@@ -61,6 +113,11 @@ pub struct Report {
     pub elections: Vec<Election>,
     pub probes: Vec<Lane>,
     pub frameworks: Vec<Lane>,
+    /// The instances of each service that have ended.
+    pub restarts: Vec<Tally>,
+    /// The new tasks of each framework.
+    pub launches: Vec<Tally>,
+    pub recoveries: Vec<Recovery>,
 }
 
 impl RoundReport {
@@ -72,9 +129,8 @@ impl RoundReport {
             number,
             round: round.clone(),
             new_leader: record.election_of(round).map(|it| it.member),
-            gaps_ms: Probe::ALL
-                .into_iter()
-                .zip(record.probes.iter().map(gap))
+            gaps_ms: (record.probes.iter())
+                .map(|(probe, track)| (*probe, gap(track)))
                 .collect(),
             frameworks_ms: record
                 .frameworks
@@ -113,8 +169,9 @@ impl Lane {
 impl Report {
     /// Judges a drill whose probes have stopped at `end_ms`. `audited` has the other findings.
     pub fn new(
-        plan: String,
+        about: About,
         record: &Record,
+        work: &Work,
         end_ms: u64,
         audited: Vec<Finding>,
         mut errors: Vec<String>,
@@ -125,7 +182,7 @@ impl Report {
         if !is_broken && errors.is_empty() && record.finished_rounds().count() == 0 {
             errors.push("no failover was seen, so the drill proves nothing".to_owned());
         }
-        let probes = Probe::ALL.iter().zip(&record.probes).map(|(probe, track)| {
+        let probes = record.probes.iter().map(|(probe, track)| {
             let observed = track
                 .gaps_until(end_ms)
                 .next()
@@ -152,7 +209,7 @@ impl Report {
                 (false, true) => Outcome::Clean,
             },
             errors,
-            plan,
+            about,
             duration_ms: end_ms,
             max_gap_ms: record.max_gap_ms,
             findings,
@@ -160,7 +217,57 @@ impl Report {
             elections: record.elections.clone(),
             probes: probes.collect(),
             frameworks: frameworks.collect(),
+            restarts: work.restarts(record.rounds.len()),
+            launches: work.launches(record.rounds.len()),
+            recoveries: work.recoveries(),
         }
+    }
+
+    /// Returns the rows of a table with one column for each round. Each starts with its title.
+    pub(super) fn by_round(&self) -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
+        let timeouts = self.rounds.iter().map(|it| it.round.election_timeout_ms);
+        if timeouts.clone().any(|it| it.is_some()) {
+            let title = "election timeout".to_owned();
+            rows.push([title].into_iter().chain(timeouts.map(measured)).collect());
+        }
+        for (tallies, kind) in [
+            (&self.restarts, "restarts of service"),
+            (&self.launches, "launches of framework"),
+        ] {
+            rows.extend(tallies.iter().filter(|it| !it.rounds.is_empty()).map(|it| {
+                let counts = it.rounds.iter().map(u64::to_string);
+                let title = format!("{kind} {}", it.name);
+                Vec::from_iter([title].into_iter().chain(counts))
+            }));
+        }
+        rows
+    }
+
+    /// Describes the agents that went away in each round, and the recovery of their jobs.
+    pub(super) fn agent_losses(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for RoundReport { number, round, .. } in &self.rounds {
+            if round.agents_away.is_empty() {
+                continue;
+            }
+            let agents = Vec::from_iter(round.agents_away.values().cloned()).join(", ");
+            lines.push(format!(
+                "Round {number} also stopped the agent on {agents}."
+            ));
+            let mut jobs = Vec::from_iter(self.recoveries.iter().filter(|it| it.round == *number));
+            jobs.sort_by_key(|it| std::cmp::Reverse(it.recovered_after_ms.unwrap_or(u64::MAX)));
+            for job in jobs.iter().take(RECOVERIES_SHOWN) {
+                lines.push(match job.recovered_after_ms {
+                    Some(ms) => format!("  {} recovered within {}", job.title(), duration(ms)),
+                    None => format!("  {} did not recover", job.title()),
+                });
+            }
+            if let more @ 1.. = jobs.len().saturating_sub(RECOVERIES_SHOWN) {
+                lines.push(format!("  and {more} more"));
+            }
+        }
+        lines
     }
 }
 
@@ -183,18 +290,25 @@ impl fmt::Display for RoundReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.new_leader {
             Some(member) => write!(f, "member {member} leads")?,
+            None if self.round.fault == Fault::BreakFollower => f.write_str("no election")?,
             None => f.write_str("no new leader")?,
         }
         for (probe, gap) in &self.gaps_ms {
             write!(f, ", {} {}", probe.name(), measured(*gap))?;
         }
-        self.frameworks_ms
-            .map_or(Ok(()), |ms| write!(f, ", frameworks {}", duration(ms)))
+        if let Some(ms) = self.frameworks_ms {
+            write!(f, ", frameworks {}", duration(ms))?;
+        }
+        match self.round.election_timeout_ms {
+            Some(ms) => write!(f, " (election timeout {})", duration(ms)),
+            None => Ok(()),
+        }
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.about)?;
         writeln!(f, "Longest gaps (limit {}):", duration(self.max_gap_ms))?;
         for (lanes, kind) in [(&self.probes, ""), (&self.frameworks, "framework ")] {
             for lane in lanes {
@@ -207,6 +321,23 @@ impl fmt::Display for Report {
             }
         }
         writeln!(f)?;
+        let rows = self.by_round();
+        if !rows.is_empty() {
+            writeln!(f, "In each round:")?;
+            let width = |at: usize| rows.iter().map(|it| it[at].chars().count()).max();
+            let widths = Vec::from_iter((0..=self.rounds.len()).filter_map(width));
+            for row in &rows {
+                write!(f, "  {:<1$}", row[0], widths[0].min(TITLE_WIDTH_MAX))?;
+                let mut cells = row.iter().zip(widths.iter().copied()).skip(1);
+                cells.try_for_each(|(cell, width)| write!(f, "  {cell:>width$}"))?;
+                writeln!(f)?;
+            }
+            writeln!(f)?;
+        }
+        let losses = self.agent_losses();
+        if !losses.is_empty() {
+            writeln!(f, "{}\n", losses.join("\n"))?;
+        }
         self.findings.iter().try_for_each(|it| write!(f, "{it}"))?;
         self.errors
             .iter()

@@ -10,10 +10,13 @@ const PAUSE_MS: u64 = 500;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fault {
-    /// The member receives the leadership. With every other fault, it loses the leadership.
+    /// The member receives the leadership.
     Transfer,
-    /// The user's command runs.
+    /// The user's command breaks the leader.
     Break,
+    /// The user's command breaks a follower.
+    #[serde(rename = "break_follower")]
+    BreakFollower,
     Kill,
     Freeze,
     Restart,
@@ -21,11 +24,24 @@ pub enum Fault {
     Observed,
 }
 
+impl Fault {
+    /// Returns whether the member must lead when its round begins.
+    pub fn hits_the_leader(self) -> bool {
+        !matches!(self, Self::Transfer | Self::BreakFollower)
+    }
+
+    /// Returns whether it may stop more than the master, such as its whole machine.
+    pub fn may_stop_agents(self) -> bool {
+        matches!(self, Self::Break | Self::BreakFollower | Self::Observed)
+    }
+}
+
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Transfer => "transfer to",
             Self::Break => "break",
+            Self::BreakFollower => "break follower",
             Self::Kill => "kill",
             Self::Freeze => "freeze",
             Self::Restart => "restart",
@@ -43,16 +59,66 @@ pub struct Step {
     pub pause_ms: u64,
 }
 
-/// Takes the voters in turn, without end. Transfers return to the leader last, and other faults
-/// start with it.
-pub fn in_turn(fault: Fault, mut voters: Vec<u64>, leader: u64) -> impl Iterator<Item = Step> {
-    let first = voters.iter().position(|it| *it == leader);
-    voters.rotate_left(first.map_or(0, |at| at + usize::from(fault == Fault::Transfer)));
-    voters.into_iter().cycle().map(move |member| Step {
-        fault,
-        member,
-        pause_ms: PAUSE_MS,
-    })
+/// The rounds of a drill.
+#[derive(Debug, Clone)]
+pub enum Schedule {
+    /// One fault for the voters in this order, and then for any new ones.
+    InTurn { fault: Fault, order: Vec<u64> },
+    /// The faults of [`seeded`], of which the first hits the member `first`.
+    Seeded {
+        seed: u64,
+        voters: Vec<u64>,
+        first: u64,
+    },
+}
+
+impl Schedule {
+    /// Takes the voters in turn. Transfers return to the leader last, and other faults start with
+    /// it.
+    pub fn in_turn(fault: Fault, mut order: Vec<u64>, leader: u64) -> Self {
+        let first = order.iter().position(|it| *it == leader);
+        order.rotate_left(first.map_or(0, |at| at + usize::from(fault == Fault::Transfer)));
+        Self::InTurn { fault, order }
+    }
+
+    /// Returns the round after those of the members in `past`. It takes the current voters, because
+    /// a spare may have replaced one during a fault.
+    pub fn next(&self, past: &[u64], voters: &[u64], leader: u64) -> Option<Step> {
+        match self {
+            Self::InTurn { fault, order } => {
+                let all = order.iter().chain(voters).filter(|it| voters.contains(it));
+                let suitable = all.filter(|it| *fault != Fault::BreakFollower || **it != leader);
+                let turns = |member: &&u64| past.iter().filter(|it| it == member).count();
+                Some(Step {
+                    fault: *fault,
+                    member: *suitable.min_by_key(turns)?,
+                    pause_ms: PAUSE_MS,
+                })
+            }
+            Self::Seeded {
+                seed,
+                voters,
+                first,
+            } => {
+                let mut steps = Vec::from_iter(seeded(*seed, voters.clone()).take(past.len() + 1));
+                let (seeds_first, mut step) = (steps[0].member, steps.pop()?);
+                // Two members exchange their places in the first fault, so it still hits all.
+                if past.is_empty() {
+                    step.member = *first;
+                } else if past.len() < voters.len() && step.member == *first {
+                    step.member = seeds_first;
+                }
+                Some(step)
+            }
+        }
+    }
+}
+
+/// Returns the master that a scheduler is connected to, from the number of streams that each master
+/// has, without the drill's own. The leader also counts those that followers forward.
+pub fn master_of_scheduler(streams: &[(u64, usize)], leader: u64) -> u64 {
+    let forwards = streams.iter().find(|it| it.0 != leader && it.1 > 0);
+    forwards.map_or(leader, |it| it.0)
 }
 
 /// Mixes the faults, without end. One fault hits every voter before the next one starts, so that a

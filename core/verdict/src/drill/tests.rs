@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::schedule::{self, Fault};
+use super::schedule::{self, Fault, Schedule};
 use super::*;
 use crate::Status;
 
@@ -12,10 +12,8 @@ const LIMIT_MS: u64 = 1000;
 fn after_a_failover(probes: &[Probe]) -> Record {
     let mut record = Record::new(1, LIMIT_MS);
     record.rounds.push(Round {
-        fault: Fault::Kill,
-        member: 1,
-        begin_ms: 100,
         resumed_ms: Some(400),
+        ..Round::new(Fault::Kill, 1, 100)
     });
     record.elections.push(Election {
         at_ms: 200,
@@ -30,7 +28,8 @@ fn after_a_failover(probes: &[Probe]) -> Record {
 }
 
 fn report(record: &Record, now_ms: u64) -> Report {
-    let report = Report::new(String::new(), record, now_ms, Vec::new(), Vec::new());
+    let (about, work) = (About::default(), Work::default());
+    let report = Report::new(about, record, &work, now_ms, Vec::new(), Vec::new());
     assert_eq!(
         record.is_violated(now_ms),
         report.verdict == Outcome::Broken
@@ -49,7 +48,7 @@ fn see(record: &mut Record, now_ms: u64, is_connected: bool, subscription: i64) 
 
 #[test]
 fn gap_lasts_from_the_first_attempt_and_counts_before_it_ends() {
-    let mut record = after_a_failover(&Probe::ALL);
+    let mut record = after_a_failover(&Probe::BUILT_IN);
     record.probe(Probe::Write).begin(500);
     record.probe(Probe::Write).fail("no leader".to_owned());
     record.probe(Probe::Write).begin(1400);
@@ -83,7 +82,7 @@ fn probe_that_ran_only_under_the_old_leader_is_unchecked() {
 
 #[test]
 fn outage_without_an_election_stays_open_until_a_success() {
-    let mut record = after_a_failover(&Probe::ALL);
+    let mut record = after_a_failover(&Probe::BUILT_IN);
     record.probe(Probe::Read).begin(500);
     record.probe(Probe::Read).begin(700);
     assert!(record.has_resumed() && record.has_open_gap_from(600));
@@ -108,7 +107,7 @@ fn read_must_not_be_older_than_an_acknowledged_write() {
         (Some(4), true),
         (None, true),
     ] {
-        let mut record = after_a_failover(&Probe::ALL);
+        let mut record = after_a_failover(&Probe::BUILT_IN);
         record.note_read(5, returned);
         assert_eq!(report(&record, 500).verdict == Outcome::Broken, is_stale);
     }
@@ -116,7 +115,7 @@ fn read_must_not_be_older_than_an_acknowledged_write() {
 
 #[test]
 fn framework_is_away_from_its_last_sighting() {
-    let mut record = after_a_failover(&Probe::ALL);
+    let mut record = after_a_failover(&Probe::BUILT_IN);
     see(&mut record, 10, false, 1);
     assert!(!record.has_frameworks(), "it had left before the drill");
     see(&mut record, 90, true, 2);
@@ -132,29 +131,185 @@ fn framework_is_away_from_its_last_sighting() {
 
 #[test]
 fn writes_are_rare_unless_a_read_hangs() {
-    let mut record = after_a_failover(&Probe::ALL);
+    let mut record = after_a_failover(&Probe::BUILT_IN);
     assert!(!record.is_due(Probe::Write, 310, 1000));
     record.probe(Probe::Read).begin(800);
     assert!(record.is_due(Probe::Write, 310, 1000));
 }
 
-fn task(id: &str, life: Life) -> Task {
-    Task {
-        key: ("f".to_owned(), id.to_owned()),
-        life,
-        place: None,
-        unacknowledged: None,
+#[test]
+fn own_probe_is_judged_and_drawn_only_if_there_is_one() {
+    let mut record = after_a_failover(&Probe::BUILT_IN);
+    assert!(!report(&record, 500).html().contains("custom"));
+    record.probe(Probe::Custom).begin(150);
+    record.probe(Probe::Custom).fail("status 502".to_owned());
+    assert!(!record.has_resumed());
+    let report = report(&record, 1151);
+    assert!(report.to_string().contains("BROKEN    your own probe"));
+    assert!(report.html().contains(">custom</text>"));
+}
+
+#[test]
+fn probes_must_succeed_again_after_a_follower_is_down() {
+    let mut record = after_a_failover(&Probe::BUILT_IN);
+    record.rounds.push(Round {
+        follower_down_ms: Some(600),
+        ..Round::new(Fault::BreakFollower, 3, 500)
+    });
+    assert!(!record.has_resumed());
+    for probe in Probe::BUILT_IN {
+        record.probe(probe).begin(600);
+        record.probe(probe).succeed(610);
     }
+    assert!(record.has_resumed());
+    record.rounds[1].resumed_ms = Some(610);
+    assert_eq!(report(&record, 700).findings[0].checked, 2);
+}
+
+#[test]
+fn gap_late_in_a_lasting_fault_belongs_to_its_round() {
+    let mut record = after_a_failover(&Probe::BUILT_IN);
+    record.probe(Probe::Read).begin(5000);
+    record.probe(Probe::Read).succeed(5700);
+    let gap = |record: &Record| report(record, 9000).rounds[0].gaps_ms[&Probe::Read];
+    assert_eq!(gap(&record), Some(10));
+    record.rounds[0].held_until_ms = Some(8000);
+    assert_eq!(gap(&record), Some(700));
+}
+
+#[test]
+fn persistent_drill_outlasts_a_violation_but_not_its_deadline() {
+    let mut record = after_a_failover(&Probe::BUILT_IN);
+    let all = [
+        Persistence::None,
+        Persistence::UntilGapOf(5000),
+        Persistence::Until(8000),
+    ];
+    let stops = |record: &Record, now_ms| all.map(|it| record.must_stop(now_ms, it));
+    assert_eq!(stops(&record, 9000), [false; 3]);
+    record.probe(Probe::Read).begin(1000);
+    assert_eq!(stops(&record, 2001), [true, false, false]);
+    assert_eq!(stops(&record, 6001), [true, true, false]);
+    record.probe(Probe::Read).succeed(7000);
+    assert_eq!(stops(&record, 8000), [true, false, true]);
+}
+
+#[test]
+fn job_on_a_dead_agent_is_excused_only_if_its_leader_could_not_know() {
+    let listing = |responds| {
+        let agent = Attendance {
+            is_active: true,
+            responds: Some(responds),
+            ..Attendance::default()
+        };
+        BTreeMap::from([("a".to_owned(), agent)])
+    };
+    for (fault, submitted_ms, is_excused) in [
+        (Fault::Break, 199, true),
+        (Fault::Break, 200, false),
+        (Fault::Transfer, 199, false),
+    ] {
+        let mut record = after_a_failover(&[]);
+        record.rounds[0] = Round::new(fault, 1, 100);
+        record.note_agents(0, &listing(true));
+        record.note_agents(250, &listing(false));
+        assert_eq!(record.excuses_job("a", submitted_ms), is_excused);
+        assert!(!record.excuses_job("b", submitted_ms));
+    }
+}
+
+#[test]
+fn leadership_returns_to_the_previous_leader_unless_that_is_broken() {
+    let mut record = after_a_failover(&[]);
+    record.elections[0].member = 3;
+    record.rounds[0] = Round::new(Fault::Transfer, 2, 100);
+    assert_eq!(record.successors_of(2, &[1, 2, 3]), [3, 1]);
+    assert!(record.successors_of(3, &[1, 2, 3]).is_empty());
+    record.rounds[0] = Round::new(Fault::Break, 3, 100);
+    assert_eq!(record.successors_of(2, &[1, 2, 3]), [1]);
+}
+
+#[test]
+fn junit_has_each_result_and_keeps_the_users_text_as_text() {
+    let mut record = after_a_failover(&Probe::BUILT_IN);
+    record.rounds[0].election_timeout_ms = Some(400);
+    record.probe(Probe::Custom).begin(150);
+    record.probe(Probe::Custom).fail("<b>\u{1b}[0m".to_owned());
+    let mut report = report(&record, 1151);
+    report
+        .about
+        .commands
+        .insert("break", "a && \"b\"".to_owned());
+    report.errors.push("interrupted".to_owned());
+    let xml = report.junit();
+    for expected in [
+        r#"tests="9" failures="1" errors="1" skipped="2" time="1.151""#,
+        r#"<property name="break" value="a &amp;&amp; &quot;b&quot;"/>"#,
+        "&lt;b&gt;\u{fffd}[0m</failure>",
+        r#"<error message="interrupted">"#,
+        "election timeout  400 ms",
+    ] {
+        assert!(xml.contains(expected), "{expected} is not in {xml}");
+    }
+}
+
+fn task(id: &str, life: Life) -> Task {
+    Task::new(("f".to_owned(), id.to_owned()), "agent", life)
 }
 
 /// Counts lost tasks, ignored updates and doubled tasks in listings that are four seconds apart.
 fn violations(listings: &[&[Task]], is_registered: bool) -> [usize; 3] {
-    let frameworks = BTreeSet::from_iter(is_registered.then(|| "f".to_owned()));
+    violations_in(&[], listings, is_registered)
+}
+
+fn violations_in(rounds: &[Round], listings: &[&[Task]], is_registered: bool) -> [usize; 3] {
     let mut census = Census::default();
     for (now_ms, tasks) in (0..).step_by(4000).zip(listings) {
-        census.note(now_ms, tasks, &frameworks, 8000);
+        let listing = Listing {
+            tasks: tasks.to_vec(),
+            frameworks: BTreeSet::from_iter(is_registered.then(|| "f".to_owned())),
+            ..Listing::default()
+        };
+        census.note(now_ms, &listing, rounds, 8000);
     }
-    census.findings(&[]).map(|it| it.count)
+    census.findings(&[], rounds).map(|it| it.count)
+}
+
+fn batch_task(id: &str) -> Task {
+    let job = JobTask {
+        id: 7,
+        index: 0,
+        name: "sweep".to_owned(),
+        is_service: false,
+        works: true,
+    };
+    Task {
+        job: Some(job),
+        ..task(id, Life::Live)
+    }
+}
+
+#[test]
+fn task_is_excused_only_if_its_agent_went_away_in_that_round() {
+    let round = |agent: &str| Round {
+        agents_away: [(agent.to_owned(), "m1".to_owned())].into(),
+        ..Round::new(Fault::Break, 1, 0)
+    };
+    let waits = Task {
+        unacknowledged: Some("TASK_RUNNING"),
+        ..batch_task("a")
+    };
+    let before = &[waits, batch_task("b")][..];
+    let listings = [
+        before,
+        before,
+        before,
+        &[task("a", Life::Lost("TASK_GONE"))],
+    ];
+    assert_eq!(violations_in(&[round("agent")], &listings, true), [0; 3]);
+    assert_eq!(violations_in(&[round("other")], &listings, true), [1; 3]);
+    let later = [round("agent"), round("other")];
+    assert_eq!(violations_in(&later, &listings, true), [1; 3]);
 }
 
 #[test]
@@ -192,10 +347,7 @@ fn update_is_ignored_after_the_limit_or_when_its_framework_abandons_it() {
 
 #[test]
 fn batch_task_may_be_retried_but_not_doubled() {
-    let attempt = |id| Task {
-        place: Some((7, 0)),
-        ..task(id, Life::Live)
-    };
+    let attempt = batch_task;
     assert_eq!(
         violations(&[&[], &[attempt("a")], &[attempt("b")]], true),
         [0, 0, 0]
@@ -206,11 +358,55 @@ fn batch_task_may_be_retried_but_not_doubled() {
     );
 }
 
+/// Returns the members of the rounds, each of which finds these voters under the leader 7.
+fn members(schedule: &Schedule, voters: &[&[u64]]) -> Vec<u64> {
+    let mut past = Vec::new();
+    for voters in voters {
+        past.push(schedule.next(&past, voters, 7).unwrap().member);
+    }
+    past
+}
+
 #[test]
 fn transfers_return_to_the_leader_and_breaks_start_with_it() {
-    for (fault, expected) in [(Fault::Transfer, [1, 4, 7]), (Fault::Break, [7, 1, 4])] {
-        let steps = schedule::in_turn(fault, vec![1, 4, 7], 7).take(3);
-        assert_eq!(Vec::from_iter(steps.map(|it| it.member)), expected);
+    for (fault, expected) in [
+        (Fault::Transfer, [1, 4, 7, 1]),
+        (Fault::Break, [7, 1, 4, 7]),
+        (Fault::BreakFollower, [1, 4, 1, 4]),
+    ] {
+        let schedule = Schedule::in_turn(fault, vec![1, 4, 7], 7);
+        assert_eq!(members(&schedule, &[&[1, 4, 7][..]; 4]), expected);
+    }
+}
+
+#[test]
+fn spare_with_a_vote_takes_the_place_of_its_voter() {
+    let schedule = Schedule::in_turn(Fault::Break, vec![1, 4, 7], 1);
+    let voters: [&[u64]; 4] = [&[1, 4, 7], &[2, 4, 7], &[2, 4, 7], &[2, 4, 7]];
+    assert_eq!(members(&schedule, &voters), [1, 4, 7, 2]);
+}
+
+#[test]
+fn every_seed_begins_with_the_master_of_the_scheduler() {
+    assert_eq!(
+        schedule::master_of_scheduler(&[(1, 2), (2, 0), (3, 1)], 1),
+        3
+    );
+    assert_eq!(
+        schedule::master_of_scheduler(&[(1, 0), (2, 1), (3, 0)], 2),
+        2
+    );
+    for seed in 0..20 {
+        let schedule = Schedule::Seeded {
+            seed,
+            voters: vec![1, 2, 3],
+            first: 2,
+        };
+        let members = members(&schedule, &[&[1, 2, 3][..]; 6]);
+        assert_eq!(members[0], 2);
+        for fault in members.chunks(3) {
+            assert_eq!(BTreeSet::from_iter(fault).len(), 3);
+        }
     }
 }
 

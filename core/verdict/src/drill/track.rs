@@ -53,6 +53,11 @@ impl Track {
         (self.obstacle, self.error) = (Some(obstacle), None);
     }
 
+    /// Returns whether an attempt has ever succeeded.
+    pub fn has_succeeded(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     pub(super) fn waiting_ms(&self, now_ms: u64) -> u64 {
         self.waiting_since_ms.map_or(0, |since| now_ms - since)
     }
