@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 # Without this, a failed assertion outside the test modules would not show its values.
-pytest.register_assert_rewrite("reader", "workload")
+pytest.register_assert_rewrite("drills", "reader", "workload")
 
 
 @pytest.fixture

@@ -137,9 +137,10 @@ class Workload:
         self._wait("new jobs", lambda: tasks - {it.name for it in finished()})
         self._wait("new tasks of the framework", without_steps)
 
-    def check(self, restarted: Machine | None) -> None:
+    def check(self, restarted: Machine | list[Machine] | None) -> None:
         """Checks all work so far. Only a machine that was restarted may have lost its tasks."""
-        excused = restarted.name if restarted else None
+        machines = [restarted] if isinstance(restarted, Machine) else restarted or []
+        excused = {it.name for it in machines}
         jobs, launches = self._requests("job"), self._requests("launch")
         self._wait_for_jobs(jobs)
         self._check_launches(launches, excused)
@@ -149,12 +150,12 @@ class Workload:
         for start in set(starts) - set(finished) - self._killed:
             has_died = not self._is_alive(start) if start.is_permanent() else start.name in names
             if has_died:
-                assert start.machine == excused, f"{start} was disturbed"
+                assert start.machine in excused, f"{start} was disturbed"
                 self._killed.add(start)
 
         assert not repeated([it.id for it in starts]), "attempts were started twice"
         # A task that has finished just before the fault may not have been reported any more.
-        self._killed |= superseded([it for it in starts if it.machine == excused], starts)
+        self._killed |= superseded([it for it in starts if it.machine in excused], starts)
         assert not repeated([it.name for it in starts if it not in self._killed]), "tasks ran twice"
         assert len({it["id"] for it in self._requests("subscription")}) == 1
 
@@ -169,7 +170,7 @@ class Workload:
         self._wait("all accepted jobs", unfinished)
         assert tasks_of([it["name"] for it in jobs]) <= {it.name for it in self._finished()}
 
-    def _check_launches(self, launches: list[dict[str, Any]], excused: str | None) -> None:
+    def _check_launches(self, launches: list[dict[str, Any]], excused: set[str]) -> None:
         def results() -> dict[str, dict[str, Any]]:
             return {it["name"]: it for it in self._requests("result")}
 
@@ -190,7 +191,7 @@ class Workload:
                 # The offer has expired with its leader, so the launch was refused.
                 assert name not in started
             else:
-                assert launch["machine"] == excused, f"a launch was lost: {known[name]}"
+                assert launch["machine"] in excused, f"a launch was lost: {known[name]}"
 
     def _wait(self, what: str, missing: Callable[[], set[str]]) -> None:
         """Waits until nothing is missing, and otherwise names what is."""
