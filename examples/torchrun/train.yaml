@@ -8,8 +8,13 @@ ports: 1
 retries: 2
 lost_after: 30s
 env:
-  OMP_NUM_THREADS: 1
+  OMP_NUM_THREADS: {template: "{{ cpus * 1 }}"}
+  ADDRESS: {template: "{{ address }}"}
+  MASTER_ADDR: {template: "{{ gang.hosts.0 }}"}
+  MASTER_PORT: {template: "{{ gang.ports.0 }}"}
 fetch: http://127.0.0.1:8000/train.py
-command: >
-  torchrun --nnodes "$CAPROCK_JOB_COUNT" --node-rank "$CAPROCK_JOB_INDEX"
-  --master-addr "${CAPROCK_GANG_HOSTS%%,*}" --master-port "${CAPROCK_GANG_PORTS%%,*}" train.py
+command: |
+  # By default, Gloo listens on the address of the host name, which is 127.0.1.1 on Debian and Ubuntu.
+  export GLOO_SOCKET_IFNAME="$(ip -o address show to "$ADDRESS" | awk '{ print $2; exit }')"
+  exec torchrun --nnodes "$CAPROCK_JOB_COUNT" --node-rank "$CAPROCK_JOB_INDEX" \
+    --master-addr "$MASTER_ADDR" --master-port "$MASTER_PORT" train.py
