@@ -184,7 +184,7 @@ async fn rescue_stranded(cx: &Context) {
     for to in candidates {
         match quorum::transfer(&cx.operator, to).await {
             Ok(()) => {
-                remedy = format!("the drill has transferred the leadership to member {to}");
+                remedy = transferred(to);
                 break;
             }
             Err(error) => remedy += &format!("; member {to} cannot lead: {error}"),
@@ -193,9 +193,15 @@ async fn rescue_stranded(cx: &Context) {
     note_remedy(cx, remedy);
 }
 
+fn transferred(to: u64) -> String {
+    format!("the drill has transferred the leadership to member {to}")
+}
+
 fn note_remedy(cx: &Context, remedy: String) {
-    progress(&format!("  {remedy}"));
-    if let Some(stranded) = &mut cx.record.borrow_mut().agents.stranded {
+    if let Some(stranded) = &mut cx.record.borrow_mut().agents.stranded
+        && stranded.remedy.as_ref() != Some(&remedy)
+    {
+        progress(&format!("  {remedy}"));
         stranded.remedy = Some(remedy);
     }
 }
@@ -244,7 +250,7 @@ pub async fn stand_guard(cx: &Context) {
     let Some(to) = previous else { return };
     let transfer = async || quorum::transfer(&cx.operator, to).await;
     let remedy = match retry(cx.settings.deadline, transfer).await {
-        Ok(()) => format!("the drill has returned the leadership to member {to}"),
+        Ok(()) => transferred(to),
         Err(error) => format!("cannot return the leadership to member {to}: {error}"),
     };
     note_remedy(cx, remedy);

@@ -269,15 +269,24 @@ impl Rounds<'_, '_> {
             } else if has_paused && noted == leader {
                 return Ok((step, voters[&step.member].clone()));
             }
-            guarded(cx, sleep(Duration::from_millis(step.pause_ms))).await?;
+            guarded(cx, Box::pin(self.pause(step))).await??;
             self.resumed().await?;
-            if cx.watch.guards {
-                guarded(cx, agents::attached(cx)).await?;
-            }
-            guarded(cx, Box::pin(self.audit.count_tasks())).await??;
             has_paused = true;
         }
         Err(anyhow!("the leader keeps changing; see 'caprock cluster events'").into())
+    }
+
+    /// Uses the pause before a fault to wait for the agents, and to list the tasks.
+    async fn pause(&mut self, step: Step) -> Result<()> {
+        let cx = self.cx;
+        let attached = async {
+            if cx.watch.guards {
+                agents::attached(cx).await;
+            }
+        };
+        let pause = sleep(Duration::from_millis(step.pause_ms));
+        let ((), (), counted) = tokio::join!(pause, attached, self.audit.count_tasks());
+        counted.map(drop)
     }
 
     async fn healthy(&mut self) -> Result<Quorum, Halt> {
