@@ -67,7 +67,10 @@ class Framework:
 
     def _launch(self, offer: dict[str, Any]) -> None:
         agent = offer["agent_id"]["value"]
-        if list(self._live.values()).count(agent) >= LIVE_PER_AGENT:
+        # An offer may hold only what another task has left, such as CPUs without memory.
+        amounts = {it["name"]: it.get("scalar", {}).get("value", 0) for it in offer["resources"]}
+        is_too_small = amounts.get("cpus", 0) < CPUS or amounts.get("mem", 0) < MEM
+        if is_too_small or list(self._live.values()).count(agent) >= LIVE_PER_AGENT:
             self._scheduler.decline([offer["id"]], refuse_seconds=2 * PAUSE_SECONDS)
             return
         has_keeper = any(it.startswith("keeper") and at == agent for it, at in self._live.items())
