@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
+import pytest
 from cluster import free_port, wait_until
 from test_manual import scheduler_example
 
@@ -51,15 +52,15 @@ def test_command_without_a_framework_does_not_pass() -> None:
     assert (status, results["the command does not fail"]) == (1, "broken")
 
 
-def test_first_fault_hits_the_master_of_the_scheduler_and_launches_are_shown() -> None:
+@pytest.mark.parametrize("member", [2, 3])
+def test_first_fault_hits_the_master_of_the_scheduler_and_launches_are_shown(member: int) -> None:
     scheduler = scheduler_example({"range(20)": "range(1000)", "sleep 2": "sleep 0.1"})
-    for member in 2, 3:
-        only = f'CAPROCK_MASTERS=$(echo $CAPROCK_MASTERS | cut -d, -f{member}) exec "$@"'
-        _, report = report_of(["sh", "-c", only, "sh", *scheduler], "--rounds=2", "--max-gap=45s")
-        assert report["rounds"][0]["member"] == member
-        assert report["rounds"][0]["election_timeout_ms"] >= 180
-        (launches,) = report["launches"]
-        assert sum(launches["rounds"]) > 0
+    only = f'CAPROCK_MASTERS=$(echo $CAPROCK_MASTERS | cut -d, -f{member}) exec "$@"'
+    _, report = report_of(["sh", "-c", only, "sh", *scheduler], "--rounds=2", "--max-gap=45s")
+    assert report["rounds"][0]["member"] == member
+    assert report["rounds"][0]["election_timeout_ms"] >= 180
+    (launches,) = report["launches"]
+    assert sum(launches["rounds"]) > 0
 
 
 def test_background_processes_of_the_command_are_stopped(tmp_path: Path) -> None:
