@@ -4,6 +4,7 @@
 pub mod account;
 pub mod command_tree;
 pub mod engine;
+mod main_program;
 pub mod members;
 pub mod order;
 pub mod removal;

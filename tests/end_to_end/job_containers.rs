@@ -82,10 +82,13 @@ async fn plain_task_gets_files_checksums_a_role_and_its_stop_signal() -> Result<
 async fn main_program_saves_its_state_before_its_helpers_are_stopped() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let helper = "trap 'echo helper >> host/$1; exit' TERM; : > host/$1; sleep 900 & wait";
-    let main = "trap 'sleep 1; echo saved >> host/$1; exit' TERM; sh helper $1 & wait";
+    let main = "trap 'sleep 1; echo saving; echo saved >> host/$1; exit' TERM; sh helper $1 & wait";
     for (name, command) in [
         ("direct", "exec sh main direct"),
         ("wrapped", "sh main wrapped\necho next >> host/wrapped"),
+        ("nested", "(sh main nested; echo next >> host/nested); true"),
+        ("piped", "sh main piped | tee log"),
+        ("tidy", "exec bash -c 'trap true EXIT; sh main tidy; true'"),
     ] {
         let spec = json!({
             "name": name, "command": command, "stop_main_only": true, "stop_grace": "10m",

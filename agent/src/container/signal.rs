@@ -7,9 +7,9 @@ use caprock_model::job_task::Signals;
 use caprock_runtime::{Bundle, Root};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::members;
 use super::run_dir::{Grace, Processes, RunDir};
-use crate::processes::{self, Identity, Process};
+use super::{main_program, members};
+use crate::processes::{self, Process};
 
 /// How long to wait for a killed process. Only an uninterruptible system call can delay it.
 pub(super) const END_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,7 +76,9 @@ pub fn deliver(run: &RunDir, container: Processes, signal: Signal) -> bool {
             send_to_main(run, &bundle, container, signal);
             true
         }
-        _ if is_stop && stops_main_only(run) => stop_main(run, container, chosen.unwrap_or(signal)),
+        _ if is_stop && stops_main_only(run) => {
+            main_program::stop(run, container, chosen.unwrap_or(signal))
+        }
         _ => send(run, container, chosen.unwrap_or(signal)),
     }
 }
@@ -84,36 +86,6 @@ pub fn deliver(run: &RunDir, container: Processes, signal: Signal) -> bool {
 fn stops_main_only(run: &RunDir) -> bool {
     let spec = run.read_spec();
     spec.is_ok_and(|it| Signals::decode(&it.environment).stops_main_only)
-}
-
-/// Signals the main program of a container without an image. A shell that has started it gets the
-/// signal too, or it would run its next command. The launcher signals the remaining processes when
-/// these have exited.
-fn stop_main(run: &RunDir, container: Processes, signal: Signal) -> bool {
-    let below = members::of(run, container.launcher);
-    let running = below.iter().filter(|process| !process.has_exited());
-    if running.map(|process| process.pid).eq([container.command]) {
-        return send(run, container, signal);
-    }
-    // The PID may have been reused if the process is no longer below the launcher.
-    if !below.iter().any(|process| process.pid == container.command) {
-        return true;
-    }
-    // Shells catch SIGINT even without a trap, and then wait for their program.
-    let is_wrapper = |pid| match signal {
-        Signal::INT => processes::is_shell(pid),
-        _ => processes::is_shell_without_trap(pid, signal.as_raw()),
-    };
-    let chosen = recipients(&below, container.command, is_wrapper);
-    let programs = below.iter().filter(|it| chosen.contains(&it.pid));
-    if let Err(error) = run.record_stopping(&Vec::from_iter(programs.map(Identity::from))) {
-        tracing::warn!(%error, "cannot record which processes get the stop signal");
-    }
-    let mut reached = true;
-    for pid in chosen {
-        reached &= with_pid(pid, |pid| kill_process(pid, signal));
-    }
-    reached
 }
 
 /// Tells a launcher that the machine shuts down, so that it records the exit as an interruption.
@@ -229,18 +201,29 @@ fn topmost(all: &[Process], is_marked: impl Fn(u32) -> bool) -> Vec<u32> {
 /// wrappers. Nested wrappers are omitted, because their exit would stop the container before the
 /// programs that they started have shut down.
 fn recipients(all: &[Process], main: u32, is_wrapper: impl Fn(u32) -> bool) -> Vec<u32> {
-    let mut found = vec![main];
+    let (wrappers, programs) = wrappers_and_programs(all, main, is_wrapper);
+    wrappers.into_iter().take(1).chain(programs).collect()
+}
+
+/// Returns the wrappers from `main` down, and the first other process below each chain of them.
+pub(super) fn wrappers_and_programs(
+    all: &[Process],
+    main: u32,
+    is_wrapper: impl Fn(u32) -> bool,
+) -> (Vec<u32>, Vec<u32>) {
+    let (mut wrappers, mut programs) = (Vec::new(), Vec::new());
     let mut pending = vec![main];
     while let Some(pid) = pending.pop() {
         let children = all.iter().filter(|one| one.parent == pid && !one.zombie);
         let children: Vec<u32> = children.map(|child| child.pid).collect();
         if !children.is_empty() && is_wrapper(pid) {
+            wrappers.push(pid);
             pending.extend(children);
-        } else if pid != main {
-            found.push(pid);
+        } else {
+            programs.push(pid);
         }
     }
-    found
+    (wrappers, programs)
 }
 
 /// Returns false on a timeout.
