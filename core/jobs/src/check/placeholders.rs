@@ -221,6 +221,7 @@ fn placeholder_for(variable: &str) -> Option<String> {
     let placeholder = match variable {
         "CAPROCK_JOB_INDEX" => Placeholder::Index,
         "CAPROCK_JOB_COUNT" => Placeholder::Count,
+        "MESOS_SANDBOX" => Placeholder::Sandbox,
         DNS_NAME_VARIABLE => Placeholder::DnsName,
         DNS_DOMAIN_VARIABLE => Placeholder::DnsDomain,
         _ => {
@@ -245,8 +246,10 @@ fn unexpanded_variables(
     } else {
         args
     };
-    let values = env.values().map(|it| ("env", it));
-    let values = values.chain(args.iter().map(|it| ("args", it)));
+    let values = env
+        .iter()
+        .map(|(name, it)| ("env", format!("'{name}': "), it));
+    let values = values.chain(args.iter().map(|it| ("args", String::new(), it)));
     let port_of = |variable: &str| {
         let mut names = spec.named_ports.keys();
         let named = names.find(|name| port_variable(name) == variable).cloned();
@@ -254,7 +257,7 @@ fn unexpanded_variables(
         let position = position.filter(|_| port_position(spec, variable).is_some());
         named.or(position.map(str::to_owned))
     };
-    let problem = |(field, value): (&'static str, &Variable)| {
+    let problem = |(field, entry, value): (&'static str, String, &Variable)| {
         let (variable, placeholder) = value.text().split('$').skip(1).find_map(|rest| {
             let rest = rest.trim_start_matches(['{', '(']);
             let variable = rest
@@ -262,7 +265,7 @@ fn unexpanded_variables(
                 .next()?;
             match port_of(variable) {
                 Some(port) => Some((variable, Some(Placeholder::Port(&port).to_string()))),
-                None if variable.starts_with("CAPROCK_") => {
+                None if variable.starts_with("CAPROCK_") || variable == "MESOS_SANDBOX" => {
                     Some((variable, placeholder_for(variable)))
                 }
                 None => None,
@@ -272,7 +275,8 @@ fn unexpanded_variables(
             Some(it) => format!("write the entry as {{template: TEXT}}, with {{{{ {it} }}}}"),
             None => "use it in 'command' instead".to_owned(),
         };
-        let text = format!("${variable} stays text, because no shell expands it here: {remedy}");
+        let text =
+            format!("{entry}${variable} stays text, because no shell expands it here: {remedy}");
         Some(Problem { field, text })
     };
     values.filter_map(problem).collect()
@@ -348,6 +352,7 @@ mod tests {
                 "{{ attribute.rack }}",
             ),
             (json!({"env": {"A": "$CAPROCK_JOB_ID"}}), "in 'command'"),
+            (json!({"env": {"A": "$MESOS_SANDBOX/x"}}), "'A': $MESOS_"),
             (
                 json!({"env": {"A": "{{ mem * 0.5 }}"}}),
                 "entry as {template",

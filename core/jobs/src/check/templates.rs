@@ -63,6 +63,7 @@ fn suggest(spec: &Spec, unknown: &str) -> String {
     let close = known.map(|it| (distance(&it.to_string().to_lowercase(), &lower), it));
     match close.min_by_key(|it| it.0).filter(|it| it.0 <= 2) {
         Some((_, placeholder)) => format!("did you mean '{placeholder}'?"),
+        None if lower == "memory" => "did you mean 'mem'?".to_owned(),
         None if Size::RESOURCES.iter().any(|it| unknown.starts_with(it)) => {
             "a size can only be multiplied by a positive number, as in {{ mem * 0.75 }}".to_owned()
         }

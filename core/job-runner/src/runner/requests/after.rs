@@ -72,6 +72,13 @@ impl JobTable {
                     (ids[sibling], &specs[sibling], Phase::Active, readiness)
                 }
                 (None, Some(job)) => (job.id, &*job.spec, job.phase, job.readiness_to_await()),
+                (None, None) if name.contains(':') => {
+                    let text = format!(
+                        "'{name}' is neither a job nor a known condition: write NAME, \
+                         NAME:started, NAME:ready, NAME:any or NAME:failed"
+                    );
+                    return Err(invalid(spec, "after", text));
+                }
                 (None, None) => {
                     return Err(Refusal::UnknownAwaited {
                         name: spec.name.clone(),
