@@ -65,7 +65,7 @@ impl Watch {
             until(|| {
                 let record = cx.record.borrow();
                 let has_news = record.elections.len() > elections
-                    || record.broken_member().is_some()
+                    || record.victim().is_some()
                     || record.agents.has_overdue()
                     || !record.agents.gone().is_empty();
                 record.agents.listed_ms < Some(cx.roll_call_ms.get())
@@ -80,6 +80,8 @@ impl Watch {
         let (listed_ms, response) = (cx.now_ms(), response.get_agents.unwrap_or_default());
         let mut listed = BTreeMap::new();
         let mut beside_masters = Vec::new();
+        let victim = cx.record.borrow().victim();
+        let victim = victim.and_then(|it| cx.voters.borrow().get(&it).cloned());
         for agent in &response.agents {
             let id = agent.agent_info.id.clone().unwrap_or_default().value;
             let is_beside = |address: &String| runs_on(agent, host_of(address));
@@ -91,6 +93,7 @@ impl Watch {
                 is_active: agent.active,
                 is_deactivated: agent.deactivated(),
                 is_missing: false,
+                is_beside_victim: victim.as_ref().is_some_and(is_beside),
                 responds: None,
             };
             listed.insert(id, seen);
@@ -124,12 +127,12 @@ impl Watch {
         beside_masters: &[String],
     ) -> Vec<String> {
         let (roll, gone) = (&record.agents, record.agents.gone());
-        let is_exposed = record.broken_member().is_some();
         let mut ranked = Vec::from_iter(listed.iter().filter_map(|(id, seen)| {
+            let may_be_down = roll.is_reachable(id) && (seen.is_beside_victim || !seen.is_active);
             let is_suspect = seen.is_missing || gone.contains(id.as_str());
             let is_telling = match roll.listed_ms {
                 None => !seen.is_missing && (seen.is_deactivated || self.asks && seen.is_active),
-                Some(_) => self.asks && (is_suspect || is_exposed && roll.is_reachable(id)),
+                Some(_) => self.asks && (is_suspect || may_be_down),
             };
             is_telling.then(|| (!beside_masters.contains(id), !is_suspect, id))
         }));

@@ -158,6 +158,7 @@ impl Rounds<'_, '_> {
             Box::pin(self.break_and_repair(step, &address)).await?;
         }
         self.healthy().await?;
+        with_round(cx, |it| it.is_under_repair = false);
         self.recoveries += 1;
         guarded(cx, Box::pin(self.audit.run(limit))).await??;
         let is_violated = self.audit.findings().iter().any(|it| it.count > 0);
@@ -191,7 +192,10 @@ impl Rounds<'_, '_> {
             endured = fault => endured,
             () = Box::pin(witness(cx, step, address, elections)) => unreachable!("it never ends"),
         };
-        with_round(cx, |it| it.is_in_effect = false);
+        with_round(cx, |it| {
+            it.is_in_effect = false;
+            it.is_under_repair = true;
+        });
         progress(&format!("  repairing {name}"));
         let repaired = self.faults.repair(step, address, limit).await;
         repaired.with_context(|| format!("{name} may still be broken, so repair it by hand"))?;

@@ -102,6 +102,19 @@ def test_work_that_does_not_recover_or_is_lost_elsewhere_breaks_the_drill(packag
         assert "bystander" in broken(report)["no task is lost"][0]
 
 
+def test_orderly_reboot_is_clean_although_the_agent_stops_after_the_master(package: Path) -> None:
+    def stop_master(machine: Machine) -> None:
+        machine.run("systemctl stop caprock-master")
+
+    with site_with_cluster(package) as site, taking_orders(site, stop_master, Machine.reboot):
+        m1 = site.servers[0]
+        site.make_leader(m1)
+        start_service(site, "db", m1, "sleep infinity")
+        report = drill(site, *FAULTS, PATIENT, "--rounds=1")
+        assert agents_away(report) == [["m1"]]
+        assert report["restarts"][0]["rounds"] == [1]
+
+
 def test_chaos_toolkit_example_works_as_written(package: Path) -> None:
     toolkit = Path(os.environ["CAPROCK_TEST_CHAOS_TOOLKIT"])
     section = (PAGES / "failover.md").read_text().split("## Use another tool")[1].split("\n## ")[0]

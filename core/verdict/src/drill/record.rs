@@ -103,6 +103,9 @@ pub struct Round {
     /// Whether the repair has not begun yet.
     #[serde(skip)]
     pub is_in_effect: bool,
+    /// Whether the repair has begun, and the masters are not healthy yet.
+    #[serde(skip)]
+    pub is_under_repair: bool,
 }
 
 impl Round {
@@ -117,6 +120,7 @@ impl Round {
             agents_away: BTreeMap::new(),
             follower_down_ms: None,
             is_in_effect: fault != Fault::Transfer,
+            is_under_repair: false,
         }
     }
 
@@ -231,13 +235,22 @@ impl Record {
         round.map(|it| it.member)
     }
 
-    /// Notes a listing of the agents that was requested at this time.
+    /// Returns the member whose whole machine a fault may be keeping down now.
+    pub fn victim(&self) -> Option<u64> {
+        let round = self.rounds.last().filter(|it| it.fault.may_stop_agents())?;
+        (round.is_in_effect || round.is_under_repair).then_some(round.member)
+    }
+
+    /// Notes a listing of the agents that was received at this time.
     pub fn note_agents(&mut self, at_ms: u64, listed: &BTreeMap<String, Attendance>) {
-        let leader = self.leader();
-        let round = self.rounds.last_mut();
-        let round = round.filter(|it| it.is_in_effect && it.fault.may_stop_agents());
-        let away = self.agents.note(at_ms, leader, listed, round.is_some());
-        if let Some(round) = round {
+        let (leader, has_victim) = (self.leader(), self.victim().is_some());
+        let is_during_fault = has_victim && self.broken_member().is_some();
+        let away = self.agents.note(at_ms, leader, listed, is_during_fault);
+        if let Some(round) = self
+            .rounds
+            .last_mut()
+            .filter(|it| it.fault.may_stop_agents())
+        {
             round.agents_away.extend(away);
         }
     }

@@ -22,6 +22,8 @@ pub struct Attendance {
     pub is_deactivated: bool,
     /// Whether it has had no session with this leader, or has been marked unreachable.
     pub is_missing: bool,
+    /// Whether it runs on the machine of the master that is broken, or has not returned yet.
+    pub is_beside_victim: bool,
     /// Whether any master reaches it, if the drill has asked.
     pub responds: Option<bool>,
 }
@@ -51,7 +53,7 @@ struct Watched {
 #[derive(Debug, Clone, Default)]
 pub struct Roll {
     agents: BTreeMap<String, Watched>,
-    /// When the latest listing was requested.
+    /// When the latest listing was received.
     pub listed_ms: Option<u64>,
     /// The leader of the latest listing, and the fewest agents that it has waited for.
     fewest: Option<(u64, usize)>,
@@ -61,8 +63,8 @@ pub struct Roll {
 }
 
 impl Roll {
-    /// Takes a listing that was requested at `at_ms`. During a fault that can stop a machine, it
-    /// returns the host names of the agents that are away, by their IDs.
+    /// Takes a listing that was received at `at_ms`. It returns the host names of the agents that
+    /// are away because of a fault, by their IDs.
     pub(super) fn note(
         &mut self,
         at_ms: u64,
@@ -78,12 +80,17 @@ impl Roll {
             let seen = listed.get(id);
             let is_missing = seen.is_none_or(|it| it.is_missing);
             let responds = seen.and_then(|it| it.responds);
+            let is_beside_victim = seen.is_some_and(|it| it.is_beside_victim);
+            // A busy agent is silent too, so silence needs a second sign.
+            let is_suspect =
+                agent.is_gone || is_beside_victim || seen.is_some_and(|it| !it.is_active);
             let is_silent = match responds {
                 Some(true) => false,
-                Some(false) => is_missing || agent.is_reachable,
+                Some(false) => is_missing || (agent.is_reachable && is_suspect),
                 None => is_missing,
             };
-            if is_silent && is_during_fault {
+            // A machine that shuts down may stop its agent long after its master.
+            if is_silent && (is_during_fault || is_beside_victim) {
                 agent.is_gone = true;
                 away.insert(id.clone(), agent.hostname.clone());
             }
@@ -155,11 +162,6 @@ impl Roll {
         self.agents.get(id).is_some_and(|it| it.is_reachable)
     }
 
-    /// Returns the IDs of all agents.
-    pub fn ids(&self) -> impl Iterator<Item = &String> {
-        self.agents.keys()
-    }
-
     /// Judges the sessions of the agents.
     pub fn finding(&self) -> Finding {
         let mut violations = Vec::new();
@@ -183,7 +185,8 @@ impl Roll {
 mod tests {
     use super::*;
 
-    /// A listing of the agents `a` and `b`. A capital letter is missing, and `!` does not respond.
+    /// A listing of the agents `a` and `b`. A capital letter is missing, `!` does not respond, and
+    /// `*` runs beside the broken master.
     fn listing(text: &str) -> BTreeMap<String, Attendance> {
         let agents = text.split(' ').map(|word| {
             let (name, is_missing) = (word[..1].to_lowercase(), word != word.to_lowercase());
@@ -192,6 +195,7 @@ mod tests {
                 is_active: !is_missing,
                 is_deactivated: false,
                 is_missing,
+                is_beside_victim: word.contains('*'),
                 responds: Some(!word.ends_with('!')),
             };
             (name, seen)
@@ -250,7 +254,17 @@ mod tests {
 
     #[test]
     fn silence_counts_before_the_leader_notices_unless_masters_never_reached_the_agent() {
-        assert_eq!(follow("a b!", &[(1, "a! b!", true)]).0, "a");
+        assert_eq!(follow("a b!", &[(1, "a*! b*!", true)]).0, "a");
+    }
+
+    #[test]
+    fn slow_agent_on_another_machine_is_not_away() {
+        assert_eq!(follow("a b", &[(1, "a*! b!", true)]).0, "a");
+    }
+
+    #[test]
+    fn only_the_victims_own_agent_may_go_away_after_the_repair_has_begun() {
+        assert_eq!(follow("a b", &[(1, "a*! B!", false)]).0, "a");
     }
 
     #[test]
@@ -262,7 +276,7 @@ mod tests {
             }
             let mut roll = Roll::default();
             roll.note(0, 1, &listed, false);
-            assert_eq!(roll.ids().count() == 1, is_watched);
+            assert_eq!(roll.finding().checked == 1, is_watched);
         }
     }
 }

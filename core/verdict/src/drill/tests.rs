@@ -196,9 +196,10 @@ fn persistent_drill_outlasts_a_violation_but_not_its_deadline() {
 
 #[test]
 fn job_on_a_dead_agent_is_excused_only_if_its_leader_could_not_know() {
-    let listing = |responds| {
+    let listing = |responds, fault_hits_it| {
         let agent = Attendance {
             is_active: true,
+            is_beside_victim: fault_hits_it,
             responds: Some(responds),
             ..Attendance::default()
         };
@@ -211,8 +212,8 @@ fn job_on_a_dead_agent_is_excused_only_if_its_leader_could_not_know() {
     ] {
         let mut record = after_a_failover(&[]);
         record.rounds[0] = Round::new(fault, 1, 100);
-        record.note_agents(0, &listing(true));
-        record.note_agents(250, &listing(false));
+        record.note_agents(0, &listing(true, false));
+        record.note_agents(250, &listing(false, record.victim().is_some()));
         assert_eq!(record.excuses_job("a", submitted_ms), is_excused);
         assert!(!record.excuses_job("b", submitted_ms));
     }
