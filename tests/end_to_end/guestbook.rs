@@ -27,11 +27,8 @@ fn every_example_has_a_test() -> Result<()> {
         // script/suites/examples runs those whose programs take long to install.
         let long_tests = include_str!("../../python/tests/batch_examples.py");
         let is_run = is_run || long_tests.contains(&format!("def test_{name}"));
-        // PyTorch is too large to install for each run, and examples/mpi covers gangs.
-        ensure!(
-            is_run || name == "torchrun",
-            "add a test module that runs examples/{name}"
-        );
+        let is_run = is_run || repository(&format!("tests/examples/test_{name}.py")).exists();
+        ensure!(is_run, "add a test module that runs examples/{name}");
     }
     Ok(())
 }
