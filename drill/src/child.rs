@@ -72,7 +72,7 @@ impl Child {
             }
         };
         if timeout(STOP_TIMEOUT, exited).await.is_err() {
-            progress("warning: killing the command, which has not exited after SIGTERM");
+            progress("warning: killing the processes of the command that have survived SIGTERM");
         }
     }
 

@@ -102,8 +102,10 @@ impl Rounds<'_, '_> {
 
     pub fn findings(&mut self) -> Vec<Finding> {
         let mut findings = self.audit.findings();
-        if self.cx.watch.guards {
-            findings.push(self.cx.record.borrow().agents.finding());
+        let record = self.cx.record.borrow();
+        if self.cx.watch.guards && (record.elections.len() > 1 || record.agents.stranded.is_some())
+        {
+            findings.push(record.agents.finding());
         }
         let promise = match self.faults.kind() {
             Some(Fault::BreakFollower) => "each follower is healthy after its round",
@@ -186,7 +188,7 @@ impl Rounds<'_, '_> {
         let fault = async {
             let injected = self.faults.inject(step, address, limit).await;
             injected.with_context(|| format!("cannot break {name}"))?;
-            Box::pin(self.endure(elections)).await
+            Box::pin(self.endure(elections, address)).await
         };
         let endured = tokio::select! {
             endured = fault => endured,
@@ -208,7 +210,7 @@ impl Rounds<'_, '_> {
 
     /// Waits while a master is broken. A drill that keeps going measures the rest of an excessive
     /// gap after the repair, so that the fault lasts no longer than the plan says.
-    async fn endure(&mut self, known_elections: usize) -> Result<(), Halt> {
+    async fn endure(&mut self, known_elections: usize, address: &str) -> Result<(), Halt> {
         let (cx, injected_ms) = (self.cx, self.cx.now_ms());
         tokio::select! {
             measured = self.measure(known_elections) => measured?,
@@ -217,8 +219,14 @@ impl Rounds<'_, '_> {
         if let Some(time) = cx.settings.fault_duration {
             let left_ms = (injected_ms + time.as_millis() as u64).saturating_sub(cx.now_ms());
             progress(&format!("  keeping it broken for {time:?} in all"));
-            let following = timeout(Duration::from_millis(left_ms), self.audit.keep_following());
-            let held = guarded(cx, following).await;
+            let failure = async {
+                tokio::select! {
+                    error = self.audit.keep_following() => error,
+                    error = early_return(cx, address, injected_ms) => error,
+                }
+            };
+            let failure = timeout(Duration::from_millis(left_ms), Box::pin(failure));
+            let held = guarded(cx, failure).await;
             with_round(cx, |it| it.held_until_ms = Some(cx.now_ms()));
             if let Ok(error) = held? {
                 return Err(error.into());
@@ -398,6 +406,24 @@ fn begin(cx: &Context, round: Round) {
 fn with_round<T>(cx: &Context, use_it: impl FnOnce(&mut Round) -> T) -> T {
     let mut record = cx.record.borrow_mut();
     use_it(record.rounds.last_mut().expect("a round has begun"))
+}
+
+/// Waits until a master that should stay broken works, so that the planned timeouts do not expire.
+async fn early_return(cx: &Context, address: &str, injected_ms: u64) -> anyhow::Error {
+    // A deposed leader may need a moment to notice.
+    while quorum::is_ready(&cx.settings.masters, address).await
+        && cx.now_ms() < injected_ms + cx.settings.max_gap.as_millis() as u64
+    {
+        sleep(WITNESS_POLL).await;
+    }
+    while !quorum::is_ready(&cx.settings.masters, address).await {
+        sleep(5 * WITNESS_POLL).await;
+    }
+    anyhow!(
+        "{address} is ready {} s after the fault, before --fault-duration has passed; check \
+         whether something restarts it, such as systemd",
+        (cx.now_ms() - injected_ms) / 1000
+    )
 }
 
 /// Asks a master until the fault has hit it, which may take a command a while. It notes when a

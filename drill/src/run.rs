@@ -132,7 +132,11 @@ impl<'a> Drill<'a> {
                 report = self.conduct(&cx, &quorum, &framework, command).boxed_local() => report,
                 () = framework.stay_subscribed(&cx) => unreachable!("it never returns"),
                 () = cx.watch.run(&cx).boxed_local() => unreachable!("it never returns"),
-                () = aborted => bail!("a master may still be broken: see 'caprock quorum status'"),
+                () = aborted => {
+                    let member = cx.record.borrow().rounds.last().map(|it| it.member);
+                    let master = member.map_or("a master".to_owned(), |it| format!("member {it}"));
+                    bail!("{master} may still be broken: see 'caprock quorum status'")
+                }
             }
         })
     }
@@ -186,6 +190,11 @@ impl<'a> Drill<'a> {
                 if tests_a_framework && record.framework_failovers() == 0 =>
             {
                 errors.push("no framework stayed subscribed through a failover".to_owned());
+            }
+            Err(Halt::Violated) if cx.settings.keeps_going => {
+                let done = record.rounds.len();
+                let planned = self.rounds.filter(|it| done < *it);
+                errors.extend(planned.map(|it| format!("it stopped after {done} of {it} rounds")));
             }
             _ => {}
         }

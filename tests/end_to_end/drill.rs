@@ -233,7 +233,7 @@ async fn drill_keeps_followers_broken_and_reports_for_ci() -> Result<()> {
     let report = drill(&masters, &flags, "clean").await?;
     let plan = report["plan"].as_str().context("no plan")?;
     assert!(
-        plan.contains("after 20.0 s, if the repair is slow, lost_after"),
+        plan.contains("after 20.0 s, lost_after") && plan.contains("only if the repair is slow"),
         "{plan}"
     );
     let rounds = report["rounds"].as_array().context("no rounds")?;
@@ -247,6 +247,19 @@ async fn drill_keeps_followers_broken_and_reports_for_ci() -> Result<()> {
     let (xml, id) = (std::fs::read_to_string(xml)?, &report["cluster_id"]);
     assert!(xml.contains(&format!("\"cluster\" value={id}")), "{xml}");
     assert!(xml.contains("your own probe succeeds in time"), "{xml}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn lasting_fault_that_ends_by_itself_is_incomplete() -> Result<()> {
+    let cluster = Cluster::start(3, 0).await?;
+    let [fail, repair] = freezing(&cluster);
+    let thaw = repair.trim_start_matches("--repair=");
+    let fail = format!("{fail}; (sleep 5; {thaw}) &");
+    let flags = ["--fault-duration=10m", PATIENT, &fail, &repair];
+    let report = drill(&cluster.addresses(), &flags, "incomplete").await?;
+    let errors = report["errors"].to_string();
+    assert!(errors.contains("before --fault-duration"), "{errors}");
     Ok(())
 }
 

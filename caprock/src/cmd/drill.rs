@@ -28,10 +28,19 @@ pub struct Outputs<'a> {
 }
 
 impl Outputs<'_> {
-    /// A wrong path must fail before the first fault. An earlier report is not truncated yet.
+    /// A wrong path must fail before the first fault. A drill without a report changes no file.
     fn check_files(self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.html.is_none() || self.html != self.junit,
+            "--html and --junit need different files"
+        );
         for path in self.html.into_iter().chain(self.junit) {
+            let is_new = !path.exists() && !path.is_symlink();
             let opened = File::options().create(true).append(true).open(path);
+            let opened = opened.and_then(|_| match is_new {
+                true => std::fs::remove_file(path),
+                false => Ok(()),
+            });
             opened.with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(())

@@ -56,7 +56,8 @@ impl Custom {
 
     /// Runs the probe once. If it fails from the start, it can tell nothing about a fault.
     pub async fn attempt(&self, cx: &Context) -> Result<Attempt> {
-        let result = self.run(cx.settings.max_gap).await;
+        // An attempt that hangs at a dead machine leaves time for another.
+        let result = self.run(cx.settings.max_gap / 2).await;
         if let Err(error) = &result
             && !cx.record.borrow_mut().probe(Probe::Custom).has_succeeded()
         {
@@ -71,7 +72,8 @@ impl Custom {
                 let mut command = Command::new("sh");
                 command.args(["-c", script]);
                 let (status, output) = run_to_end(&mut command, Leftovers::Killed, limit).await?;
-                let status = status.with_context(|| format!("it took longer than {limit:?}"))?;
+                let status = status
+                    .with_context(|| format!("it took longer than {limit:?}, half of --max-gap"))?;
                 let last = output.lines().rfind(|it| !it.trim().is_empty());
                 let last = last.map(|it| format!(": {it}")).unwrap_or_default();
                 ensure!(status.success(), "it failed with {status}{last}");

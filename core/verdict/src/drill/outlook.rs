@@ -26,12 +26,12 @@ pub fn expiring(timeouts: Vec<Timeout>, fault_ms: u64) -> Vec<String> {
     }
     let lines = subjects.into_iter().map(|((after_ms, effect), subjects)| {
         let slow = if after_ms > fault_ms {
-            ", if the repair is slow"
+            " (only if the repair is slow)"
         } else {
             ""
         };
         let (after, subjects) = (super::duration(after_ms), subjects.join(", "));
-        format!("after {after}{slow}, {effect} {subjects}")
+        format!("after {after}, {effect} {subjects}{slow}")
     });
     lines.collect()
 }
@@ -67,7 +67,7 @@ mod tests {
         let expected = [
             "after 60.0 s, lost_after of web, shop",
             "after 180.0 s, lost_after of db",
-            "after 200.0 s, if the repair is slow, lost_after of x",
+            "after 200.0 s, lost_after of x (only if the repair is slow)",
         ];
         assert_eq!(expiring(timeouts.to_vec(), 180_000), expected);
     }

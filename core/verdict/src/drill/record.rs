@@ -431,12 +431,9 @@ impl Record {
     pub fn findings(&self, now_ms: u64) -> Vec<Finding> {
         let mut findings =
             Vec::from_iter(self.probes.keys().map(|it| self.judge_probe(*it, now_ms)));
-        let late = self.frameworks.values().filter_map(|it| {
-            let excess = self.excess(&it.track, now_ms)?;
-            Some(format!(
-                "framework {} was disconnected {excess}",
-                it.latest.name
-            ))
+        let late = self.frameworks.values().flat_map(|it| {
+            let excesses = self.excesses(&it.track, now_ms);
+            excesses.map(|excess| format!("framework {} was disconnected {excess}", it.latest.name))
         });
         let promise = "frameworks resubscribe in time";
         let frameworks = Finding::new(promise, self.framework_failovers(), late.collect());
@@ -455,7 +452,7 @@ impl Record {
         };
         let checked = self.finished_rounds().filter(has_succeeded).count();
         let excess = self
-            .excess(track, now_ms)
+            .excesses(track, now_ms)
             .map(|it| format!("no success {it}"));
         let mut finding = Finding::new(probe.promise(), checked as u64, Vec::from_iter(excess));
         if checked < self.finished_rounds().count() {
@@ -464,19 +461,23 @@ impl Record {
         finding
     }
 
-    fn excess(&self, track: &Track, now_ms: u64) -> Option<String> {
-        let limit = duration(self.max_gap_ms);
-        if track.waiting_ms(now_ms) > self.max_gap_ms {
-            let error = track.error.as_ref().map(|it| format!(": {it}"));
-            return Some(format!(
-                "for more than the limit of {limit}{}",
-                error.unwrap_or_default()
-            ));
-        }
-        let longest = Some(track.longest_closed_ms).filter(|it| *it > self.max_gap_ms)?;
-        Some(format!(
-            "for {}, and the limit is {limit}",
-            duration(longest)
-        ))
+    /// Describes each gap that exceeds the limit.
+    fn excesses(&self, track: &Track, now_ms: u64) -> impl Iterator<Item = String> {
+        let gaps = track.gaps_until(now_ms);
+        gaps.filter(|it| it.length_ms() > self.max_gap_ms)
+            .map(|gap| {
+                let (length, limit) = (duration(gap.length_ms()), duration(self.max_gap_ms));
+                let (text, error) = match track.waiting_since_ms == Some(gap.begin_ms) {
+                    true => (
+                        format!("for more than the limit of {limit}"),
+                        track.error.as_ref(),
+                    ),
+                    false => (
+                        format!("for {length}, and the limit is {limit}"),
+                        track.past_errors.get(&gap.begin_ms),
+                    ),
+                };
+                text + &error.map(|it| format!(": {it}")).unwrap_or_default()
+            })
     }
 }

@@ -65,6 +65,18 @@ fn gap_lasts_from_the_first_attempt_and_counts_before_it_ends() {
 }
 
 #[test]
+fn each_excessive_gap_is_a_violation_with_its_last_error() {
+    let mut record = after_a_failover(&Probe::BUILT_IN);
+    for (begin_ms, error) in [(1000, "first"), (5000, "second")] {
+        record.probe(Probe::Write).begin(begin_ms);
+        record.probe(Probe::Write).fail(error.to_owned());
+        record.probe(Probe::Write).succeed(begin_ms + 2000);
+    }
+    let text = report(&record, 9000).to_string();
+    assert!(text.contains("s: first") && text.contains("s: second"));
+}
+
+#[test]
 fn probe_that_ran_only_under_the_old_leader_is_unchecked() {
     let mut record = after_a_failover(&[Probe::Write, Probe::Read, Probe::Stream, Probe::Lookup]);
     record.probe(Probe::Job).begin(100);

@@ -1,5 +1,7 @@
 //! The gaps of one probe, or the absences of one framework.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 /// A time in which a probe has waited for a success, or a framework was disconnected.
@@ -27,6 +29,8 @@ pub struct Track {
     pub(super) obstacle: Option<String>,
     /// The latest error of the current wait.
     pub(super) error: Option<String>,
+    /// The last error of each gap that had one, by the gap's beginning.
+    pub(super) past_errors: BTreeMap<u64, String>,
 }
 
 impl Track {
@@ -43,7 +47,9 @@ impl Track {
         if let Some(begin_ms) = self.waiting_since_ms.take() {
             self.gaps.push(Gap { begin_ms, end_ms });
             self.longest_closed_ms = self.longest_closed_ms.max(end_ms - begin_ms);
-            (self.settled_ms, self.error) = (Some(begin_ms), None);
+            self.settled_ms = Some(begin_ms);
+            self.past_errors
+                .extend(self.error.take().map(|it| (begin_ms, it)));
         }
     }
 
