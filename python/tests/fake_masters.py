@@ -84,9 +84,8 @@ class Network:
         master = self._masters[name]
         headers = {"caprock-members": master.members}
         if "Caprock-Watch" in request.headers:
-            has_news = self.now < master.reports_at
-            stream = (master, None if has_news else [])
-            return self._schedule(master, 0, Answer(200, headers, stream=stream))
+            events: list[bytes] | None = None if self.now < master.reports_at else []
+            return self._schedule(master, 0, Answer(200, headers, stream=(master, events)))
         if request.is_probe:
             status = 503 if master.not_ready[0] <= self.now < master.not_ready[1] else 200
             return self._schedule(master, 0, Answer(status, headers))
