@@ -1,4 +1,4 @@
-"""Measures Caprock, Mesos, Nomad and etcd in turn, and prints their medians side by side."""
+"""Measures Caprock, Mesos, Nomad, etcd and HyperQueue in turn, and prints their medians."""
 
 import argparse
 import os
@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
+import commands
 import launches
 import overload
 import preemption
@@ -23,7 +24,7 @@ from systems import Caprock, Mesos, Nomad, TunedNomad
 
 Systems = dict[str, Callable[[], dict[Row, float]]]
 
-DEFAULT_TABLES = ["quorum", "secured", "preemption", "mesos"]
+DEFAULT_TABLES = ["quorum", "secured", "preemption", "mesos", "commands"]
 CHARTED = [
     quorum.SILENT,
     quorum.KILLED,
@@ -31,6 +32,7 @@ CHARTED = [
     quorum.FOLLOWER_WRITES,
     quorum.JOB,
     launches.ONE_AGENT,
+    commands.RATE,
 ]
 
 
@@ -68,7 +70,7 @@ def main() -> None:
     parser.add_argument(
         "--only",
         action="append",
-        choices=["confinement", "mesos", "overload", "preemption", "quorum", "secured"],
+        choices=sorted([*DEFAULT_TABLES, "confinement", "overload"]),
         help="Print only this table; may be repeated. Confinement and overload need this flag",
     )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
@@ -81,7 +83,7 @@ def main() -> None:
     if flags.baseline and not shutil.which(flags.baseline):
         parser.error(f"--baseline {flags.baseline} is not an executable file; use an absolute path")
     tables = flags.only or DEFAULT_TABLES
-    if flags.svg and not {"mesos", "quorum"}.intersection(tables):
+    if flags.svg and not {"commands", "mesos", "quorum"}.intersection(tables):
         parser.error(f"the chart does not include {' or '.join(tables)}; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
@@ -147,6 +149,17 @@ def main() -> None:
             {
                 **of_each(measure),
                 "Mesos": partial(launches.measure, partial(Mesos, flags.mesos), flags.scale),
+            },
+            flags.rounds,
+        )
+    if "commands" in tables:
+        python = f"{flags.peers}/hyperqueue/bin/python"
+        notes += [f"HyperQueue {commands.hyperqueue_version(python)}, with one worker."]
+        print(f"\n{notes[-1]}")
+        results |= alternate(
+            {
+                **of_each(partial(commands.measure_caprock, scale=flags.scale)),
+                "HyperQueue": partial(commands.measure_hyperqueue, python, flags.scale),
             },
             flags.rounds,
         )
