@@ -294,8 +294,8 @@ async fn stream_breaks_off_when_its_process_stops() -> Result<()> {
     Ok(())
 }
 
-/// Its calls no longer arrive, so a stream that stayed until the drain's timeout would only keep the
-/// scheduler from another master.
+/// Its calls no longer arrive, so a stream that stayed until the drain's timeout would only keep
+/// the scheduler from another master.
 #[tokio::test]
 async fn stopping_gateway_ends_its_streams_without_waiting_for_a_timeout() -> Result<()> {
     let cluster = Cluster::start(1, 0).await?;
