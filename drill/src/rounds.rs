@@ -444,5 +444,5 @@ async fn witness(cx: &Context, step: Step, address: &str, known_elections: usize
             with_round(cx, |it| it.election_timeout_ms = Some(ms));
         }
     }
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
