@@ -200,7 +200,7 @@ async fn rotation_and_revocation(cluster: &mut Cluster) -> Result<()> {
     let masters = format!("--masters={}", cluster.masters);
     let identity = cluster.identity.clone();
     let long = ["run", "--name=long", "--command=sleep 1000", &masters];
-    let task = cluster.machines.ask("m1", &identity, &long);
+    let mut task = Box::pin(cluster.machines.ask("m1", &identity, &long));
     let work = async {
         eventually("a task that lasts", async || {
             let tasks = cluster
@@ -248,7 +248,7 @@ async fn rotation_and_revocation(cluster: &mut Cluster) -> Result<()> {
     };
     let (name, token, before) = tokio::select! {
         prepared = work => prepared?,
-        ended = task => anyhow::bail!("the task ended: {:?}", ended?),
+        ended = &mut task => anyhow::bail!("the task ended: {:?}", ended?),
     };
     let place = cluster
         .running

@@ -2,7 +2,7 @@
 //! Everything lives in the test's namespaces, so the host's network is unaffected.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
 use caprock_local_cluster::{Launcher, Process};
@@ -107,18 +107,26 @@ impl Machines {
     }
 
     /// Runs `caprock ARGUMENTS` on a machine, with the certificate in this directory, and waits for
-    /// it.
-    pub async fn ask(&self, name: &str, identity: &Path, arguments: &[&str]) -> Result<Ended> {
-        let mut command = Command::new("ip");
+    /// it. Dropping the future kills the command.
+    pub fn ask(
+        &self,
+        name: &str,
+        identity: &Path,
+        arguments: &[&str],
+    ) -> impl Future<Output = Result<Ended>> + use<> {
+        let mut command = tokio::process::Command::new("ip");
+        command.stdin(Stdio::null()).kill_on_drop(true);
         command.args(["netns", "exec", name]).arg(binary());
         command.args(arguments).env("CAPROCK_IDENTITY", identity);
-        let output = tokio::task::spawn_blocking(move || command.output()).await??;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Ok(Ended {
-            success: output.status.success(),
-            stdout: text(&output.stdout),
-            stderr: text(&output.stderr),
-        })
+        async move {
+            let output = command.output().await?;
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            Ok(Ended {
+                success: output.status.success(),
+                stdout: text(&output.stdout),
+                stderr: text(&output.stderr),
+            })
+        }
     }
 }
 
