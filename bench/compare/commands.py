@@ -2,6 +2,7 @@
 
 import getpass
 import json
+import os
 import subprocess
 import tempfile
 import time
@@ -48,9 +49,10 @@ def measure_caprock(binary: str, scale: float) -> dict[Row, float]:
 def measure_hyperqueue(python: str, scale: float) -> dict[Row, float]:
     script, count = Path(__file__).resolve().with_name("hyperqueue_job.py"), count_at(scale)
     command = [python, "-B", str(script), str(SLOTS), str(WARM_UP_COUNT), str(count)]
+    without_progress = os.environ | {"TQDM_DISABLE": "1"}
     with tempfile.TemporaryDirectory(prefix="compare-") as directory:
         output = subprocess.check_output(
-            command, cwd=directory, text=True, timeout=5 * WAIT_TIMEOUT
+            command, cwd=directory, env=without_progress, text=True, timeout=5 * WAIT_TIMEOUT
         )
     return {RATE: count / float(output.split()[-1])}
 
