@@ -120,12 +120,12 @@ impl<'a> Audit<'a> {
     pub async fn run(&mut self, timeout: Duration) -> Result<()> {
         let max_gap = self.cx.settings.max_gap;
         let agents = settled(timeout, async || self.check_agents().await).await?;
-        let patience = if agents.count == 0 {
+        let recovery_timeout = if agents.count == 0 {
             timeout
         } else {
             Duration::ZERO
         };
-        Box::pin(self.check_recovery(patience)).await?;
+        Box::pin(self.check_recovery(recovery_timeout)).await?;
         let writes = settled(max_gap, async || self.check_writes().await).await?;
         let jobs = self.check_jobs().await?;
         let adopted = settled(max_gap, async || self.check_adoption().await).await?;

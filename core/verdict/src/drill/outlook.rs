@@ -1,7 +1,7 @@
 //! Which timeouts a lasting fault will trigger, for the plan that the user confirms.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 /// A timeout that is this much longer than the fault expires too if the machine boots slowly.
 const REPAIR_MS: u64 = 30_000;
