@@ -1,5 +1,8 @@
 //! The CAs of the cluster: the first leader creates one, an operator rotates it, and an old one is
 //! retired when no certificate depends on it any more.
+//!
+//! A change replaces the whole list, and is rejected if another one came first. Each is therefore
+//! prepared under the lock for writing. The periodic ones wait for it only if they have work.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -127,13 +130,18 @@ impl Keystore {
 
     /// Seals the CA's private key again after all masters were given `--unlock-key-file`.
     pub(super) async fn seal_outside(&self, pki: &Pki) -> Result<(), Status> {
-        let registry = pki.published.registry_to_keep();
-        let mut authorities = registry.pki().authorities().to_vec();
-        let Some(record) = authorities.last_mut() else {
+        let Some(unlock) = self.keyring.external() else {
             return Ok(());
         };
-        let external = self.keyring.external();
-        let Some(unlock) = external.filter(|key| key.open(&record.sealed_key).is_err()) else {
+        let needs_sealing = |record: &AuthorityRecord| unlock.open(&record.sealed_key).is_err();
+        let signing = pki.published.registry().pki().authorities().last().cloned();
+        if !signing.as_ref().is_some_and(needs_sealing) {
+            return Ok(());
+        }
+        let _writing = self.keyring.writing.lock().await;
+        let registry = pki.published.registry_to_keep();
+        let mut authorities = registry.pki().authorities().to_vec();
+        let Some(record) = authorities.last_mut().filter(|it| needs_sealing(it)) else {
             return Ok(());
         };
         let authority = self.open(pki, record).await.map_err(refused)?;
@@ -151,33 +159,39 @@ impl Keystore {
 
     /// Retires old CAs that have passed `--keep-old` or that no certificate depends on.
     pub(super) async fn retire_authorities(&self, pki: &Pki) -> Result<(), Status> {
-        let registry = pki.published.registry_to_keep();
-        let logged = registry.pki();
-        let old = logged.authorities().iter();
-        let old: Vec<_> = old.filter(|it| it.trusted_until_ms.is_some()).collect();
-        if old.is_empty() {
+        if retirement(pki).is_none() {
             return Ok(());
         }
-        let members = pki.store.status().members;
-        let members: Vec<String> = members.iter().map(|it| it.id.to_string()).collect();
-        let now = clock::wall();
-        let done = all_use_signing_ca(&registry, &members, now);
-        let stays = |record: &&AuthorityRecord| {
-            let until = record.trusted_until_ms;
-            until.is_none_or(|until| until > now.0 && !done)
-        };
-        let left: Vec<_> = logged.authorities().iter().filter(stays).cloned().collect();
-        if left.len() == logged.authorities().len() {
-            return Ok(());
+        let _writing = self.keyring.writing.lock().await;
+        if let Some(change) = retirement(pki) {
+            propose(pki, "", Command::ReplaceAuthorities(change)).await?;
+            tracing::info!("retired an old CA");
         }
-        let command = Command::ReplaceAuthorities(ReplaceAuthorities {
-            generation: logged.generation(),
-            authorities: left,
-        });
-        propose(pki, "", command).await?;
-        tracing::info!("retired an old CA");
         Ok(())
     }
+}
+
+/// Returns the change that retires CAs, if any is due.
+fn retirement(pki: &Pki) -> Option<ReplaceAuthorities> {
+    let registry = pki.published.registry_to_keep();
+    let logged = registry.pki();
+    let all = logged.authorities();
+    if all.iter().all(|it| it.trusted_until_ms.is_none()) {
+        return None;
+    }
+    let members = pki.store.status().members;
+    let members: Vec<String> = members.iter().map(|it| it.id.to_string()).collect();
+    let now = clock::wall();
+    let done = all_use_signing_ca(&registry, &members, now);
+    let stays = |record: &&AuthorityRecord| {
+        let until = record.trusted_until_ms;
+        until.is_none_or(|until| until > now.0 && !done)
+    };
+    let left: Vec<_> = all.iter().filter(stays).cloned().collect();
+    (left.len() < all.len()).then(|| ReplaceAuthorities {
+        generation: logged.generation(),
+        authorities: left,
+    })
 }
 
 /// Returns whether every member, and every other holder of a valid certificate, has a certificate
