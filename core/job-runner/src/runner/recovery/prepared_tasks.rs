@@ -4,6 +4,7 @@
 //! in the meantime, or that needs more than its adoption, is read from the registry as usual.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use caprock_jobs::{Index, JobId};
@@ -70,11 +71,11 @@ impl PreparedTasks {
         own.map(|(_, task)| task).collect()
     }
 
-    /// Drops a task. Returns its job, which has to be queued again.
-    pub(super) fn remove(&mut self, task: &TaskId) -> Option<JobId> {
+    /// Drops a task. Returns its run, which has to be queued again.
+    pub(super) fn remove(&mut self, task: &TaskId) -> Option<(JobId, Index)> {
         let Place { job, index, number } = self.tasks.remove(task)?.place;
         self.attempts.remove(&(job, index, number));
-        Some(job)
+        Some((job, index))
     }
 
     pub fn has_run(&self, id: JobId, index: Index) -> bool {
@@ -124,9 +125,9 @@ impl Jobs {
     }
 
     /// Takes the runs of a job out of the queue that will adopt a prepared task.
-    pub(super) fn dequeue_prepared(&mut self, id: JobId) {
-        let attempts = self.prepared.attempts.range((id, Index::MIN, 0)..);
-        for attempt in Vec::from_iter(attempts.take_while(|it| it.0 == id).copied()) {
+    pub(super) fn dequeue_prepared(&mut self, id: JobId, runs: RangeInclusive<Index>) {
+        let attempts = (id, *runs.start(), 0)..=(id, *runs.end(), u32::MAX);
+        for attempt in Vec::from_iter(self.prepared.attempts.range(attempts).copied()) {
             self.dequeue_attempt(attempt);
         }
     }

@@ -1,17 +1,18 @@
 //! The jobs as a follower keeps them, so that an election decodes only the latest changes.
 //!
-//! When a record of a job changes, the standby removes that job and loads it again. It makes no
-//! decision, so [`Standby::promote`] has the same result as [`Jobs::restore`].
+//! When a record of a job changes, the standby removes that job and loads it again. A running array
+//! would then be decoded for each of its tasks, so its runs are replaced one by one. The standby
+//! makes no decision, so [`Standby::promote`] has the same result as [`Jobs::restore`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_jobs::JobId;
 use caprock_jobs::record::{Key, Stored};
+use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 use caprock_registry::{Limits, Registry};
 
-use crate::job::{Job, Phase};
+use crate::job::{Job, Phase, Run};
 use crate::runner::lifecycle::reconcile::may_have_to_stop;
 use crate::runner::{Jobs, Learnt, RestoreError};
 
@@ -26,6 +27,8 @@ pub struct Standby {
     unloaded: BTreeSet<Key>,
     /// The unfinished jobs that are resumed at the election.
     deferred: BTreeSet<JobId>,
+    /// The queued arrays whose runs are all independent.
+    arrays: BTreeSet<JobId>,
     /// How many definitions of unfinished jobs name each role.
     roles: BTreeMap<String, usize>,
     corrupt: BTreeMap<Key, RestoreError>,
@@ -39,6 +42,7 @@ impl Default for Standby {
             parts: BTreeSet::new(),
             unloaded: BTreeSet::new(),
             deferred: BTreeSet::new(),
+            arrays: BTreeSet::new(),
             roles: BTreeMap::new(),
             corrupt: BTreeMap::new(),
         }
@@ -49,16 +53,25 @@ impl Standby {
     /// Moves on to another state. The cost is proportional to the jobs that have changed.
     pub fn follow(&mut self, now: Millis, registry: &Registry) {
         let earlier = std::mem::replace(&mut self.registry, registry.clone());
-        let mut outdated = BTreeSet::new();
+        let (mut outdated, mut runs) = (BTreeSet::new(), BTreeSet::new());
         for text in registry.job_record_changes_since(&earlier) {
             if let Some(key) = Key::parse(&text) {
-                outdated.extend(job_of(&key));
-                self.note_record(now, key, registry.job_record(&text));
+                let value = registry.job_record(&text);
+                match key {
+                    Key::Run(id, index) if value.is_some() => runs.extend([(id, index)]),
+                    _ => outdated.extend(job_of(&key)),
+                }
+                self.note_record(now, key, value);
             }
         }
         let framework = self.jobs.framework_id().into();
         let tasks = self.jobs.prepared.changes(&framework, &earlier, registry);
-        outdated.extend(tasks.iter().filter_map(|it| self.jobs.prepared.remove(it)));
+        runs.extend(tasks.iter().filter_map(|it| self.jobs.prepared.remove(it)));
+        for (id, index) in runs {
+            if !outdated.contains(&id) && !self.replace_run(id, index) {
+                outdated.insert(id);
+            }
+        }
 
         let is_kept = |key: &Key| job_of(key).is_none_or(|id| !outdated.contains(&id));
         self.jobs.changed.retain(is_kept);
@@ -66,6 +79,7 @@ impl Standby {
         // A name may have passed from one of these jobs to another, so all are removed first.
         for id in &outdated {
             self.deferred.remove(id);
+            self.arrays.remove(id);
             self.count_roles(*id, -1);
             self.jobs.unload(*id);
         }
@@ -159,11 +173,34 @@ impl Standby {
                 Arc::make_mut(&mut self.jobs.history).add(now, job);
             }
             Some(job) if only_needs_queueing(job) => {
+                if job.runs.len() > 1 && job.runs.iter().all(is_independent) {
+                    self.arrays.insert(id);
+                }
                 self.jobs.enqueue(id);
-                self.jobs.dequeue_prepared(id);
+                self.jobs.dequeue_prepared(id, Index::MIN..=Index::MAX);
             }
             Some(_) => self.deferred.extend([id]),
         }
+    }
+
+    /// Loads and queues one run again. Returns false if its whole job has to be loaded.
+    fn replace_run(&mut self, id: JobId, index: Index) -> bool {
+        let run = self.jobs.jobs.run_mut(id, index);
+        let Some(run) = run.filter(|_| self.arrays.contains(&id)) else {
+            return false;
+        };
+        let record = self.registry.job_record(&Key::Run(id, index).text());
+        match record.map(Run::decode) {
+            None => {}
+            Some(Ok(changed)) if is_independent(&changed) => *run = changed,
+            Some(_) => return false,
+        }
+        match run.outcome {
+            None => self.jobs.make_ready(id, index),
+            Some(_) => self.jobs.dequeue(id, index),
+        }
+        self.jobs.dequeue_prepared(id, index..=index);
+        true
     }
 }
 
@@ -200,6 +237,12 @@ fn only_needs_queueing(job: &Job) -> bool {
         && job.phase == Phase::Active
         && !may_have_to_stop(job)
         && job.runs.iter().all(|run| run.not_before.is_none())
+}
+
+/// Returns whether a run has no influence on how the other runs of its job are queued.
+fn is_independent(run: &Run) -> bool {
+    let is_ordinary = !run.is_cancelled && run.failed_on.is_empty();
+    run.not_before.is_none() && (run.outcome.is_some() || is_ordinary)
 }
 
 /// Returns the job that has to be loaded again when a record changes.

@@ -114,6 +114,24 @@ fn unchanged_job_is_decoded_once_even_across_a_snapshot() {
 }
 
 #[test]
+fn running_array_is_not_decoded_again_for_each_of_its_tasks() {
+    let (mut world, mut follower) = (World::new(&[4]), Follower::new());
+    let id = world.submit("array", "ok 1", |it| it.count = 100);
+    world.run(3);
+    let before = follower.follow(&world).unwrap();
+    let ended = |jobs: &Jobs| {
+        let runs = jobs.jobs[&id].runs.iter();
+        runs.filter(|it| it.outcome.is_some()).count()
+    };
+    for _ in 0..5 {
+        world.run(2);
+        let after = follower.follow(&world).unwrap();
+        assert!(ended(&after) > ended(&before));
+        assert!(Arc::ptr_eq(&before.jobs[&id].spec, &after.jobs[&id].spec));
+    }
+}
+
+#[test]
 fn corrupt_record_fails_the_promotion_until_it_is_deleted() {
     let (mut world, mut follower) = (World::new(&[]), Follower::new());
     world.submit("first", "ok 1", |_| {});
