@@ -1,6 +1,7 @@
 //! Records the finished attempts of a job, and derives why the runner has stopped a task.
 
 use std::ops::Deref;
+use std::sync::Arc;
 
 use caprock_jobs::Index;
 use caprock_jobs::timeline::{Cause, EndReason, Ended, Redeployment};
@@ -17,8 +18,9 @@ const CRASHES_MIN: usize = 3;
 pub(crate) const CRASH_WINDOW: DurationMs = DurationMs::from_secs(15 * 60);
 
 /// The most recent attempts of one run. The last one explains the run while it has no task.
+/// They are shared, because a job with all its runs is copied when it changes during a read.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Attempts(Vec<Ended>);
+pub struct Attempts(Arc<[Ended]>);
 
 impl Deref for Attempts {
     type Target = [Ended];
@@ -42,15 +44,15 @@ impl Attempts {
     }
 
     pub(crate) fn last_mut(&mut self) -> Option<&mut Ended> {
-        self.0.last_mut()
+        Arc::make_mut(&mut self.0).last_mut()
     }
 
-    fn insert(&mut self, position: usize, attempt: Ended, runs: usize) {
-        // Most runs have a single attempt, and there may be 100,000 of them.
-        self.0.reserve_exact(1);
-        self.0.insert(position, attempt);
+    /// Adds an attempt before the last `newer` ones. It replaces an earlier record of its task.
+    fn insert(&mut self, newer: usize, attempt: Ended, runs: usize) {
+        let mut all = Vec::from_iter(self.iter().filter(|it| it.task != attempt.task).cloned());
+        all.insert(all.len() - newer, attempt);
         let limit = (PER_JOB / runs).clamp(PER_RUN_MIN, PER_RUN_MAX);
-        self.0.drain(..self.0.len().saturating_sub(limit));
+        self.0 = all.drain(all.len().saturating_sub(limit)..).collect();
     }
 }
 
@@ -70,8 +72,7 @@ impl Job {
         let is_same_stop = |it: &Ended| it.task == attempt.task && it.is_deliberate_stop();
         let is_new_stop = attempt.is_deliberate_stop() && !attempts.iter().any(is_same_stop);
         let stop = is_new_stop.then(|| attempt.cause.clone());
-        attempts.0.retain(|it| it.task != attempt.task);
-        attempts.insert(attempts.len(), attempt, runs);
+        attempts.insert(0, attempt, runs);
         stop
     }
 
@@ -86,8 +87,7 @@ impl Job {
         }
         let stop = attempt.is_deliberate_stop().then(|| attempt.cause.clone());
         let waits = run.live().is_none() && run.attempts.last().is_some_and(Ended::is_crash);
-        let position = run.attempts.len() - usize::from(waits);
-        run.attempts.insert(position, attempt, runs);
+        run.attempts.insert(usize::from(waits), attempt, runs);
         stop
     }
 
