@@ -113,7 +113,7 @@ impl Jobs {
                 self.had_capacity.set(false);
                 return Ok(Attempt::Skipped(obstacle));
             }
-            tokio::time::sleep(4 * POLL).await;
+            tokio::time::sleep(POLL).await;
         }
         let name = format!("{NAME}-{}-{}", self.run, self.submitted.borrow().len() + 1);
         let mut spec = self.spec.clone();
