@@ -152,6 +152,7 @@ impl Rounds<'_, '_> {
         let (cx, limit) = (self.cx, self.cx.settings.deadline);
         let (step, address) = Box::pin(self.get_ready(schedule)).await?;
         if step.fault == Fault::Transfer {
+            self.see_frameworks().await?;
             let elections = cx.record.borrow().elections.len();
             begin(cx, Round::new(step.fault, step.member, cx.now_ms()));
             self.transfer(step.member).await?;
@@ -171,6 +172,15 @@ impl Rounds<'_, '_> {
         Ok(())
     }
 
+    /// Reads the frameworks directly before a fault. Their absence counts from the last read that
+    /// has shown them, so it would otherwise include the pause of the regular probe.
+    async fn see_frameworks(&self) -> Result<(), Halt> {
+        let read = Box::pin(self.framework.read(self.cx, &self.cx.operator));
+        let read = guarded(self.cx, read).await?;
+        read.context("cannot read the frameworks")?;
+        Ok(())
+    }
+
     /// Neither command is interrupted, and even one that fails may have broken the master.
     async fn break_and_repair(&mut self, step: Step, address: &str) -> Result<(), Halt> {
         let (cx, limit) = (self.cx, self.cx.settings.deadline);
@@ -178,6 +188,7 @@ impl Rounds<'_, '_> {
         if step.fault.hits_the_leader() {
             election_timeout_ms = Box::pin(quorum::election_timeout_ms(address)).await;
         }
+        self.see_frameworks().await?;
         let elections = cx.record.borrow().elections.len();
         let round = Round {
             election_timeout_ms,
