@@ -28,6 +28,8 @@ use contact::Watch;
 /// A step with this many events launches nothing, because more are probably waiting. Each launch
 /// causes further events, and a runner that falls too far behind loses its stream.
 pub const EVENTS_PER_STEP: usize = 512;
+/// A refresh visits all agents, so an early one follows a pause of a millisecond for this many.
+const AGENTS_PER_MS: usize = 5;
 
 /// The current state of the leader that hosts the runner.
 pub trait Cluster {
@@ -75,6 +77,8 @@ pub struct Session {
     /// Whether a claim that has failed may still be committed.
     has_claim_in_doubt: bool,
     refresh_at: Millis,
+    /// The earliest time of the next refresh, which applies when an agent has returned.
+    early_refresh_at: Millis,
     /// The number of agents that had attached in this term at the last check.
     attached: usize,
 }
@@ -94,6 +98,7 @@ impl Session {
             reconcile_at: now,
             has_claim_in_doubt: false,
             refresh_at: now,
+            early_refresh_at: now,
             attached: 0,
         }
     }
@@ -166,6 +171,9 @@ impl Session {
         self.jobs.set_teams(cluster.registry().teams());
         (self.jobs.secrets).set(cluster.registry().secrets_by_name());
         self.adopt_after_restore(now, cluster);
+        if self.agents.is_outdated(&cluster.view()) {
+            self.refresh_at = self.refresh_at.min(self.early_refresh_at);
+        }
         if now >= self.refresh_at && (self.is_subscribed || self.jobs.is_busy()) {
             self.refresh(now, cluster);
         } else {
@@ -332,6 +340,8 @@ impl Session {
         self.refresh_at = now + self.intervals.agents;
         self.jobs.set_common_revision(cluster.common_revision());
         let (view, registry) = (cluster.view(), cluster.registry());
+        let pause_ms = view.supply.agents.size() / AGENTS_PER_MS;
+        self.early_refresh_at = now + DurationMs(pause_ms as i64);
         self.agents.refresh(&mut self.jobs, (&registry, &view), now);
         self.jobs.follow_quarantine(&registry);
         self.jobs.repeat_extensions(&view);

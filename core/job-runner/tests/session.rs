@@ -2,17 +2,19 @@
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
+use std::ops::Deref;
 use std::sync::Arc;
 
 use caprock_core_testing::ClusterRig;
-use caprock_job_runner::session::{EVENTS_PER_STEP, Intervals, Session, task_ids};
+use caprock_job_runner::session::{Cluster, EVENTS_PER_STEP, Intervals, Session, task_ids};
 use caprock_job_runner::{Jobs, Standby, Submission};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::Service;
-use caprock_leader::Reply;
+use caprock_leader::{LeaderView, Reply};
 use caprock_model::Millis;
 use caprock_model::lending::Lending;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
+use caprock_registry::Registry;
 
 fn job(name: &str) -> Spec {
     Spec {
@@ -58,6 +60,37 @@ fn launches_wait_until_the_runner_has_caught_up_with_its_events() {
     // The full batch may have been the last one, so the next step must not wait for an event.
     assert!(rig.runner.next_step(rig.now(), &rig.leader) <= rig.now());
     assert_eq!(step(&mut rig, None, EVENTS_PER_STEP - 1), ["next.2.0.1"]);
+}
+
+/// A cluster whose agents have not connected to its leader yet.
+struct Unconnected<'a, C>(&'a C);
+
+impl<C: Cluster> Cluster for Unconnected<'_, C> {
+    fn registry(&self) -> impl Deref<Target = Registry> {
+        self.0.registry()
+    }
+
+    fn view(&self) -> impl Deref<Target = LeaderView> {
+        Box::new(LeaderView {
+            connected_agents: LeaderView::default().connected_agents,
+            ..self.0.view().clone()
+        })
+    }
+
+    fn common_revision(&self) -> u32 {
+        self.0.common_revision()
+    }
+
+    fn is_restored(&self) -> bool {
+        self.0.is_restored()
+    }
+}
+
+#[test]
+fn agent_that_connects_just_after_the_runner_is_used_without_a_delay() {
+    let mut rig = cluster();
+    rig.runner.subscribed(rig.now(), &Unconnected(&rig.leader));
+    assert_eq!(step(&mut rig, Some(job("next")), 0), ["next.2.0.1"]);
 }
 
 #[test]

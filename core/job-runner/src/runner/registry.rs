@@ -144,11 +144,18 @@ pub struct AgentTracker {
     silence: Silence,
     /// When the silent agents had last attached, and which ping they had missed.
     contacts: BTreeMap<AgentId, Contact>,
+    /// The number of connected agents at the last refresh.
+    connected: usize,
 }
 
 type Contact = (Option<Millis>, Option<Millis>);
 
 impl AgentTracker {
+    /// Returns whether an agent that the runner avoids may have connected since the last refresh.
+    pub fn is_outdated(&self, view: &LeaderView) -> bool {
+        !self.silence.is_empty() && view.connected_agents.size() > self.connected
+    }
+
     /// Passes the supply and the silent agents to the runner.
     pub fn refresh(
         &mut self,
@@ -175,6 +182,7 @@ impl AgentTracker {
             contacts.insert(id.clone(), contact);
         }
         (self.silence, self.contacts) = (silence.clone(), contacts);
+        self.connected = view.connected_agents.size();
         jobs.set_supply(Arc::clone(&view.supply));
         jobs.set_silence(silence);
     }
