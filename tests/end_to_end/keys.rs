@@ -1,13 +1,12 @@
 //! A master that can lead has the keys of the CA and the secrets.
 
 use std::fs;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use caprock_tests::cluster::{LASTING_LEADER, test_dir};
-use caprock_tests::process::Signal;
-use tokio::time::{Instant, sleep, sleep_until};
+use caprock_tests::{Cluster, eventually};
 
+use crate::command::output;
 use crate::secure_cluster::SecureCluster;
 
 #[tokio::test]
@@ -72,30 +71,18 @@ async fn keys_survive_the_loss_of_the_leader_that_has_just_rotated_them() -> Res
 }
 
 #[tokio::test]
-async fn rotation_of_the_ca_succeeds_while_an_older_ca_is_retired() -> Result<()> {
-    let patient = [
-        "--heartbeat-interval=200ms",
-        "--election-timeout-min=10secs",
-        "--election-timeout-max=20secs",
-    ];
-    let cluster = SecureCluster::start("127.0.0.1", &[], &patient).await?;
-    // The certificate of `admin` keeps the first CA until its time is up.
-    let script = "caprock quorum transfer-leader --to 1 && \
-                  caprock cert rotate-ca --yes --keep-old 3secs";
-    cluster.output(script).await?;
-    let shortly_before_its_end = Instant::now() + Duration::from_millis(2_500);
-    let login = "caprock login --data-dir master-1 --name second";
-    cluster.until(login, "second").await;
-    sleep_until(shortly_before_its_end).await;
-
-    // The rotation has read the list of CAs when it waits for the followers to store its key.
-    let signal = |signal| cluster.masters[1..].iter().for_each(|it| it.signal(signal));
-    signal(Signal::STOP);
-    let continue_after_retirement = async {
-        sleep(Duration::from_secs(3)).await;
-        signal(Signal::CONT);
+async fn rotations_of_the_ca_succeed_while_older_cas_are_retired() -> Result<()> {
+    let cluster = Cluster::start_with(1, 0, &[]).await?;
+    let masters = cluster.addresses();
+    let rotate = ["cert", "rotate-ca", "--keep-old=1ms", "--masters", &masters];
+    eventually("the first rotation", async || output(&rotate).await).await;
+    // Each rotation causes a retirement, which then coincides with another rotation.
+    let repeat = async || {
+        for _ in 0..15 {
+            output(&rotate).await?;
+        }
+        anyhow::Ok(())
     };
-    let rotation = cluster.output("caprock cert rotate-ca --yes");
-    tokio::join!(rotation, continue_after_retirement).0?;
+    tokio::try_join!(repeat(), repeat(), repeat())?;
     Ok(())
 }
