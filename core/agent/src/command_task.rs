@@ -147,7 +147,7 @@ impl Agent {
         process.networks = networks;
         process.started_at.get_or_insert(now);
         let doomed = process.kill.is_some() || task.is_terminal() || given_up;
-        let reports_starting = task.state == TaskState::TaskStaging && task.needs_starting();
+        let silent = task.state == TaskState::TaskStaging;
         if command && !doomed {
             task.delivered = true;
             found.queue.clear();
@@ -161,7 +161,7 @@ impl Agent {
         if doomed {
             self.kill_container(&container);
         } else if first {
-            if reports_starting {
+            if silent {
                 self.report(framework, executor, id, TaskState::TaskStarting);
             }
             self.report(framework, executor, id, TaskState::TaskRunning);

@@ -96,13 +96,6 @@ impl Task {
         is_terminal(self.state)
     }
 
-    /// Returns whether anyone needs a `TASK_STARTING` that `TASK_RUNNING` follows at once. Each
-    /// update costs a log entry. Frameworks expect it, but the job runner reads only its timestamp,
-    /// after a check has replaced the first `TASK_RUNNING`.
-    pub fn needs_starting(&self) -> bool {
-        self.job.is_none() || self.info.check.is_some() || self.info.health_check.is_some()
-    }
-
     pub fn time_limit(&self) -> Option<DurationMs> {
         let launched = DurationMs::from(self.info.max_completion_time.as_ref()?);
         Some(launched.max(self.extended_limit))

@@ -6,7 +6,7 @@ use caprock_proto::caprock::session::ExtendTimeLimit;
 use caprock_proto::caprock::session::order::Order;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
-use caprock_proto::mesos::v1::{HealthCheck, KillPolicy, Label, Labels, TaskInfo, TaskState};
+use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
 
 use caprock_agent_core::{ContainerProbe, Effect, Input, Signal};
 use caprock_core_testing::agent::*;
@@ -55,26 +55,6 @@ fn job_reports_whether_its_prologue_has_failed_while_the_agent_was_down() {
         let end = statuses(&rig.attach()).remove(0);
         assert_eq!(end.state(), TaskState::TaskFailed);
         assert_eq!(ExitReport::read(&end).prologue_failed, expected);
-    }
-}
-
-#[test]
-fn job_reports_starting_only_if_a_check_will_replace_its_start_time() {
-    let (starting, running) = (TaskState::TaskStarting, TaskState::TaskRunning);
-    for (health_check, expected) in [
-        (None, &[running][..]),
-        (Some(HealthCheck::default()), &[starting, running]),
-    ] {
-        let (mut rig, mut runner) = (AgentRig::attached(), framework());
-        runner.id = Some("caprock-jobs-1".into());
-        (runner.name, runner.principal) = ("jobs".to_owned(), None);
-        let info = TaskInfo {
-            health_check,
-            ..task("t")
-        };
-        let launched = launches(&rig.launch_of(runner, info, true)).remove(0);
-        let effects = rig.started(&launched.container);
-        assert_eq!(states(&rig.acknowledge_all(&effects)), expected);
     }
 }
 
