@@ -42,9 +42,13 @@ pub async fn run(store: &RegistryStore, member: &MemberInfo) {
         };
         let event = describe(member.id, &member.address, term, previous).record(None);
         let record = async {
+            // A leader without its lease also refuses with `NotLeader`, and may regain the lease.
             // Any other failure ends this leadership, or leaves the outcome unknown.
             while let Err(error) = notice::write(store, term, vec![event.clone()]).await {
-                if !matches!(error, ProposeError::Overloaded) {
+                if !matches!(
+                    error,
+                    ProposeError::Overloaded | ProposeError::NotLeader { .. }
+                ) {
                     tracing::warn!(%error, term, "election event may have been lost");
                     break;
                 }
