@@ -77,7 +77,6 @@ impl World {
                     let is_volume = |it: &Resource| it.persistence_id() == Some(volume.as_str());
                     if let Some(back) = registry.agents().find(|it| it.total.iter().any(is_volume))
                     {
-                        marks::reach("place_returns_after_maintenance");
                         *agent = back.id.clone();
                     }
                     true
