@@ -99,7 +99,7 @@ spec:
             matchLabels: {app: caprock-master}
       containers:
         - name: master
-          image: caprock:0.8.0
+          image: caprock:0.9.0
           args:
             - master
             - --data-dir=/var/lib/caprock/master
@@ -187,7 +187,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: agent
-          image: caprock:0.8.0
+          image: caprock:0.9.0
           args:
             - agent
             - --work-dir=/var/lib/caprock/agent
