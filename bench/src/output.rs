@@ -1,6 +1,6 @@
 //! The results as tables for a terminal, and as a page.
 
-use caprock_verdict::page::Page;
+use caprock_findings::page::Page;
 use comfy_table::{Table, presets};
 
 use crate::figures::Figure;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use caprock_verdict::{Finding, Verdict};
+use caprock_findings::{Finding, Verdict};
 use serde::Serialize;
 
 use crate::start::Start;

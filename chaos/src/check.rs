@@ -21,7 +21,7 @@ mod testing;
 mod updates;
 mod views;
 
-pub use caprock_verdict::{Finding, Verdict};
+pub use caprock_findings::{Finding, Verdict};
 
 use crate::history::Record;
 use crate::operator;

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use caprock_client::Operator;
+use caprock_findings::drill::outlook::is_same_machine;
+use caprock_findings::drill::{Attendance, Record};
 use caprock_local_cluster::retry;
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::master::response::get_agents::Agent;
-use caprock_verdict::drill::outlook::is_same_machine;
-use caprock_verdict::drill::{Attendance, Record};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;

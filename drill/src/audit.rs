@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use caprock_findings::drill::{Census, Task, Work};
+use caprock_findings::{Finding, checks};
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::view::{Attempt, State, Summary};
 use caprock_master_api::responses::events::{Page, Severity};
-use caprock_verdict::drill::{Census, Task, Work};
-use caprock_verdict::{Finding, checks};
 
 use crate::context::{Context, get, is_outage, progress};
 use crate::probes::framework::Framework;

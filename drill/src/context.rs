@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use caprock_client::{ClientError, Masters, Operator};
-use caprock_verdict::drill::{Persistence, Record};
+use caprock_findings::drill::{Persistence, Record};
 use serde::de::DeserializeOwned;
 
 use crate::agents::Watch;

@@ -4,8 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use caprock_findings::drill::schedule::{Fault, Step};
 use caprock_local_cluster::{Process, Signal};
-use caprock_verdict::drill::schedule::{Fault, Step};
 
 use crate::agents::Watch;
 use crate::child::{Leftovers, run_to_end};

@@ -1,5 +1,5 @@
 //! Runs a failover drill, for `caprock cluster drill` and `caprock dev --chaos`. It uses only the
-//! public APIs of a cluster, and leaves the judgement to `caprock-verdict`.
+//! public APIs of a cluster, and leaves the judgement to `caprock-findings`.
 //!
 //! ```text
 //!   rounds ── faults ──► masters ◄── probes: write, read, job, stream, lookup, custom

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use caprock_client::{ErrorCode, Operator};
+use caprock_findings::drill::{Election, Probe};
 use caprock_master_api::responses::events::Page;
-use caprock_verdict::drill::{Election, Probe};
 use futures::FutureExt;
 use futures::future::join_all;
 

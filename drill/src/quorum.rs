@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use caprock_client::{Admin, ClientError, Masters, Operator};
+use caprock_findings::drill::Master;
 use caprock_proto::caprock::admin::MemberIntent;
-use caprock_verdict::drill::Master;
 use serde_json::{Value, json};
 
 use crate::context::get;

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
+use caprock_findings::Finding;
+use caprock_findings::drill::schedule::{self, Fault, Schedule, Step};
+use caprock_findings::drill::{Persistence, Round, RoundReport};
 use caprock_local_cluster::retry;
-use caprock_verdict::Finding;
-use caprock_verdict::drill::schedule::{self, Fault, Schedule, Step};
-use caprock_verdict::drill::{Persistence, Round, RoundReport};
 use tokio::time::{sleep, timeout};
 
 use crate::audit::Audit;

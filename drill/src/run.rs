@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use caprock_verdict::drill::schedule::Fault;
-use caprock_verdict::drill::{About, Report, outlook};
+use caprock_findings::drill::schedule::Fault;
+use caprock_findings::drill::{About, Report, outlook};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::sync::Notify;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result};
 use caprock_client::{ClientError, Operator};
+use caprock_findings::drill::Life;
+use caprock_findings::drill::outlook::Timeout;
+use caprock_findings::drill::schedule::Fault;
 use caprock_jobs::view::Detail;
 use caprock_model::{parse_duration, team};
 use caprock_proto::mesos::v1::master::call;
-use caprock_verdict::drill::Life;
-use caprock_verdict::drill::outlook::Timeout;
-use caprock_verdict::drill::schedule::Fault;
 use serde::Deserialize;
 
 use crate::agents::runs_on;

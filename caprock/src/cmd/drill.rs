@@ -6,8 +6,8 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use caprock_drill::{Child, Drill, Faults, Settings, progress};
+use caprock_findings::drill::{Outcome, Report};
 use caprock_model::team;
-use caprock_verdict::drill::{Outcome, Report};
 use tokio::sync::Notify;
 
 use super::{interaction, lookup};

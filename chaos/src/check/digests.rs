@@ -1,6 +1,6 @@
 //! All members hold the same registry at the end.
 
-use caprock_verdict::checks;
+use caprock_findings::checks;
 
 use super::Finding;
 use crate::history::{Fact, Record, What};

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use caprock_verdict::checks::{self, Known};
+use caprock_findings::checks::{self, Known};
 
 use super::Finding;
 use crate::history::{Fact, Op, Outcome, Record, What};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use caprock_verdict::page::{Page, escape};
+use caprock_findings::page::{Page, escape};
 
 use super::Report;
 

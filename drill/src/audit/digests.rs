@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use caprock_client::{Admin, Masters};
-use caprock_verdict::{Finding, checks};
+use caprock_findings::{Finding, checks};
 use futures::future::try_join_all;
 
 const PROMISE: &str = "all members hold the same registry";

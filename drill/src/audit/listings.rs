@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use caprock_client::Operator;
+use caprock_findings::drill::{JobTask, Life, Listing, Task};
 use caprock_model::job_task::{self, JobTaskId};
 use caprock_model::task::is_terminal;
 use caprock_model::{job_runner, team};
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::{self, TaskState};
-use caprock_verdict::drill::{JobTask, Life, Listing, Task};
 
 use crate::probes::NAME;
 

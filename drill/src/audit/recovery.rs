@@ -2,9 +2,9 @@
 
 use anyhow::Result;
 use caprock_client::{ClientError, ErrorCode, Operator};
+use caprock_findings::drill::{Progress, Recovery};
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::view::{Detail, RunState, State, Task};
-use caprock_verdict::drill::{Progress, Recovery};
 
 use crate::context::get;
 

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use caprock_verdict::drill::Probe;
+use caprock_findings::drill::Probe;
 use reqwest::{Client, Url, redirect};
 
 use super::Attempt;

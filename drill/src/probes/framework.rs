@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use caprock_client::{ClientError, Operator, Scheduler};
+use caprock_findings::drill::Sighting;
 use caprock_local_cluster::retry;
 use caprock_model::job_runner;
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{FrameworkInfo, Label, Labels, master};
-use caprock_verdict::drill::Sighting;
 use tokio::sync::Notify;
 
 use super::{Attempt, NAME};

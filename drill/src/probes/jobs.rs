@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use caprock_client::{ClientError, Operator};
+use caprock_findings::checks::Known;
+use caprock_findings::drill::schedule::Fault;
+use caprock_findings::drill::{JobTask, Probe};
 use caprock_jobs::view::dry_run::DryRun;
 use caprock_jobs::view::{Detail, State, Summary};
 use caprock_model::role;
 use caprock_proto::mesos::v1::master::call;
-use caprock_verdict::checks::Known;
-use caprock_verdict::drill::schedule::Fault;
-use caprock_verdict::drill::{JobTask, Probe};
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
