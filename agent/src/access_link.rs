@@ -1,7 +1,7 @@
 //! Calls the masters' service `Access`: it asks for the teams of a principal, and delivers the
 //! records of sessions to the leader. An agent keeps no copy of the teams.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use caprock_auth::proxied::{RECENCY, Recency};
@@ -12,6 +12,7 @@ use caprock_proto::caprock::access::{SessionRecord, TeamsRequest, TeamsResponse}
 use caprock_tls::Connector;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
@@ -148,7 +149,7 @@ impl AccessLink {
     }
 
     fn clients(&self) -> Arc<Clients> {
-        let mut known = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.clients.lock();
         if let Some(clients) = known.upgrade() {
             return clients;
         }

@@ -1,13 +1,12 @@
 //! The ACLs of an agent: its file, the owners of its executors, and what a reader may see of its
 //! state (Mesos: docs/authorization.md, src/authorizer/local/authorizer.cpp).
 
-use std::sync::{Mutex, PoisonError};
-
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView, FrameworkView, TaskView};
 use caprock_auth::acl::{self, Action, BadAcls, Common, Owner};
 use caprock_auth::containers::{self, ContainerUse, Holder, Verb};
 use caprock_model::team;
 use caprock_proto::mesos::v1::{ContainerId, FrameworkInfo, Operation, Resource};
+use parking_lot::Mutex;
 
 /// The file of `--acls`. Without one, everything is allowed.
 #[derive(Debug)]
@@ -21,13 +20,13 @@ impl Acls {
     /// Replaces the rules, unless the file is invalid.
     pub fn reload(&self, flag: Option<&str>) -> Result<(), BadAcls> {
         let file = acl::reload(flag)?;
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = file;
+        *self.0.lock() = file;
         Ok(())
     }
 
     /// Returns the current rules, without any teams.
     pub fn file(&self) -> Common {
-        let file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.0.lock();
         file.clone().behind_masters()
     }
 }

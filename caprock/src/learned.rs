@@ -9,7 +9,6 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::ensure;
 use caprock_client::Masters;
@@ -17,6 +16,7 @@ use caprock_client::epochs::{self, Known};
 use caprock_client::members::{self, Store, Stored};
 use caprock_process::atomic_file::{self, Survives};
 use caprock_tls::Serial;
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -32,7 +32,7 @@ const LISTS_MAX: usize = 64;
 /// Returns this process's one instance of a list, so that a lost master delays a command once.
 pub fn shared(masters: Masters) -> Masters {
     static LISTS: Mutex<Vec<Masters>> = Mutex::new(Vec::new());
-    let mut lists = LISTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut lists = LISTS.lock();
     if let Some(known) = lists.iter().find(|it| **it == masters) {
         return known.clone();
     }

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -87,7 +88,7 @@ impl Executor {
     /// Subscribes and handles events until the stream ends. Returns true after SHUTDOWN.
     async fn serve(&self) -> Result<bool> {
         let subscribe = {
-            let open = self.lock();
+            let open = self.open.lock();
             let updates = open.updates.iter().map(|status| json!({"status": status}));
             json!({
                 "unacknowledged_tasks": open.tasks.values().collect::<Vec<_>>(),
@@ -106,7 +107,7 @@ impl Executor {
                 "ACKNOWLEDGED" => {
                     let uuid = event["acknowledged"]["uuid"].as_str();
                     let task = event["acknowledged"]["task_id"]["value"].as_str();
-                    let mut open = self.lock();
+                    let mut open = self.open.lock();
                     open.updates
                         .retain(|update| update["uuid"].as_str() != uuid);
                     open.tasks.remove(task.unwrap_or_default());
@@ -132,7 +133,7 @@ impl Executor {
             .append(true)
             .open(self.starts.as_ref())?;
         file.write_all(&line)?;
-        self.lock().tasks.insert(id.to_owned(), task.clone());
+        self.open.lock().tasks.insert(id.to_owned(), task.clone());
         self.report(id, "TASK_RUNNING");
         if task["data"].as_str() == Some(&STANDARD.encode(ENDS)) {
             self.report(id, "TASK_FINISHED");
@@ -149,7 +150,7 @@ impl Executor {
             "executor_id": {"value": self.id},
             "uuid": STANDARD.encode(uuid::Uuid::new_v4().as_bytes()),
         });
-        self.lock().updates.push(status.clone());
+        self.open.lock().updates.push(status.clone());
         // The receiver lives as long as this process.
         drop(self.outbox.send(status));
     }
@@ -159,7 +160,7 @@ impl Executor {
             let call = self.call("UPDATE", "update", json!({"status": status}));
             // A restarted agent also receives the update with SUBSCRIBE, and deduplicates it by
             // uuid.
-            while self.lock().updates.contains(&status) {
+            while self.open.lock().updates.contains(&status) {
                 let answer = self.http.call(&self.agent, PATH, None, &call).await;
                 if answer.end.outcome == Outcome::Ok {
                     break;
@@ -177,9 +178,5 @@ impl Executor {
         });
         call[field] = value;
         call
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Open> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,11 +8,12 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
@@ -354,7 +355,7 @@ impl History {
     /// Flushes the remaining lines. Later records are lost.
     pub fn close(&self) -> Result<()> {
         drop(self.lines.send(None));
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         let writer = writer.take();
         match writer.map(JoinHandle::join) {
             Some(Ok(result)) => result.context("the history could not be written"),

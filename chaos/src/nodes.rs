@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use caprock_local_cluster::{Process, Signal, Spec};
+use parking_lot::Mutex;
 
 use crate::history::{History, What};
 use crate::net::Net;
@@ -57,7 +58,7 @@ impl Nodes {
     /// Adds a process, or changes how it is started, and starts it.
     pub fn add(&self, spec: Spec) -> Result<()> {
         let name = spec.name.clone();
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         let node = nodes.entry(name.clone()).or_insert_with(|| Node {
             spec: spec.clone(),
             process: None,
@@ -70,7 +71,7 @@ impl Nodes {
 
     /// Starts a process again under its last command line.
     pub fn start(&self, name: &str) -> Result<()> {
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         let node = nodes.get_mut(name).context("no such process")?;
         if node.process.is_some() {
             return Ok(());
@@ -80,7 +81,7 @@ impl Nodes {
 
     /// Changes the binary that a process runs from its next start on.
     pub fn set_program(&self, name: &str, old: &Path, new: &Path) {
-        if let Some(node) = self.lock().get_mut(name) {
+        if let Some(node) = self.nodes.lock().get_mut(name) {
             let spec = &mut node.spec;
             // In a network namespace, the binary is an argument of the command that enters it.
             let old = old.display().to_string();
@@ -95,7 +96,7 @@ impl Nodes {
 
     /// Sets or removes an environment variable of a process, from its next start on.
     pub fn set_variable(&self, name: &str, variable: &str, value: Option<String>) {
-        if let Some(node) = self.lock().get_mut(name) {
+        if let Some(node) = self.nodes.lock().get_mut(name) {
             let environment = &mut node.spec.environment;
             environment.retain(|(known, _)| known != variable);
             environment.extend(value.map(|value| (variable.to_owned(), value)));
@@ -116,7 +117,7 @@ impl Nodes {
     /// Sends SIGKILL, without restarting the process. Waits briefly for its exit, so that its port
     /// is free; it cannot exit while its disk is frozen.
     pub async fn kill(&self, name: &str) {
-        let process = self.lock().get_mut(name).and_then(|node| {
+        let process = self.nodes.lock().get_mut(name).and_then(|node| {
             node.wanted = false;
             node.process.take()
         });
@@ -150,7 +151,7 @@ impl Nodes {
 
     /// Records that the process is about to exit by itself and must not be restarted.
     pub fn expect_exit(&self, name: &str) {
-        if let Some(node) = self.lock().get_mut(name) {
+        if let Some(node) = self.nodes.lock().get_mut(name) {
             node.wanted = false;
         }
     }
@@ -164,12 +165,12 @@ impl Nodes {
             tokio::time::sleep(POLL).await;
         }
         self.kill(name).await;
-        self.lock().remove(name);
+        self.nodes.lock().remove(name);
     }
 
     /// Sends a signal to the process if it is running.
     pub fn signal(&self, name: &str, signal: Signal) {
-        let nodes = self.lock();
+        let nodes = self.nodes.lock();
         if let Some(process) = nodes.get(name).and_then(|node| node.process.as_ref()) {
             // The process may have just exited.
             drop(process.signal(signal));
@@ -178,12 +179,12 @@ impl Nodes {
 
     /// Returns the process ID while the process is running.
     pub fn pid(&self, name: &str) -> Option<u32> {
-        self.lock().get(name)?.process.as_ref()?.pid()
+        self.nodes.lock().get(name)?.process.as_ref()?.pid()
     }
 
     /// Returns the sorted names with this prefix.
     pub fn names(&self, prefix: &str) -> Vec<String> {
-        let nodes = self.lock();
+        let nodes = self.nodes.lock();
         let names = nodes.keys().filter(|n| n.starts_with(prefix));
         names.cloned().collect()
     }
@@ -200,7 +201,7 @@ impl Nodes {
 
     /// Stops all processes. Agents kill their tasks first.
     pub async fn end(&self) {
-        for node in self.lock().values_mut() {
+        for node in self.nodes.lock().values_mut() {
             node.wanted = false;
         }
         for name in self.names("") {
@@ -221,7 +222,7 @@ impl Nodes {
 
     /// Records process exits, and restarts the processes that should be running.
     fn supervise(&self) {
-        let mut nodes = self.lock();
+        let mut nodes = self.nodes.lock();
         for (name, node) in nodes.iter_mut() {
             if let Some(process) = &mut node.process
                 && let Some(pid) = process.pid()
@@ -252,9 +253,5 @@ impl Nodes {
             detail: detail.to_owned(),
         };
         self.history.note(name, what);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Node>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

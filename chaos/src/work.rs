@@ -37,7 +37,7 @@ const ANSWERS: Duration = Duration::from_secs(5);
 pub struct Work {
     pub schedulers: Vec<Handle>,
     stop: Arc<AtomicBool>,
-    background: std::sync::Mutex<Vec<tokio::task::JoinHandle<()>>>,
+    background: parking_lot::Mutex<Vec<tokio::task::JoinHandle<()>>>,
     pub python: Option<pymesos::Client>,
 }
 
@@ -85,7 +85,7 @@ impl Work {
         let work = Work {
             schedulers,
             stop,
-            background: std::sync::Mutex::new(background),
+            background: parking_lot::Mutex::new(background),
             python,
         };
         drop(world.work.set(work));
@@ -99,12 +99,7 @@ impl Work {
         self.tell(&Command::Stop);
         let started = Instant::now();
         let mut detail = self.settle(world, started).await;
-        let background = std::mem::take(
-            &mut *self
-                .background
-                .lock()
-                .unwrap_or_else(std::sync::PoisonError::into_inner),
-        );
+        let background = std::mem::take(&mut *self.background.lock());
         for task in background {
             let left = SETTLE.saturating_sub(started.elapsed());
             if tokio::time::timeout(left, task).await.is_err() {

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use caprock_client::{Admin, Masters};
 use caprock_local_cluster::{Launcher, Spec, free_addresses, quorum_flag};
 use caprock_proto::caprock::admin::QuorumStatusResponse;
+use parking_lot::Mutex;
 
 use crate::disk::{self, Disk};
 use crate::history::{History, Phase, What};
@@ -157,7 +158,7 @@ impl World {
                 self.net.serve(&slot.name, slot.front, slot.real).await?;
             }
             self.note_address(&slot.name, slot.front);
-            self.lock_slots().push(slot);
+            self.slots.lock().push(slot);
         }
         let slots = self.slots();
         slots.iter().try_for_each(|slot| self.start_master(slot))
@@ -206,10 +207,7 @@ impl World {
                 .args([launcher.data_dir_flag(&name)]);
         }
         self.note_address(&name, address);
-        self.gateways
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(address);
+        self.gateways.lock().push(address);
         self.start_process(gateway)
     }
 
@@ -250,17 +248,13 @@ impl World {
 
     /// Returns the current slots.
     pub fn slots(&self) -> Vec<Slot> {
-        self.lock_slots().clone()
-    }
-
-    fn lock_slots(&self) -> MutexGuard<'_, Vec<Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock().clone()
     }
 
     /// Replaces the member of a slot with one that has a new ID.
     pub fn replace_member(&self, name: &str) -> Result<Slot> {
         let member = self.next_member.fetch_add(1, Ordering::Relaxed);
-        let mut slots = self.lock_slots();
+        let mut slots = self.slots.lock();
         let slot = slots.iter_mut().find(|slot| slot.name == name);
         let slot = slot.context("no such slot")?;
         slot.member = member;
@@ -269,19 +263,19 @@ impl World {
 
     /// Returns the masters' addresses for clients.
     pub fn fronts(&self) -> Vec<String> {
-        let slots = self.lock_slots();
+        let slots = self.slots.lock();
         slots.iter().map(|s| s.front.to_string()).collect()
     }
 
     /// Returns the addresses of the gateways.
     pub fn gateways(&self) -> Vec<String> {
-        let gateways = self.gateways.lock().unwrap_or_else(PoisonError::into_inner);
+        let gateways = self.gateways.lock();
         gateways.iter().map(ToString::to_string).collect()
     }
 
     /// Returns an admin client that network faults do not affect.
     pub fn admin(&self) -> Result<Admin> {
-        let slots = self.lock_slots();
+        let slots = self.slots.lock();
         let addresses: Vec<String> = slots.iter().map(|s| s.real.to_string()).collect();
         let masters: Masters = addresses.join(",").parse()?;
         Ok(Admin::new(masters))
@@ -302,7 +296,7 @@ impl World {
                     self.history.note(&name, What::Leads { term, member });
                 }
                 let at = Instant::now();
-                self.lock_view().insert(name, MemberStatus { at, status });
+                self.view.lock().insert(name, MemberStatus { at, status });
             }
             tokio::time::sleep(POLL).await;
         }
@@ -325,19 +319,15 @@ impl World {
         asked.join_all().await
     }
 
-    fn lock_view(&self) -> MutexGuard<'_, BTreeMap<String, MemberStatus>> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns each member's last status, by slot.
     pub fn view(&self) -> BTreeMap<String, MemberStatus> {
-        self.lock_view().clone()
+        self.view.lock().clone()
     }
 
     /// Returns the slot of the member that was last seen serving as leader. If there are several,
     /// the one with the highest term is chosen.
     pub fn leader(&self) -> Option<String> {
-        let view = self.lock_view();
+        let view = self.view.lock();
         let serving = view.iter().filter_map(|(name, said)| {
             let status = said.status.as_ref().filter(|s| s.serving)?;
             Some((status.term, name.clone()))

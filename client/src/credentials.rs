@@ -1,10 +1,9 @@
 //! The password or the token that all clients of this process send.
 
-use std::sync::{PoisonError, RwLock};
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, header};
+use parking_lot::RwLock;
 use tonic::metadata::MetadataValue;
 
 use crate::epochs;
@@ -19,7 +18,7 @@ pub struct BadToken;
 /// Makes every HTTP request and gRPC call of this process use HTTP basic authentication, unless it
 /// has credentials of its own. Returns false, and changes nothing, when called a second time.
 pub fn share(principal: &str, secret: &str) -> bool {
-    let mut shared = SHARED.write().unwrap_or_else(PoisonError::into_inner);
+    let mut shared = SHARED.write();
     let is_first = shared.is_none();
     shared.get_or_insert_with(|| basic(principal, secret));
     is_first
@@ -36,15 +35,12 @@ pub fn share_token(token: &str) -> Result<(), BadToken> {
     }
     let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| BadToken)?;
     value.set_sensitive(true);
-    *SHARED.write().unwrap_or_else(PoisonError::into_inner) = Some(value);
+    *SHARED.write() = Some(value);
     Ok(())
 }
 
 fn shared() -> Option<HeaderValue> {
-    SHARED
-        .read()
-        .unwrap_or_else(PoisonError::into_inner)
-        .clone()
+    SHARED.read().clone()
 }
 
 /// Builds the value of an `Authorization` header.

@@ -3,10 +3,10 @@
 //! instead of accepting a change that the real cluster never sees.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use caprock_quorum::epochs::Claim;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use parking_lot::Mutex;
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("caprock-epoch");
 /// The maximum number of addresses that are remembered.
@@ -17,19 +17,15 @@ pub type Known = BTreeMap<String, (String, u64)>;
 
 static KNOWN: Mutex<Known> = Mutex::new(BTreeMap::new());
 
-fn locked() -> MutexGuard<'static, Known> {
-    KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Returns what this process has learned, so that it can be stored for later ones.
 pub fn known() -> Known {
-    locked().clone()
+    KNOWN.lock().clone()
 }
 
 /// Records that the master at this address was in this epoch, unless it has reported a newer one.
 pub fn remember(address: &str, cluster_id: &str, epoch: u64) {
     let address = &*caprock_resolver::without_ip(address);
-    let mut known = locked();
+    let mut known = KNOWN.lock();
     let is_news = match known.get(address) {
         Some((id, newest)) => id != cluster_id || *newest < epoch,
         None => known.len() < ADDRESSES_MAX,
@@ -59,7 +55,7 @@ pub(crate) fn cluster_id(response: &HeaderMap) -> Option<&str> {
 
 /// Returns the value of the header for a request, if an epoch is known.
 pub(crate) fn header() -> Option<HeaderValue> {
-    let mut all: Vec<String> = (locked().values())
+    let mut all: Vec<String> = (KNOWN.lock().values())
         .map(|(cluster_id, epoch)| format!("{cluster_id}/{epoch}"))
         .collect();
     all.sort();

@@ -2,7 +2,9 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::ClientError;
 use crate::members::Members;
@@ -74,7 +76,7 @@ impl Masters {
             let given = self.in_order().map(|(_, it)| it.to_owned()).collect();
             Mutex::new(Members::new(given, self.learns))
         });
-        members.lock().unwrap_or_else(PoisonError::into_inner)
+        members.lock()
     }
 
     /// Returns the given addresses, starting with the preferred one.

@@ -1,11 +1,12 @@
 //! Remembers how long servers have asked a client to wait, with the header `Retry-After`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::RETRY_AFTER;
 use http::{Response, StatusCode};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// A longer wait is shortened to this.
@@ -30,14 +31,14 @@ impl RetryAfter {
         let value = response.headers().get(RETRY_AFTER);
         if let Some(seconds) = value.and_then(|it| it.to_str().ok()?.trim().parse().ok()) {
             let until = Instant::now() + Duration::from_secs(seconds).min(WAIT_MAX);
-            let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut times = self.0.lock();
             times.insert(applies_to, until);
         }
     }
 
     /// Returns how long the next request to this address has to wait.
     pub fn remaining(&self, address: &str) -> Duration {
-        let times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let times = self.0.lock();
         let times = times.iter();
         let times = times.filter(|(of, _)| of.as_deref().is_none_or(|of| of == address));
         let until = times.map(|(_, until)| *until).max();

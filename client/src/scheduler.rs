@@ -4,8 +4,8 @@ mod offers;
 mod subscribe;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use caprock_proto::Protobuf;
@@ -17,6 +17,7 @@ use caprock_proto::mesos::v1::{
 };
 use futures::FutureExt;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::failover::handover::{Handover, Position, STREAM_ID};
@@ -64,10 +65,6 @@ struct Stream {
     offers: Arc<OpenOffers>,
 }
 
-fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The idempotency key that all attempts of one call share.
 #[derive(Debug, Clone)]
 pub struct CallKey(HeaderValue);
@@ -108,7 +105,7 @@ impl Scheduler {
     }
 
     fn retry_after(&self, kind: call::Type) -> RetryAfter {
-        locked(&self.retry_after).entry(kind).or_default().clone()
+        self.retry_after.lock().entry(kind).or_default().clone()
     }
 
     fn headers(&self) -> HeaderMap {
@@ -141,7 +138,7 @@ impl Scheduler {
     /// Sets the ID that the master assigned, to resubscribe as the same framework.
     pub fn set_framework_id(&mut self, id: FrameworkId) {
         if let Some(stream) = &self.stream {
-            locked(&stream.settings).framework_info.id = Some(id.clone());
+            stream.settings.lock().framework_info.id = Some(id.clone());
         }
         self.settings.framework_info.id = Some(id);
     }
@@ -179,7 +176,7 @@ impl Scheduler {
         let settings = Arc::new(Mutex::new(self.settings.clone()));
         let current = Arc::clone(&settings);
         let (source, handover) = Handover::start(self.failover.clone(), opened, move || {
-            let (subscriber, body) = (subscriber.clone(), subscribe::encode(&locked(&current)));
+            let (subscriber, body) = (subscriber.clone(), subscribe::encode(&current.lock()));
             // A stream that the application has replaced must not evict its replacement.
             let is_newest = subscriber.counters.streams.load(Ordering::Relaxed) == number;
             Box::pin(async move {
@@ -298,7 +295,7 @@ impl Scheduler {
             };
             let may_need_repeating = match &result {
                 // A move that is in progress subscribes with the previous settings.
-                Ok(()) => subscribe::apply(&mut locked(&stream.settings), &call),
+                Ok(()) => subscribe::apply(&mut stream.settings.lock(), &call),
                 // A MESSAGE may be lost, but must not be delivered twice.
                 Err(it) => it.is_stream_lost() || (it.is_retryable() && call.message.is_none()),
             };

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX, QUEUED};
@@ -16,6 +16,7 @@ use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall};
 use caprock_tls::Connector;
 use caprock_tls::client::{Error, HttpClient};
 use http::Uri;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -86,7 +87,7 @@ impl Batcher {
     }
 
     fn enqueue(&self, to: &str, call: ForwardedCall, waiter: Waiter) -> Result<(), Failure> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Some((address, since)) = &state.unsupported
             && address == to
             && since.elapsed() < UNSUPPORTED_FOR
@@ -105,7 +106,7 @@ impl Batcher {
     async fn flush(self, to: String) {
         // The requests that have already arrived run first, and join this batch.
         tokio::task::yield_now().await;
-        let mut queued = self.state().queued.remove(&to).unwrap_or_default();
+        let mut queued = self.state.lock().queued.remove(&to).unwrap_or_default();
         queued.retain(|(_, waiter)| !waiter.response.is_closed());
         let mut queued = queued.into_iter().peekable();
         while queued.peek().is_some() {
@@ -135,7 +136,7 @@ impl Batcher {
         };
         if matches!(failure, Failure::Unsupported) {
             tracing::debug!(address = to, "the leader does not accept batches");
-            self.state().unsupported = Some((to, Instant::now()));
+            self.state.lock().unsupported = Some((to, Instant::now()));
         }
         for waiter in waiters.into_values() {
             // This fails only if the client has left.
@@ -192,10 +193,6 @@ impl Batcher {
                 None => return Ok(()),
             }
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,6 @@
 //! A change of leader is not enough: after a transfer, the former leader finishes its responses.
 
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use caprock_http::Reply;
 use futures::future::BoxFuture;
 use http::{Request, Uri};
 use http_body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 
 use super::Gateway;
 use super::forward::{Attempt, Responded};
@@ -91,7 +91,7 @@ impl<B: Body<Data = Bytes, Error: ToString> + Unpin> Body for UntilLost<B> {
             let lost = this.gateway.clone().lost(this.sender.clone(), this.timeout);
             Mutex::new(Box::pin(lost))
         });
-        let lost = lost.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let lost = lost.get_mut();
         ready!(lost.as_mut().poll(context));
         this.lost = None;
         Poll::Ready(Some(Err(format!(

@@ -5,10 +5,11 @@
 //! they can share a commit. A leader treats the pipelined calls that it receives directly in the
 //! same way.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 const CALLS_MAX: u16 = 256;
@@ -69,7 +70,7 @@ impl InFlight {
         let acknowledges = acknowledge
             .filter(|_| call.r#type() == call::Type::Acknowledge)
             .map(|acknowledge| acknowledge.task_id.value.clone());
-        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut calls = self.calls.lock();
         calls.retain(|earlier| earlier.open.has_changed().is_ok());
         let comes_first = |earlier: &&Earlier| match &earlier.acknowledges {
             // A task ID can be reused only after the acknowledgement of its terminal update is

@@ -1,14 +1,15 @@
 //! The sessions of a gateway, indexed by the stream ID that their schedulers know.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use caprock_http::outbox::{Outbox, Undelivered};
 use caprock_model::offer_delay::Due;
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::Event;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -86,9 +87,7 @@ impl SharedSession {
 
     /// Locks the subscription. The caller must release it soon, since calls and events wait for it.
     pub fn subscription(&self) -> MutexGuard<'_, Subscription> {
-        self.subscription
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.subscription.lock()
     }
 
     /// Changes the subscription in a way that may end the delay of offers.
@@ -262,35 +261,36 @@ pub struct GatewaySessions {
 }
 
 impl GatewaySessions {
-    fn map(&self) -> MutexGuard<'_, BTreeMap<String, Arc<SharedSession>>> {
-        self.by_stream_id
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a session.
     pub fn insert(&self, stream_id: String, session: Arc<SharedSession>) {
-        self.map().insert(stream_id, session);
+        self.by_stream_id.lock().insert(stream_id, session);
     }
 
     /// Returns the session with this stream id.
     pub fn find(&self, stream_id: &str) -> Option<Arc<SharedSession>> {
-        self.map().get(stream_id).cloned()
+        self.by_stream_id.lock().get(stream_id).cloned()
     }
 
     /// Returns whether there is a session with this stream id whose calls are forwarded.
     pub fn is_forwarded(&self, stream_id: &str) -> bool {
-        self.map().get(stream_id).is_some_and(|it| !it.is_direct())
+        self.by_stream_id
+            .lock()
+            .get(stream_id)
+            .is_some_and(|it| !it.is_direct())
     }
 
     /// Forgets a session.
     pub fn remove(&self, stream_id: &str) {
-        self.map().remove(stream_id);
+        self.by_stream_id.lock().remove(stream_id);
     }
 
     /// Returns the number of sessions whose calls are forwarded.
     pub fn count_forwarded(&self) -> usize {
-        self.map().values().filter(|it| !it.is_direct()).count()
+        self.by_stream_id
+            .lock()
+            .values()
+            .filter(|it| !it.is_direct())
+            .count()
     }
 }
 

@@ -11,10 +11,11 @@ mod socket_owner;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
@@ -93,7 +94,7 @@ impl Net {
         local: SocketAddr,
         to: &str,
     ) -> watch::Receiver<Rules> {
-        let names = self.names().clone();
+        let names = self.0.names.lock().clone();
         let found = tokio::task::spawn_blocking(move || socket_owner::of(peer, local, &names));
         let from = match found.await {
             Ok(Some(name)) => name,
@@ -110,12 +111,12 @@ impl Net {
 
     /// Associates a process ID with a name.
     pub fn know(&self, pid: u32, name: &str) {
-        self.names().insert(pid, name.to_owned());
+        self.0.names.lock().insert(pid, name.to_owned());
     }
 
     /// Forgets a process that has exited.
     pub fn forget(&self, pid: u32) {
-        self.names().remove(&pid);
+        self.0.names.lock().remove(&pid);
     }
 
     /// Changes the rules of connections that `from` opens to the master `to`.
@@ -130,30 +131,24 @@ impl Net {
 
     /// Returns all pairs whose rules were ever changed or used.
     pub fn pairs(&self) -> Vec<(String, String)> {
-        self.links().keys().cloned().collect()
+        self.0.links.lock().keys().cloned().collect()
     }
 
     /// Heals all links. Stalled connections resume where they stopped.
     pub fn heal(&self) {
-        for link in self.links().values() {
+        for link in self.0.links.lock().values() {
             link.send_modify(Rules::heal);
         }
     }
 
     fn link(&self, from: &str, to: &str) -> watch::Sender<Rules> {
         let key = (from.to_owned(), to.to_owned());
-        self.links()
+        self.0
+            .links
+            .lock()
             .entry(key)
             .or_insert_with(|| watch::Sender::new(Rules::default()))
             .clone()
-    }
-
-    fn links(&self) -> MutexGuard<'_, BTreeMap<(String, String), watch::Sender<Rules>>> {
-        self.0.links.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn names(&self) -> MutexGuard<'_, BTreeMap<u32, String>> {
-        self.0.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 
 /// The range for servers. It is below the ephemeral range, so a restarted process finds its port
 /// still free. It is also below the agents' default ports, which tasks bind without a reservation.
@@ -37,7 +37,7 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let taken = candidates.filter_map(take).take(count);
     let (ports, held): (Vec<u16>, Vec<UdpSocket>) = taken.unzip();
     ensure!(ports.len() == count, "cannot find {count} free ports");
-    let mut all = HELD.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = HELD.lock();
     all.extend(held);
     Ok(ports)
 }

@@ -1,9 +1,8 @@
 //! Launches a container of the agent's own, to find out whether the machine can. It takes the same
 //! path as a task, but nothing in it comes from one.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use caprock_agent_core::ContainerResources;
 use caprock_agent_core::launch_subject::Subject;
@@ -34,7 +33,7 @@ impl Containerizer {
             return Err(Error::NoShell);
         }
         let (this, text, subject) = (self.clone(), subject.to_string(), subject.clone());
-        if !self.canaries().insert(text.clone()) {
+        if !self.shared.canaries.lock().insert(text.clone()) {
             return Err(Error::LaunchHangs);
         }
         let launch = tokio::spawn(async move {
@@ -42,7 +41,7 @@ impl Containerizer {
                 Subject::Images => this.mount_empty_image().await,
                 subject => this.run_canary(subject).await,
             };
-            this.canaries().remove(&text);
+            this.shared.canaries.lock().remove(&text);
             result
         });
         let result = pauses::timeout(SLOW_START, launch).await;
@@ -135,11 +134,6 @@ impl Containerizer {
             templates: Templates::default(),
             parent_pid: None,
         })
-    }
-
-    fn canaries(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        let canaries = self.shared.canaries.lock();
-        canaries.unwrap_or_else(PoisonError::into_inner)
     }
 
     fn canaries_dir(&self) -> PathBuf {

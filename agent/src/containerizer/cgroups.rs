@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use caprock_agent_core::ContainerResources;
 use caprock_agent_core::shortage::Supply;
 use caprock_cgroups::{Cgroup, Controller, Hierarchies, LAUNCHERS, Limits, Orphans};
 use caprock_model::ContainerId;
+use parking_lot::Mutex;
 
 use super::limits::{self, Policy};
 use crate::config::{AgentConfig, Containers, Launcher};
@@ -125,14 +125,14 @@ impl Groups {
     /// Creates a cgroup, and records it so that a restarted agent can find it. `is_plain` selects
     /// the layout of [`Cgroup::plain`].
     pub fn create(&self, request: &Request, is_plain: bool, run: &RunDir) -> io::Result<()> {
-        let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.changing.lock();
         run.record_group(&request.record)?;
         let group = self.group(&request.record.path);
         match is_plain {
             true => group.plain().create()?,
             false => group.create()?,
         }
-        let newer = self.updated().get(&request.container).cloned();
+        let newer = self.updated.lock().get(&request.container).cloned();
         match newer.as_ref().or(request.resources.as_ref()) {
             Some(resources) => self.limit(&request.record, resources),
             None => Ok(()),
@@ -141,13 +141,13 @@ impl Groups {
 
     /// Stores a container's new resources for [`Self::apply`].
     pub fn note(&self, container: &ContainerId, resources: ContainerResources) {
-        self.updated().insert(container.clone(), resources);
+        self.updated.lock().insert(container.clone(), resources);
     }
 
     /// Applies the latest resources. If the cgroup does not exist yet, [`Self::create`] does it.
     pub fn apply(&self, container: &ContainerId, run: &RunDir) -> io::Result<()> {
-        let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        let resources = self.updated().get(container).cloned();
+        let _alone = self.changing.lock();
+        let resources = self.updated.lock().get(container).cloned();
         match (run.group(), resources) {
             (Some(record), Some(resources)) => self.limit(&record, &resources),
             _ => Ok(()),
@@ -156,7 +156,7 @@ impl Groups {
 
     /// Changes only the hard memory limit.
     pub fn limit_memory(&self, record: &GroupRecord, megabytes: f64) -> io::Result<()> {
-        let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.changing.lock();
         let limit = Some(limits::bytes(megabytes));
         self.hierarchies.group(&record.path).set(&Limits {
             memory_bytes: limit,
@@ -167,13 +167,13 @@ impl Groups {
 
     /// Removes the cgroups of deleted work directories, and returns their number.
     pub fn remove_orphans(&self, containers_dir: &Path) -> io::Result<usize> {
-        let mut orphans = self.orphans.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut orphans = self.orphans.lock();
         orphans.sweep(Instant::now(), |name| containers_dir.join(name).exists())
     }
 
     /// Drops the stored resources of a terminated container.
     pub fn forget(&self, container: &ContainerId) {
-        self.updated().remove(container);
+        self.updated.lock().remove(container);
     }
 
     fn limit(&self, record: &GroupRecord, resources: &ContainerResources) -> io::Result<()> {
@@ -185,10 +185,5 @@ impl Groups {
             .limits(resources, record.is_always_limited || is_limited);
         limits.pids = self.process_limit(resources).filter(|_| record.is_confined);
         self.hierarchies.group(&record.path).set(&limits)
-    }
-
-    fn updated(&self) -> MutexGuard<'_, BTreeMap<ContainerId, ContainerResources>> {
-        // Poisoning is harmless, because each change to the map is a single call.
-        self.updated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,12 +5,13 @@
 //! unused images follow, which can be downloaded again, and young sandboxes go last. Before that,
 //! `disk_survey` deletes logs, and the state machine may stop a task, whose sandbox is not kept.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_agent_core::collection::{Space, YOUNG_FOR};
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_process::supervise;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, mpsc, oneshot};
 
 use super::counts::Counts;
@@ -187,7 +188,7 @@ impl Task {
     ) -> T {
         let (settings, ended) = (Arc::clone(&self.settings), Arc::clone(&self.ended));
         let done = tokio::task::spawn_blocking(move || {
-            let mut ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut ended = ended.lock();
             work(&settings, &mut ended)
         });
         // Awaiting the task fails only during shutdown.

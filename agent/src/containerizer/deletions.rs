@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use caprock_model::ContainerId;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The number of sandboxes that are remembered for each cause.
@@ -47,7 +47,7 @@ impl Deletions {
 
     /// Returns whether the deletion is new. A repeated attempt keeps the cause of the first.
     pub fn add(&self, sandbox: PathBuf, cause: Cause) -> bool {
-        let mut all = self.lock();
+        let mut all = self.sandboxes.lock();
         let is_new = !all.values().any(|sandboxes| sandboxes.contains(&sandbox));
         if is_new {
             let sandboxes = all.entry(cause).or_default();
@@ -59,14 +59,14 @@ impl Deletions {
 
     /// Writes the list for the next agent.
     pub fn save(&self) -> io::Result<()> {
-        let bytes = serde_json::to_vec(&*self.lock())?;
+        let bytes = serde_json::to_vec(&*self.sandboxes.lock())?;
         fs::write(&self.file, bytes)
     }
 
     pub fn find(&self, sandbox: &Path) -> Option<Deletion> {
         let runs = sandbox.parent().filter(|_| sandbox.ends_with("latest"));
         let is_it = |it: &&PathBuf| *it == sandbox || it.parent() == runs;
-        self.lock().iter().find_map(|(cause, sandboxes)| {
+        self.sandboxes.lock().iter().find_map(|(cause, sandboxes)| {
             let name = sandboxes.iter().find(is_it)?.file_name()?;
             let explanation = match cause {
                 Cause::Age => "the agent deleted its sandbox when --gc-delay had passed",
@@ -84,11 +84,5 @@ impl Deletions {
                 explanation,
             })
         })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Sandboxes> {
-        self.sandboxes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{MutexGuard, PoisonError};
 
 use caprock_agent_core::collection::Space;
 use caprock_agent_core::{ContainerResources, VolumeMount};
@@ -85,7 +84,7 @@ impl Containerizer {
     }
 
     pub(super) fn add_disk_usage(&self, container: &ContainerId, to: &mut ResourceStatistics) {
-        if let Some(usage) = self.disk_usage().get(container) {
+        if let Some(usage) = self.shared.disk_usage.lock().get(container) {
             to.disk_used_bytes = Some(usage.used_bytes);
             to.disk_limit_bytes = Some(usage.limit_bytes).filter(|limit| *limit > 0);
         }
@@ -117,7 +116,9 @@ impl Containerizer {
             let (used, unread) = measure(roots.chain(volumes).chain([sandbox]));
             let used_bytes = used.bytes;
             let is_known = self
-                .disk_usage()
+                .shared
+                .disk_usage
+                .lock()
                 .get(&owner)
                 .is_some_and(|it| !it.is_complete);
             if let Some(error) = unread.as_ref().filter(|_| !is_known) {
@@ -140,7 +141,7 @@ impl Containerizer {
                 },
             );
         }
-        *self.disk_usage() = measured;
+        *self.shared.disk_usage.lock() = measured;
     }
 
     /// Returns the live containers that pass a filter, grouped by the owner of their sandbox.
@@ -184,11 +185,6 @@ impl Containerizer {
             tracing::warn!(%container, %error, "cannot record why the container is killed");
         }
         self.signal(container, Signal::KILL);
-    }
-
-    fn disk_usage(&self) -> MutexGuard<'_, BTreeMap<ContainerId, DiskUsage>> {
-        let usage = self.shared.disk_usage.lock();
-        usage.unwrap_or_else(PoisonError::into_inner)
     }
 }
 

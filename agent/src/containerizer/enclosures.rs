@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use caprock_cgroups::LEAF;
 use caprock_runtime::Runtime;
+use parking_lot::Mutex;
 
 use crate::container::hierarchies;
 use crate::container::run_dir::LaunchInfo;
@@ -32,7 +33,7 @@ pub struct Enclosure {
 
 impl Drop for Enclosure {
     fn drop(&mut self) {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         taken.remove(&self.path);
     }
 }
@@ -71,7 +72,7 @@ impl Enclosures {
         loop {
             let path = parent.join(format!("exec-{number}"));
             number += 1;
-            let mut all = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.taken.lock();
             if !all.insert(path.clone()) {
                 continue;
             }
@@ -86,7 +87,7 @@ impl Enclosures {
     }
 
     fn is_supported_by(&self, runtime: &Runtime) -> io::Result<bool> {
-        let known = || self.runtimes.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = || self.runtimes.lock();
         if let Some(is_supported) = known().get(&runtime.program) {
             return Ok(*is_supported);
         }

@@ -2,8 +2,8 @@
 //! a client asks (Mesos keeps them until the parent is destroyed).
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// A container's IDs, outermost first: a pod's ID precedes that of its task.
@@ -40,7 +40,7 @@ impl Default for Exits {
 impl Exits {
     /// Records an exit.
     pub fn remember(&self, container: ContainerPath, exit: Exit) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if known.by_container.insert(container.clone(), exit).is_none() {
             known.oldest_first.push_back(container);
         }
@@ -53,12 +53,12 @@ impl Exits {
 
     /// Returns the exit of a container, if it is remembered.
     pub fn of(&self, container: &[String]) -> Option<Exit> {
-        self.known().by_container.get(container).copied()
+        self.known.lock().by_container.get(container).copied()
     }
 
     /// Forgets an exit. Returns false if it was not known.
     pub fn forget(&self, container: &[String]) -> bool {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.oldest_first.retain(|other| other != container);
         known.by_container.remove(container).is_some()
     }
@@ -71,11 +71,6 @@ impl Exits {
     /// Returns a receiver that is notified whenever the state machine releases a container.
     pub fn watch_releases(&self) -> watch::Receiver<()> {
         self.given_up.subscribe()
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        // Poisoning is harmless, because no change can panic between updating the two parts.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,12 +6,12 @@ mod grant;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use caprock_agent_core::ContainerResources;
 use caprock_model::{Confinement, ContainerId, Protection};
 use caprock_runtime::cdi::{Spec, SpecError};
 use caprock_runtime::{Container, Runtime};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::container::run_dir::{GPUS, RunDir};
@@ -142,7 +142,7 @@ impl Gpus {
         if needed == 0 {
             return Ok(Vec::new());
         }
-        let mut assigned = self.assigned();
+        let mut assigned = self.assigned.lock();
         let is_reserved = |device: &&String| {
             let mut all = assigned.values();
             all.any(|one| one.devices.iter().take(one.reserved).any(|d| d == *device))
@@ -171,7 +171,11 @@ impl Gpus {
 
     /// Returns the devices of a running container.
     pub fn assigned_to(&self, container: &ContainerId) -> Vec<String> {
-        let devices = self.assigned().get(container).map(|it| it.devices.clone());
+        let devices = self
+            .assigned
+            .lock()
+            .get(container)
+            .map(|it| it.devices.clone());
         devices.unwrap_or_default()
     }
 
@@ -211,7 +215,7 @@ impl Gpus {
     /// additional devices.
     pub fn resize(&self, container: &ContainerId, resources: &ContainerResources) {
         let needed = count_of(resources);
-        let mut assigned = self.assigned();
+        let mut assigned = self.assigned.lock();
         let Some(known) = assigned
             .get_mut(container)
             .filter(|one| one.reserved != needed)
@@ -229,7 +233,7 @@ impl Gpus {
 
     /// Frees the devices of a container that has exited or failed to start.
     pub fn release(&self, container: &ContainerId) {
-        if self.assigned().remove(container).is_some()
+        if self.assigned.lock().remove(container).is_some()
             && let Err(error) = self.run_dir(container).remove_record(GPUS)
         {
             tracing::warn!(%container, %error, "cannot remove the GPU assignment");
@@ -271,10 +275,6 @@ impl Gpus {
 
     fn run_dir(&self, container: &ContainerId) -> RunDir {
         RunDir::new(&self.containers_dir, container)
-    }
-
-    fn assigned(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Assignment>> {
-        self.assigned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

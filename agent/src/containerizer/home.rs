@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, TryRecvError};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_runtime::Login;
+use parking_lot::Mutex;
 
 use super::container_config::ContainerConfig;
 use super::settings::Settings;
@@ -88,7 +88,7 @@ impl Home {
 
 /// Asks [`may_exist`], unless it has just agreed. A file server that is down counts as agreement.
 fn is_usable(home: &Path, is_other_user: bool) -> bool {
-    let found = || FOUND.lock().unwrap_or_else(PoisonError::into_inner);
+    let found = || FOUND.lock();
     let is_recent = |(path, at): &(PathBuf, Instant)| path == home && at.elapsed() < FOUND_LIFETIME;
     if found().as_ref().is_some_and(is_recent) {
         return true;
@@ -116,7 +116,7 @@ fn within(
     home: &Path,
     lookup: impl FnOnce(&Path) -> bool + Send + 'static,
 ) -> Option<bool> {
-    let blocked = || BLOCKED.lock().unwrap_or_else(PoisonError::into_inner);
+    let blocked = || BLOCKED.lock();
     blocked().retain(|_, result| result.try_recv() == Err(TryRecvError::Empty));
     if blocked().contains_key(home) {
         return None;

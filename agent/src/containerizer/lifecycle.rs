@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use caprock_agent_core::{ContainerResources, Input, LaunchSpec, VolumeMount, VolumeWork};
 use caprock_images::Images;
 use caprock_model::{ContainerId, Protection};
 use caprock_process::clock;
+use parking_lot::Mutex;
 use tokio::sync::watch as channel;
 
 use super::collector::Collector;

@@ -6,7 +6,6 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::PoisonError;
 
 use caprock_model::{Confinement, ContainerId, Protection};
 use caprock_proto::mesos::v1::ContainerInfo;
@@ -94,8 +93,7 @@ impl Containerizer {
 
     /// Starts the init process of a pod, unless it is running.
     fn pod_init(&self, pod: &str) -> io::Result<Record> {
-        let making = self.shared.making_pod.lock();
-        let _making = making.unwrap_or_else(PoisonError::into_inner);
+        let _making = self.shared.making_pod.lock();
         let run = self.run_dir(&ContainerId::from(pod));
         let spec = run.spec_path();
         // The PID may have been reused, but only the init process has this last argument.

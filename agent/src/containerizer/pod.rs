@@ -3,7 +3,6 @@
 
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::PoisonError;
 
 use caprock_agent_core::{LaunchSpec, VolumeMount};
 use caprock_model::{ContainerId, Protection};
@@ -122,10 +121,8 @@ impl Containerizer {
         sandbox: &Sandbox,
         account: Option<&Account>,
     ) -> Result<LaunchInfo, Error> {
-        // A pod's tasks launch concurrently. Poisoning is harmless, because every step is
-        // idempotent.
-        let making = self.shared.making_pod.lock();
-        let _making = making.unwrap_or_else(PoisonError::into_inner);
+        // A pod's tasks launch concurrently.
+        let _making = self.shared.making_pod.lock();
         let work_dir = &self.settings().work_dir;
         let run = self.run_dir(pod);
         run.record_sandbox(&sandbox.path).map_err(Error::Sandbox)?;

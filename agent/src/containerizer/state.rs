@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use caprock_agent_core::Input;
 use caprock_model::{ContainerId, disk_usage};
 use caprock_process::open_files;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
 use tokio::sync::{mpsc, watch as channel};
 
@@ -180,11 +181,7 @@ impl Containerizer {
     }
 
     pub(super) fn live(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Live>> {
-        // Poisoning is harmless, because each change to the map is a single call.
-        self.shared
-            .live
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.live.lock()
     }
 
     pub(super) async fn notify(&self, input: Input) {
@@ -231,11 +228,7 @@ impl Containerizer {
     }
 
     pub(super) fn nested(&self) -> MutexGuard<'_, BTreeMap<ContainerPath, Nested>> {
-        // Poisoning is harmless, because each change to the map is a single call.
-        self.shared
-            .nested
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.shared.nested.lock()
     }
 }
 
@@ -245,8 +238,7 @@ pub(super) struct Sessions(Mutex<BTreeMap<ContainerPath, Session>>);
 
 impl Sessions {
     pub fn lock(&self) -> MutexGuard<'_, BTreeMap<ContainerPath, Session>> {
-        // Poisoning is harmless, because each change to the map is a single call.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tells the masters when the driver is blocked on the disk, which the driver cannot do itself.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_agent_core::LinkId;
@@ -10,6 +10,7 @@ use caprock_model::{DurationMs, Millis};
 use caprock_process::pauses;
 use caprock_proto::caprock::session::from_agent::Message;
 use caprock_proto::caprock::session::{Condition, Health};
+use parking_lot::Mutex;
 use tokio::sync::mpsc::WeakSender;
 
 use crate::master_link::Outbox;
@@ -33,22 +34,22 @@ struct State {
 
 impl Watchdog {
     pub fn link_up(&self, link: LinkId, outbox: &Outbox) {
-        self.state().outboxes.insert(link, outbox.downgrade());
+        self.0.lock().outboxes.insert(link, outbox.downgrade());
     }
 
     pub fn note_health(&self, health: &Health) {
-        self.state().health.clone_from(health);
+        self.0.lock().health.clone_from(health);
     }
 
     /// Notes the start of work that may block.
     pub fn begin(&self) {
-        self.state().began = Some(pauses::running());
+        self.0.lock().began = Some(pauses::running());
     }
 
     /// Notes its end. Returns whether the masters were told, which the state machine must learn in
     /// order to report the recovery.
     pub fn end(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.began = None;
         std::mem::take(&mut state.has_reported)
     }
@@ -62,7 +63,7 @@ impl Watchdog {
     }
 
     fn look(&self, now: Millis) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if state.has_reported || state.began.is_none_or(|at| now.since(at) < TIMEOUT) {
             return;
         }
@@ -76,10 +77,6 @@ impl Watchdog {
             // A master that does not read its messages finds the agent unreachable instead.
             let _ = outbox.try_send(Box::new(Message::Health(health.clone())));
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

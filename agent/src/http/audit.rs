@@ -2,7 +2,7 @@
 //! not wait for its record, which is kept in memory until a leader has committed it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use caprock_auth::containers::{self, ContainerUse, Verb};
 use caprock_auth::proxied::{RECORDED, Requester};
@@ -15,6 +15,7 @@ use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_tls::Peer;
 use http::{Extensions, HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Context;
@@ -51,10 +52,6 @@ impl Audit {
         let openers = Mutex::default();
         (Self { records, openers }, delivery)
     }
-
-    fn openers(&self) -> MutexGuard<'_, BTreeMap<ContainerPath, Option<String>>> {
-        self.openers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Remembers who opened a session, until it is dropped.
@@ -64,14 +61,18 @@ pub struct Opener(Arc<Audit>, ContainerPath);
 impl Opener {
     pub fn new(context: &Context, session: ContainerPath) -> Self {
         let principal = context.permission.principal().map(str::to_owned);
-        context.audit.openers().insert(session.clone(), principal);
+        context
+            .audit
+            .openers
+            .lock()
+            .insert(session.clone(), principal);
         Self(Arc::clone(&context.audit), session)
     }
 }
 
 impl Drop for Opener {
     fn drop(&mut self) {
-        self.0.openers().remove(&self.1);
+        self.0.openers.lock().remove(&self.1);
     }
 }
 
@@ -102,7 +103,7 @@ pub fn note_input(context: &Context, caller: &Caller, extensions: &Extensions, i
     let Some(record) = describe(caller, extensions, Type::AttachContainerInput, id) else {
         return;
     };
-    let opener = context.audit.openers().get(&record.container).cloned();
+    let opener = context.audit.openers.lock().get(&record.container).cloned();
     if opener.is_none_or(|opener| opener.as_deref() != caller.principal()) {
         queue(context, record);
     }

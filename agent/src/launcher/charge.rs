@@ -4,10 +4,11 @@
 //! slows down only itself. Other launchers stay outside, where they never wait behind their tasks.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_cgroups::Cgroup;
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The copying is judged over periods of at least this length.
@@ -42,7 +43,7 @@ impl Charge {
     }
 
     fn begin(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if matches!(*state, State::Free) {
             // The copier cannot print the error, because it would wait for its own pipe.
             *state = State::Charged(self.container.charge_own_cpu_time());
@@ -51,7 +52,7 @@ impl Charge {
 
     /// Takes the launcher out of the container permanently, so that it survives the container.
     pub fn end(&self) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if matches!(*state, State::Charged(_)) {
             // The cgroup may have been removed while it was empty.
             self.launchers.create()?;
@@ -63,10 +64,6 @@ impl Charge {
             eprintln!("caprock launch: cannot charge the task for its output: {error}");
         }
         Ok(())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,7 +7,9 @@ use caprock_proto::caprock::registry::{Entry, SnapshotChunk};
 use caprock_raft_store::{ApplyError, Committed, FrozenState, MemberId, StateMachine};
 use caprock_registry::{Limits, Outcome, Registry};
 use prost::Message;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::event::{Applied, What};
 use crate::faults::{self, Fault};
@@ -50,7 +52,7 @@ impl Machine {
     }
 
     fn publish(&self) {
-        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shared = self.shared.lock();
         *shared = self.registry.clone();
     }
 

@@ -4,7 +4,7 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -275,7 +275,7 @@ async fn read(store: &Store<Machine>, registry: &Shared, role: &str) -> Response
     };
     match confirmed {
         Ok(_) => {
-            let registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
+            let registry = registry.lock();
             Response::Read {
                 applied: registry.applied(),
                 weight: weight_of(&registry, role),

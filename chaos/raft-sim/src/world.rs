@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_raft_store::simulation::{self, Connection, Disk};
 use caprock_raft_store::{MemberId, Resignation, VoteGate};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 use crate::event::{Event, What};
 use crate::narrow::Narrow;
@@ -102,50 +103,46 @@ impl World {
         })))
     }
 
-    fn get(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the plan of this run.
     pub fn plan(&self) -> Plan {
-        self.get().plan.clone()
+        self.0.lock().plan.clone()
     }
 
     /// Returns the virtual time since the start, in milliseconds.
     pub fn now_ms(&self) -> u64 {
-        self.get().now_ms
+        self.0.lock().now_ms
     }
 
     /// Advances the virtual time.
     pub fn set_now_ms(&self, now_ms: u64) {
-        self.get().now_ms = now_ms;
+        self.0.lock().now_ms = now_ms;
     }
 
     /// Records an event.
     pub fn record(&self, what: What) {
-        let mut inner = self.get();
+        let mut inner = self.0.lock();
         let at_ms = inner.now_ms;
         inner.events.push(Event { at_ms, what });
     }
 
     /// Takes the events since the last call.
     pub fn take_events(&self) -> Vec<Event> {
-        std::mem::take(&mut self.get().events)
+        std::mem::take(&mut self.0.lock().events)
     }
 
     /// Queues a request from the operator.
     pub fn wish(&self, wish: OperatorRequest) {
-        self.get().wishes.push(wish);
+        self.0.lock().wishes.push(wish);
     }
 
     /// Takes the operator's requests since the last call.
     pub fn take_requests(&self) -> Vec<OperatorRequest> {
-        std::mem::take(&mut self.get().wishes)
+        std::mem::take(&mut self.0.lock().wishes)
     }
 
     /// Starts the member's next incarnation on this directory.
     pub fn begin_life(&self, id: MemberId, directory: PathBuf) {
-        let mut inner = self.get();
+        let mut inner = self.0.lock();
         let rng = Rng::new(inner.plan.seed).fork(1_000 + id);
         let state = inner.disks.entry(id).or_insert(DiskState {
             directory: PathBuf::new(),
@@ -163,7 +160,7 @@ impl World {
 
     /// Returns the member's directory and incarnation number.
     pub fn life(&self, id: MemberId) -> (PathBuf, u64) {
-        let inner = self.get();
+        let inner = self.0.lock();
         let state = inner.disks.get(&id);
         state.map_or_else(Default::default, |state| {
             (state.directory.clone(), state.life)
@@ -178,12 +175,12 @@ impl World {
 
     /// Returns the member's disk, while it is open.
     pub fn disk(&self, id: MemberId) -> Option<Disk> {
-        self.get().disks.get(&id)?.open.clone()
+        self.0.lock().disks.get(&id)?.open.clone()
     }
 
     /// Makes the member's syncs slow until the given time.
     pub fn slow_disk(&self, id: MemberId, until_ms: u64) {
-        if let Some(state) = self.get().disks.get_mut(&id) {
+        if let Some(state) = self.0.lock().disks.get_mut(&id) {
             state.slow_until_ms = until_ms;
         }
     }
@@ -193,7 +190,7 @@ impl World {
         self.record(What::Note(format!(
             "the disk of m{id} hangs until {until_ms}"
         )));
-        if let Some(state) = self.get().disks.get_mut(&id) {
+        if let Some(state) = self.0.lock().disks.get_mut(&id) {
             state.hangs_until_ms = until_ms;
         }
     }
@@ -203,56 +200,56 @@ impl World {
         self.record(What::Note(format!(
             "m{id} loses large packets until {until_ms}"
         )));
-        self.get().narrow_until_ms.insert(id, until_ms);
+        self.0.lock().narrow_until_ms.insert(id, until_ms);
     }
 
     /// Returns whether the member's link loses large packets.
     pub fn is_link_narrow(&self, id: MemberId) -> bool {
-        let inner = self.get();
+        let inner = self.0.lock();
         inner.narrow_until_ms.get(&id) > Some(&inner.now_ms)
     }
 
     /// Gives the member another digest than the others. Its registry stays correct, so that the
     /// other oracles still apply.
     pub fn set_digest(&self, id: MemberId, digest: u64) {
-        self.get().digests.insert(id, digest);
+        self.0.lock().digests.insert(id, digest);
     }
 
     /// Returns the digest that the member reports in a comparison.
     pub fn digest(&self, id: MemberId) -> u64 {
-        self.get().digests.get(&id).copied().unwrap_or(0)
+        self.0.lock().digests.get(&id).copied().unwrap_or(0)
     }
 
     /// Records the result of a comparison.
     pub fn note_differing(&self, id: MemberId) {
         self.record(What::Differs { member: id });
-        self.get().found_differing.insert(id);
+        self.0.lock().found_differing.insert(id);
     }
 
     /// Returns whether a leader has found that the member's state differs.
     pub fn is_found_differing(&self, id: MemberId) -> bool {
-        self.get().found_differing.contains(&id)
+        self.0.lock().found_differing.contains(&id)
     }
 
     /// Gives a new member other settings than the leader until the given time.
     pub fn bar(&self, member: MemberId, until_ms: u64) {
         self.record(What::Barred { member, until_ms });
-        self.get().barred_until_ms.insert(member, until_ms);
+        self.0.lock().barred_until_ms.insert(member, until_ms);
     }
 
     /// Records whether the leader is changing the voters, or has changed their number.
     pub fn set_votes_moving(&self, are_moving: bool) {
-        self.get().are_votes_moving = are_moving;
+        self.0.lock().are_votes_moving = are_moving;
     }
 
     /// See [`Self::set_votes_moving`].
     pub fn are_votes_moving(&self) -> bool {
-        self.get().are_votes_moving
+        self.0.lock().are_votes_moving
     }
 
     /// Records whether the member holds the leader's lease.
     pub fn set_lease(&self, id: MemberId, held: bool) {
-        let mut inner = self.get();
+        let mut inner = self.0.lock();
         if held {
             inner.leases.insert(id);
         } else {
@@ -262,7 +259,7 @@ impl World {
 
     /// Returns the members that hold a lease by a clock that runs.
     pub fn leases(&self) -> Vec<MemberId> {
-        let holders = self.get().leases.clone();
+        let holders = self.0.lock().leases.clone();
         holders
             .into_iter()
             .filter(|id| !self.is_frozen(*id))
@@ -271,7 +268,7 @@ impl World {
 
     /// Stops the lease clock of this member, and lets any other one catch up.
     pub fn freeze(&self, member: Option<MemberId>) {
-        let mut inner = self.get();
+        let mut inner = self.0.lock();
         if let Some((thawed, _)) = inner.frozen {
             inner.leases.remove(&thawed);
         }
@@ -280,12 +277,12 @@ impl World {
 
     /// Returns whether the member's lease clock stands still.
     pub fn is_frozen(&self, id: MemberId) -> bool {
-        self.get().frozen.is_some_and(|(frozen, _)| frozen == id)
+        self.0.lock().frozen.is_some_and(|(frozen, _)| frozen == id)
     }
 
     /// Adds bytes to the member's outgoing queue, and returns how long they stay in it.
     pub fn enqueue(&self, id: MemberId, bytes: usize) -> Duration {
-        let mut inner = self.get();
+        let mut inner = self.0.lock();
         let Some(bytes_per_second) = inner.plan.bytes_per_second else {
             return Duration::ZERO;
         };
@@ -297,36 +294,36 @@ impl World {
 
     /// Records that committed entries are lost, after which any member may report a rollback.
     pub fn note_fork(&self) {
-        self.get().is_forked = true;
+        self.0.lock().is_forked = true;
     }
 
     /// Stores a leader's resignation with its watchdog. It is never cleared, because a real
     /// watchdog may also hold a stale one.
     pub fn leave_resignation(&self, id: MemberId, resignation: Resignation) {
-        self.get().resignations.insert(id, resignation);
+        self.0.lock().resignations.insert(id, resignation);
     }
 
     /// Records that the member's process has exited while its watchdog is still alive.
     pub fn wake_watchdog(&self, id: MemberId) {
-        let mut inner = self.get();
+        let mut inner = self.0.lock();
         let left = inner.resignations.remove_entry(&id);
         inner.due_resignations.extend(left);
     }
 
     /// Takes the resignations that watchdogs must deliver.
     pub fn take_resignations(&self) -> Vec<(MemberId, Resignation)> {
-        std::mem::take(&mut self.get().due_resignations)
+        std::mem::take(&mut self.0.lock().due_resignations)
     }
 
     /// Records that the member lost its disk and has to be replaced.
     pub fn note_wiped(&self, id: MemberId) {
         self.record(What::Wiped { member: id });
-        self.get().wiped.insert(id);
+        self.0.lock().wiped.insert(id);
     }
 
     /// Records that the member's disk is rolled back, without the operator's knowledge.
     pub fn note_rolled_back(&self, id: MemberId) {
-        self.get().rolled_back = Some(id);
+        self.0.lock().rolled_back = Some(id);
     }
 
     /// Records that a member has stopped by itself. The operator replaces a member that correctly
@@ -334,7 +331,7 @@ impl World {
     /// the liveness oracle.
     pub fn note_stopped(&self, id: MemberId, reason: String) {
         let (is_rolled_back, is_only_odd_one) = {
-            let inner = self.get();
+            let inner = self.0.lock();
             let is_rolled_back = inner.is_forked || inner.rolled_back == Some(id);
             (is_rolled_back, inner.digests.keys().eq([&id]))
         };
@@ -348,17 +345,17 @@ impl World {
 
     /// Returns the members that lost their disks.
     pub fn wiped(&self) -> BTreeSet<MemberId> {
-        self.get().wiped.clone()
+        self.0.lock().wiped.clone()
     }
 
     /// Records that a client has nothing in flight and will start nothing new.
     pub fn note_client_idle(&self) {
-        self.get().idle_clients += 1;
+        self.0.lock().idle_clients += 1;
     }
 
     /// Returns the number of idle clients.
     pub fn idle_clients(&self) -> u64 {
-        self.get().idle_clients
+        self.0.lock().idle_clients
     }
 
     /// Returns this member's simulated environment.
@@ -370,7 +367,7 @@ impl World {
     }
 
     fn sync_time(&self, id: MemberId) -> Duration {
-        let mut inner = self.get();
+        let mut inner = self.0.lock();
         let (low, high) = inner.plan.sync_us;
         let now_ms = inner.now_ms;
         let Some(state) = inner.disks.get_mut(&id) else {
@@ -384,7 +381,7 @@ impl World {
 
 impl VoteGate for World {
     fn objection(&self, member: MemberId) -> Option<String> {
-        let inner = self.get();
+        let inner = self.0.lock();
         let is_barred = inner.barred_until_ms.get(&member) > Some(&inner.now_ms);
         is_barred.then(|| "has other settings than the leader".to_owned())
     }
@@ -420,7 +417,7 @@ impl simulation::World for Environment {
     }
 
     fn missed_time(&self) -> Duration {
-        let inner = self.world.get();
+        let inner = self.world.0.lock();
         let frozen = inner.frozen.filter(|(id, _)| *id == self.id);
         Duration::from_millis(frozen.map_or(0, |(_, since_ms)| inner.now_ms - since_ms))
     }
@@ -430,7 +427,7 @@ impl simulation::World for Environment {
             member: self.id,
             log: disk.log().unwrap_or_default(),
         });
-        if let Some(state) = self.world.get().disks.get_mut(&self.id) {
+        if let Some(state) = self.world.0.lock().disks.get_mut(&self.id) {
             state.open = Some(disk);
         }
     }

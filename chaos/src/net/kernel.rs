@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::mpsc;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 
 use super::Rules;
 
@@ -66,7 +67,7 @@ impl Kernel {
     /// Creates a namespace for a process, and returns its address.
     pub fn add(&self, name: &str) -> Result<Ipv4Addr> {
         let seat = {
-            let mut seats = lock(&self.seats);
+            let mut seats = self.seats.lock();
             let seat = u8::try_from(seats.len() + 10)?;
             seats.insert(name.to_owned(), seat);
             seat
@@ -95,7 +96,7 @@ impl Kernel {
 
     /// Applies a change of the rules for connections between two processes.
     pub fn change(&self, from: &str, to: &str, rules: &Rules, reverse: &Rules) {
-        let mut wanted = lock(&self.wanted);
+        let mut wanted = self.wanted.lock();
         for (a, b, there, back) in [(from, to, rules, reverse), (to, from, reverse, rules)] {
             let fate = if rules.cut || reverse.cut {
                 Some(Block::Refused)
@@ -120,7 +121,7 @@ impl Kernel {
         let mut applied = Blocks::new();
         while inbox.recv().is_ok() {
             while inbox.try_recv().is_ok() {}
-            let wanted = lock(&self.wanted).clone();
+            let wanted = self.wanted.lock().clone();
             let keys = applied.keys().chain(wanted.keys());
             let changed = keys.filter(|key| applied.get(*key) != wanted.get(*key));
             let places: BTreeSet<String> = changed.map(|(to, _)| to.clone()).collect();
@@ -137,7 +138,7 @@ impl Kernel {
 
     /// Replaces all rules of a namespace.
     fn nft(&self, name: &str, fates: &BTreeMap<String, Block>) -> Result<()> {
-        let seats = lock(&self.seats).clone();
+        let seats = self.seats.lock().clone();
         let mut script = "add table inet chaos\ndelete table inet chaos\nadd table inet chaos\n\
             add chain inet chaos in { type filter hook input priority 0; }\n"
             .to_owned();
@@ -160,7 +161,7 @@ impl Kernel {
 
     /// Removes all namespaces and the bridge.
     pub fn remove(&self) -> Result<()> {
-        let names: Vec<String> = lock(&self.seats).keys().cloned().collect();
+        let names: Vec<String> = self.seats.lock().keys().cloned().collect();
         let mut result = Ok(());
         for name in names {
             result = result.and(ip(&["netns", "delete", &self.space(&name)]));
@@ -171,10 +172,6 @@ impl Kernel {
     fn space(&self, name: &str) -> String {
         format!("{}-{name}", self.bridge)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn ip(arguments: &[&str]) -> Result<()> {

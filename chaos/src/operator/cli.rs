@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::STEP_TIMEOUT;
@@ -65,12 +66,12 @@ impl Cli {
     }
 
     pub fn set_masters(&self, addresses: &[SocketAddr]) {
-        *self.masters.lock().unwrap_or_else(PoisonError::into_inner) = joined(addresses);
+        *self.masters.lock() = joined(addresses);
     }
 
     fn masters(&self) -> String {
         let masters = self.masters.lock();
-        masters.unwrap_or_else(PoisonError::into_inner).clone()
+        masters.clone()
     }
 
     /// Runs a command, and kills it after a time.

@@ -4,10 +4,11 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::event::{Event, Journal};
@@ -137,12 +138,12 @@ impl Tasks {
     }
 
     pub fn instances(&self) -> Vec<Instance> {
-        self.seen().instances.clone()
+        self.seen.lock().instances.clone()
     }
 
     /// Returns the secrets that a job has received, if it was the last to report any.
     pub fn read_by(&self, name: &str) -> Option<String> {
-        let (reader, values) = self.seen().last_read.clone();
+        let (reader, values) = self.seen.lock().last_read.clone();
         (reader == name).then_some(values)
     }
 
@@ -156,7 +157,7 @@ impl Tasks {
 
     /// Records the starts and exits since the last call.
     pub fn look(&self) -> Result<()> {
-        let seen = &mut *self.seen();
+        let seen = &mut *self.seen.lock();
         seen.file.read_to_string(&mut seen.unread)?;
         while let Some(end) = seen.unread.find('\n') {
             let line: String = seen.unread.drain(..=end).collect();
@@ -186,10 +187,6 @@ impl Tasks {
             self.journal.note(Event::Exited { name });
         }
         Ok(())
-    }
-
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,12 +2,11 @@
 //! receives a RESCIND for each, as it does from a gateway.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use caprock_model::scheduler_view::MOVED;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, event};
+use parking_lot::Mutex;
 
-use super::locked;
 use crate::stream::Observer;
 
 #[derive(Debug, Default)]
@@ -18,7 +17,7 @@ impl OpenOffers {
     pub fn note_call(&self, call: &Call) {
         let accepted = call.accept.iter().flat_map(|it| &it.offer_ids);
         for id in accepted.chain(call.decline.iter().flat_map(|it| &it.offer_ids)) {
-            locked(&self.0).remove(&id.value);
+            self.0.lock().remove(&id.value);
         }
     }
 }
@@ -26,10 +25,12 @@ impl OpenOffers {
 impl Observer<Event> for OpenOffers {
     fn inspect(&self, event: &mut Event) -> bool {
         if let Some(new) = &event.offers {
-            locked(&self.0).extend(new.offers.iter().map(|it| it.id.value.clone()));
+            self.0
+                .lock()
+                .extend(new.offers.iter().map(|it| it.id.value.clone()));
         }
         if let Some(rescind) = &event.rescind {
-            locked(&self.0).remove(&rescind.offer_id.value);
+            self.0.lock().remove(&rescind.offer_id.value);
         }
         // An application that replaces its own stream receives the same message as from Mesos.
         if let Some(error) = event.error.as_mut().filter(|it| it.message == MOVED) {
@@ -39,7 +40,7 @@ impl Observer<Event> for OpenOffers {
     }
 
     fn before_successor(&self) -> Option<Event> {
-        let offer_id = locked(&self.0).pop_first()?.into();
+        let offer_id = self.0.lock().pop_first()?.into();
         Some(Event {
             r#type: Some(event::Type::Rescind.into()),
             rescind: Some(event::Rescind { offer_id }),

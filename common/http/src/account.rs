@@ -4,11 +4,12 @@
 use std::cmp::Ordering;
 use std::net::IpAddr;
 use std::sync::atomic::{self, AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use caprock_admission::buffers::{Budget, Buffer, Eviction, Exceeded, Ledger};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -39,12 +40,12 @@ impl Default for Responses {
 impl Responses {
     /// Returns the bytes that wait for all clients.
     pub fn bytes(&self) -> usize {
-        lock(&self.ledger).bytes()
+        self.ledger.lock().bytes()
     }
 
     /// Returns the bytes that wait for the clients at one address.
     pub fn bytes_of(&self, client: IpAddr) -> usize {
-        lock(&self.ledger).bytes_of(client)
+        self.ledger.lock().bytes_of(client)
     }
 
     /// Returns the number of connections that were closed because they did not read.
@@ -118,7 +119,12 @@ impl AsRef<[u8]> for Charged {
 
 impl Drop for Charged {
     fn drop(&mut self) {
-        lock(&self.connection.0.responses.ledger).remove(&self.connection, self.buffer);
+        self.connection
+            .0
+            .responses
+            .ledger
+            .lock()
+            .remove(&self.connection, self.buffer);
     }
 }
 
@@ -150,9 +156,13 @@ impl Account {
     /// Returns whether a large response should be built now. If not, it closes slow readers.
     pub fn make_room(&self) -> bool {
         let connection = &self.connection.0;
-        self.evict(lock(&connection.responses.ledger), self.client);
+        self.evict(connection.responses.ledger.lock(), self.client);
         let now = connection.responses.now();
-        lock(&connection.responses.ledger).has_room(connection.budget, self.client, now)
+        connection
+            .responses
+            .ledger
+            .lock()
+            .has_room(connection.budget, self.client, now)
     }
 
     /// Returns the limit of the bytes that may wait for this client.
@@ -168,7 +178,7 @@ impl Account {
             bytes: bytes.len() + OVERHEAD_BYTES,
             shared: (!bytes.is_unique()).then(|| bytes.as_ptr().addr()),
         };
-        let mut ledger = lock(&connection.responses.ledger);
+        let mut ledger = connection.responses.ledger.lock();
         if self.is_evicted() {
             return bytes;
         }
@@ -188,13 +198,17 @@ impl Account {
         let connection = &self.connection.0;
         if connection.is_charged.load(atomic::Ordering::Relaxed) {
             let now = connection.responses.now();
-            lock(&connection.responses.ledger).wrote(&self.connection, bytes, now);
+            connection
+                .responses
+                .ledger
+                .lock()
+                .wrote(&self.connection, bytes, now);
         }
     }
 
     /// Registers a queue that an eviction empties, even if nobody polls it.
     pub(crate) fn attach(&self, queue: &Arc<Queue>) {
-        let mut queues = lock(&self.connection.0.queues);
+        let mut queues = self.connection.0.queues.lock();
         queues.retain(|other| other.strong_count() > 0);
         queues.push(Arc::downgrade(queue));
     }
@@ -234,13 +248,9 @@ fn close(eviction: &Eviction<Handle>) {
         client = %eviction.client, unread_bytes = eviction.bytes, limit,
         "client is not reading its responses; closing its connection"
     );
-    let queues = std::mem::take(&mut *lock(&connection.queues));
+    let queues = std::mem::take(&mut *connection.queues.lock());
     for queue in queues.iter().filter_map(Weak::upgrade) {
-        let records = lock(&queue).take();
+        let records = queue.lock().take();
         drop(records);
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,10 +2,10 @@
 //! alone cannot, because one call may produce tens of thousands of messages before the first is
 //! written.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use caprock_process::pauses::Stopwatch;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::Sender;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
@@ -58,7 +58,7 @@ impl Backlog {
     /// is about to queue `added` messages.
     pub(crate) fn is_stalled<T>(&self, sender: &Sender<T>, added: usize) -> bool {
         let waiting = sender.max_capacity() - sender.capacity();
-        let mut stall = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stall = self.0.lock();
         match &mut *stall {
             _ if waiting < sender.max_capacity() / BURST => *stall = None,
             Some(stall) if waiting >= stall.waiting => {

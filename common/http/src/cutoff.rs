@@ -2,14 +2,14 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
+use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::account::lock;
 use crate::{Body, Reply};
 
 /// Returns whether a response is a stream of unknown length.
@@ -26,7 +26,7 @@ pub fn until(reply: Reply, end: impl Future<Output = ()> + Send + 'static) -> Re
         let cut = Arc::clone(&shared);
         let watcher = tokio::spawn(async move {
             end.await;
-            let mut shared = lock(&cut);
+            let mut shared = cut.lock();
             shared.body = None;
             shared.reader.wake_by_ref();
         });
@@ -59,7 +59,7 @@ impl http_body::Body for Cutoff {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let mut shared = lock(&self.shared);
+        let mut shared = self.shared.lock();
         shared.reader.clone_from(context.waker());
         match &mut shared.body {
             Some(body) => Pin::new(body).poll_frame(context),
@@ -68,7 +68,7 @@ impl http_body::Body for Cutoff {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let shared = lock(&self.shared);
+        let shared = self.shared.lock();
         let hint = shared.body.as_ref().map(Body::size_hint);
         hint.unwrap_or_default()
     }

@@ -2,10 +2,10 @@
 //! `/logging/toggle`. At level 1 and above, every request is logged.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 
 use crate::{Reply, reply};
 
@@ -21,7 +21,7 @@ pub struct LoggingLevel {
 impl LoggingLevel {
     /// Returns the current level.
     pub fn get(&self) -> u32 {
-        let mut raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut raised = self.raised.lock();
         match *raised {
             Some((level, until)) if Instant::now() < until => level,
             _ => {
@@ -34,7 +34,7 @@ impl LoggingLevel {
     /// Sets the level for a limited time.
     pub fn set(&self, level: u32, lasting: Duration) {
         let until = Instant::now().checked_add(lasting);
-        let mut raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut raised = self.raised.lock();
         *raised = until.map(|until| (level, until));
     }
 

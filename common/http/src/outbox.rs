@@ -4,18 +4,19 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http_body::Frame;
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::time::Instant;
 
-use crate::account::{Account, Queue, lock};
+use crate::account::{Account, Queue};
 use crate::backlog::{self, Backlog};
 use crate::{Reply, stream};
 
@@ -145,7 +146,7 @@ impl http_body::Body for Records {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let record = match &mut *lock(&self.queue) {
+        let record = match &mut *self.queue.lock() {
             Some(records) => ready!(records.poll_recv(context)),
             None => None,
         };

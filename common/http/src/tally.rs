@@ -1,7 +1,9 @@
 //! Counts the connections or calls that each client has open, up to a limit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Counts the slots that each key holds. A key without any uses no memory.
 #[derive(Debug)]
@@ -23,7 +25,7 @@ impl<K> Default for Tally<K> {
 impl<K: Ord + Clone> Tally<K> {
     /// Takes a slot, or returns `None` if the key already holds `limit` slots.
     pub fn take(&self, key: K, limit: usize) -> Option<Place<K>> {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         if counts.get(&key).copied().unwrap_or(0) >= limit {
             return None;
         }
@@ -37,7 +39,7 @@ impl<K: Ord + Clone> Tally<K> {
 
 impl<K: Ord> Drop for Place<K> {
     fn drop(&mut self) {
-        let mut counts = self.tally.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.tally.0.lock();
         match counts.get_mut(&self.key) {
             Some(count) if *count > 1 => *count -= 1,
             _ => _ = counts.remove(&self.key),

@@ -2,12 +2,13 @@
 //! open streams the expiry, so a refreshed token extends the streams of the previous one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use caprock_auth::acl::Groups;
 use caprock_auth::names;
+use parking_lot::Mutex;
 
 /// Groups outlast their token by this many seconds, because an ACL entry can also deny something to
 /// a group, and a request is authorized some time after it was authenticated.
@@ -54,12 +55,12 @@ impl Callers {
     /// Returns whether this is a person, a pipeline or a job whose last token has expired.
     pub fn has_expired(&self, principal: &str, now: u64) -> bool {
         let is_valid = |latest: &Latest| now < latest.expires;
-        names::is_external(principal) && !self.lock().get(principal).is_some_and(is_valid)
+        names::is_external(principal) && !self.latest.lock().get(principal).is_some_and(is_valid)
     }
 
     /// Notes a verified token, and returns whether it is new. An older one does not restore groups.
     pub(crate) fn note(&self, caller: &Caller) -> bool {
-        let mut all = self.lock();
+        let mut all = self.latest.lock();
         let latest = all.entry(caller.principal.clone()).or_default();
         let before = *latest;
         latest.issued = before.issued.max(caller.issued);
@@ -75,21 +76,21 @@ impl Callers {
 
     /// Notes the verified token of a task, which has no groups.
     pub fn note_task(&self, principal: &str, expires: u64) {
-        let mut all = self.lock();
+        let mut all = self.latest.lock();
         let latest = all.entry(principal.to_owned()).or_default();
         latest.expires = latest.expires.max(expires);
     }
 
     /// Ends the streams of some principals.
     pub(crate) fn end(&self, is_affected: impl Fn(&str) -> bool) {
-        let (mut all, now) = (self.lock(), crate::now());
+        let (mut all, now) = (self.latest.lock(), crate::now());
         for (_, latest) in all.iter_mut().filter(|(name, _)| is_affected(name)) {
             latest.expires = latest.expires.min(now);
         }
     }
 
     pub(crate) fn forget_old(&self, now: u64) {
-        let mut all = self.lock();
+        let mut all = self.latest.lock();
         let count = all.len();
         all.retain(|_, latest| now < latest.expires.saturating_add(KEPT_SECONDS));
         if all.len() < count {
@@ -102,9 +103,5 @@ impl Callers {
         change(&mut groups);
         self.groups.store(Arc::new(groups));
         self.changes.fetch_add(1, Ordering::SeqCst);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Latest>> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

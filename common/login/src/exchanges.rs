@@ -3,11 +3,11 @@
 //! receives the result.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::api::LoginTokens;
@@ -80,7 +80,7 @@ impl Exchanges {
         grant: &Grant,
         start: impl FnOnce(Option<Issued>) -> Result<BoxFuture<'static, Outcome>, Refusal>,
     ) -> Result<Running, Refusal> {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let previous = match all.get(grant).filter(|it| it.is_needed()) {
             Some(known) => match known.outcome.peek() {
                 Some(outcome) if !outcome.is_fresh() => outcome.issued.clone(),
@@ -109,16 +109,12 @@ impl Exchanges {
 
     /// Notes that the client has the tokens, after which its old grant must stop working.
     pub fn note_delivery(&self, grant: &Grant) {
-        if let Some(exchange) = self.lock().get_mut(grant) {
+        if let Some(exchange) = self.0.lock().get_mut(grant) {
             exchange.is_delivered = true;
         }
     }
 
     pub fn forget_old(&self) {
-        self.lock().retain(|_, exchange| exchange.is_needed());
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Grant, Exchange>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|_, exchange| exchange.is_needed());
     }
 }

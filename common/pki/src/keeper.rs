@@ -1,12 +1,13 @@
 //! Maintains the certificate of an agent or a gateway: obtains it, renews it well before it
 //! expires, and follows the CAs and revocations that the masters publish.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use caprock_process::supervise;
 use caprock_proto::caprock::identity::{RenewRequest, TrustBundle, TrustRequest};
 use caprock_tls::{Material, Mode, Role, Tls, TlsError};
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tonic::Status;
@@ -58,7 +59,7 @@ impl MasterList {
 
     /// Adds the current members.
     pub fn add(&self, addresses: &[String]) {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         known.retain(|address| !addresses.contains(address));
         *known = [addresses, known.as_slice()].concat();
         known.truncate(MASTERS_MAX);
@@ -66,11 +67,7 @@ impl MasterList {
 
     /// Returns the known masters, the current members first.
     pub fn addresses(&self) -> Vec<String> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().clone()
     }
 }
 

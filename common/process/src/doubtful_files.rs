@@ -4,7 +4,8 @@
 //! the file to the health verdict. A reload refuses it, because the previous content is at hand.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The mistakes in the files that this process uses, by flag.
 static MISTAKES: Mutex<BTreeMap<String, Vec<String>>> = Mutex::new(BTreeMap::new());
@@ -17,7 +18,7 @@ pub struct Doubtful(String);
 /// Records the mistakes in a flag's file in the place of its earlier ones, and logs those that are
 /// new.
 pub fn tolerate(flag: &str, mistakes: &[String]) {
-    let mut all = lock();
+    let mut all = MISTAKES.lock();
     let known = all.remove(flag).unwrap_or_default();
     for mistake in mistakes.iter().filter(|it| !known.contains(it)) {
         log(flag, mistake);
@@ -37,12 +38,12 @@ pub fn refuse(mistakes: &[String]) -> Result<(), Doubtful> {
 
 /// Returns the flags whose files have mistakes. Those stay in the log, because they quote the file.
 pub fn flags() -> Vec<String> {
-    lock().keys().cloned().collect()
+    MISTAKES.lock().keys().cloned().collect()
 }
 
 /// Logs the mistakes so far. The command line is parsed before there is a log.
 pub fn log_all() {
-    for (flag, mistakes) in &*lock() {
+    for (flag, mistakes) in &*MISTAKES.lock() {
         for mistake in mistakes {
             log(flag, mistake);
         }
@@ -51,8 +52,4 @@ pub fn log_all() {
 
 fn log(flag: &str, mistake: &str) {
     tracing::warn!(flag, mistake, "using a file despite a mistake");
-}
-
-fn lock() -> MutexGuard<'static, BTreeMap<String, Vec<String>>> {
-    MISTAKES.lock().unwrap_or_else(PoisonError::into_inner)
 }

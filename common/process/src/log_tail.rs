@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 const KEPT_BYTES: usize = 1 << 20;
 /// The maximum size of one response, which is the same as for files.
@@ -51,9 +51,7 @@ pub struct Writer;
 
 impl io::Write for Writer {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        TAIL.lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(line);
+        TAIL.lock().push(line);
         Ok(line.len())
     }
 
@@ -65,9 +63,7 @@ impl io::Write for Writer {
 /// Returns the size of the log and a part of it. Discarded bytes read as newlines, so that readers
 /// can continue at the offset plus the length.
 pub fn read(offset: u64, length: Option<u64>) -> (u64, Bytes) {
-    TAIL.lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .read(offset, length)
+    TAIL.lock().read(offset, length)
 }
 
 #[cfg(test)]

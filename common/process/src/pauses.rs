@@ -5,13 +5,13 @@
 //! two ticks counts as a pause. That includes a blocked runtime, which reads no sockets either.
 
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use std::{fmt, io};
 
 use caprock_model::outage::LONG_PAUSE;
 use caprock_model::{DurationMs, Millis};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clock;
@@ -65,23 +65,19 @@ impl Pauses {
     }
 }
 
-fn lock() -> MutexGuard<'static, Pauses> {
-    PAUSES.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Detects pauses until it is dropped.
 pub(crate) async fn detect() {
     struct Ticker;
     impl Drop for Ticker {
         fn drop(&mut self) {
-            let mut pauses = lock();
+            let mut pauses = PAUSES.lock();
             pauses.tick(clock::now());
             pauses.ticked_at = None;
         }
     }
     let _ticker = Ticker;
     loop {
-        let pause = lock().tick(clock::now());
+        let pause = PAUSES.lock().tick(clock::now());
         if pause >= LOGGED_FROM {
             tracing::warn!(
                 paused_ms = (pause + GAP_MAX).0,
@@ -110,7 +106,7 @@ impl Reading {
 
 /// Reads the steady clock and the sum of the pauses at the same moment.
 pub fn read() -> Reading {
-    let pauses = lock();
+    let pauses = PAUSES.lock();
     let steady = clock::now();
     let paused = pauses.total(steady);
     Reading { steady, paused }
@@ -124,7 +120,7 @@ pub fn running() -> Millis {
 /// Returns the steady time at which a long pause began, if it ended at most `within` ago. Whatever
 /// this process reads from its sockets now may have been sent at any time since then.
 pub fn recent_long_pause(within: DurationMs) -> Option<Millis> {
-    let pauses = lock();
+    let pauses = PAUSES.lock();
     let now = clock::now();
     let (start, end) = pauses.last_long(now)?;
     (now.since(end) <= within).then_some(start)

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::Shared;
+use parking_lot::Mutex;
 
 /// Further lookups wait for a thread. Only a master with many named agents has that many.
 const THREADS_MAX: usize = 256;
@@ -96,7 +97,7 @@ impl Names {
 
     /// Returns the last addresses of a name, or why it has none.
     pub fn last(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
-        let state = self.state();
+        let state = self.state.lock();
         let known = state.names.get(name);
         if let Some(known) = known.filter(|it| !it.addresses.is_empty()) {
             return Ok(known.addresses.clone());
@@ -107,11 +108,11 @@ impl Names {
     }
 
     pub fn was_looked_up(&self, name: &str) -> bool {
-        self.state().names.contains_key(name)
+        self.state.lock().names.contains_key(name)
     }
 
     pub fn trouble(&self, name: &str) -> Option<Trouble> {
-        let state = self.state();
+        let state = self.state.lock();
         let known = state.names.get(name)?;
         if known.error.is_some() {
             return Some(Trouble::Failed);
@@ -144,7 +145,8 @@ impl Names {
     pub async fn refresh(&self, name: &str) {
         self.first_lookup(name).await;
         let lookup = self
-            .state()
+            .state
+            .lock()
             .names
             .get(name)
             .and_then(|it| it.lookup.clone());
@@ -158,7 +160,7 @@ impl Names {
 
     /// Records the result of a lookup.
     pub fn record(&self, name: &str, result: io::Result<Vec<SocketAddr>>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let known = state.entry(name);
         let had_failed = known.error.is_some();
         known.was_slow = known.is_overdue(self.timing.slow);
@@ -194,7 +196,7 @@ impl Names {
     }
 
     fn has_addresses(&self, name: &str) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let known = state.names.get(name);
         known.is_some_and(|it| !it.addresses.is_empty())
     }
@@ -202,7 +204,7 @@ impl Names {
     /// Starts a lookup unless one is in flight or is more recent than `max_age`. Returns the lookup
     /// that is in flight.
     fn start(&self, name: &str, max_age: Duration) -> Option<Lookup> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let known = state.entry(name);
         if known.lookup.is_some() || known.finished_at.is_some_and(|at| at.elapsed() < max_age) {
             return known.lookup.clone();
@@ -230,7 +232,7 @@ impl Names {
 
     fn work(&self) {
         loop {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let Some((name, finish)) = state.queue.pop_front() else {
                 state.threads -= 1;
                 return;
@@ -239,10 +241,6 @@ impl Names {
             self.record(&name, (self.system)(&name));
             drop(finish);
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

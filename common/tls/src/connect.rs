@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::error::Error as StdError;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use http::Uri;
 use http::uri::Scheme;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -127,7 +128,7 @@ impl Connector {
         };
         let falls_back = self.falls_back_on_any_error || explain::is_plain_text(&error);
         if language == Language::Either && falls_back {
-            self.servers().remember_plain(address.clone());
+            self.servers.lock().remember_plain(address.clone());
             return Ok(Stream::plain(self.dial(&to, &address).await?));
         }
         let Some(cause) = explain::of_tls(&error).map(explain::cause) else {
@@ -192,7 +193,7 @@ impl Connector {
             (Mode::Allow, false) if !link && self.tls.settings().trust.has_authorities() => {
                 Ok(Language::Tls)
             }
-            (Mode::Allow, false) if link && !self.servers().is_plain(address) => {
+            (Mode::Allow, false) if link && !self.servers.lock().is_plain(address) => {
                 Ok(Language::Either)
             }
             (Mode::Off | Mode::Allow, false) => Ok(Language::Plain),
@@ -206,7 +207,7 @@ impl Connector {
         address: &str,
         language: Language,
     ) -> Result<Arc<ClientConfig>, rustls::Error> {
-        let mut servers = self.servers();
+        let mut servers = self.servers.lock();
         let current = servers.settings.as_ref();
         if !current.is_some_and(|current| Arc::ptr_eq(current, settings)) {
             servers.sessions.clear();
@@ -224,10 +225,6 @@ impl Connector {
         let kept = Arc::clone(&config);
         servers.sessions.insert(address.to_owned(), kept);
         Ok(config)
-    }
-
-    fn servers(&self) -> std::sync::MutexGuard<'_, Servers> {
-        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

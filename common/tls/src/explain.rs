@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
 /// The minimum interval between identical messages about one peer.
@@ -19,7 +19,7 @@ pub(crate) struct Complaints(Mutex<BTreeMap<String, Instant>>);
 impl Complaints {
     /// Returns whether this message should be logged now.
     pub(crate) fn is_due(&self, text: &str) -> bool {
-        let mut reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.0.lock();
         if reported.get(text).is_some_and(|at| at.elapsed() < INTERVAL) {
             return false;
         }

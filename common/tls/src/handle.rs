@@ -3,10 +3,11 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ipnet::IpNet;
+use parking_lot::Mutex;
 use rustls::client::Resumption;
 use rustls::crypto::ring;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -215,13 +216,11 @@ impl Tls {
     /// this one.
     pub fn material(&self) -> Material {
         let sources = self.shared.sources.lock();
-        let sources = sources.unwrap_or_else(PoisonError::into_inner);
         sources.0.over(&sources.1)
     }
 
     fn change(&self, change: impl FnOnce(&mut (Material, Material))) -> Result<(), TlsError> {
-        let sources = self.shared.sources.lock();
-        let mut sources = sources.unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.shared.sources.lock();
         let mut changed = sources.clone();
         change(&mut changed);
         let settings = Settings::new(&changed.0.over(&changed.1))?;

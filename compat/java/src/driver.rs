@@ -2,7 +2,7 @@
 //! and the other calls the framework, whose callbacks may be slow.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 
 use caprock_model::scheduler_view::TrackedView;
@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::scheduler::{Call, OfferConstraints, call};
 use caprock_proto::mesos::v1::{
     Credential, Filters, FrameworkId, FrameworkInfo, OfferId, TaskStatus, offer,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -96,11 +97,7 @@ impl Driver {
 
     /// Connects, and calls the framework from now on.
     pub fn start(&self, framework: impl Listener<Callback>) -> Status {
-        let requests = self
-            .requests
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let requests = self.requests.lock().take();
         if let Some(requests) = requests
             && let Some(callbacks) = self.shared.life.begin()
             && let Err(error) = self.spawn(framework, callbacks, requests)
@@ -296,13 +293,12 @@ impl Shared {
 
     /// Locks the offer state.
     pub fn offers(&self) -> MutexGuard<'_, Offers> {
-        // The state stays consistent after a panic in another thread.
-        self.offers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.offers.lock()
     }
 
     /// Locks the framework's view of its tasks.
     pub fn view(&self) -> MutexGuard<'_, TrackedView> {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+        self.view.lock()
     }
 
     fn stop(&self, teardown: bool) {

@@ -1,13 +1,14 @@
 //! An executor's driver, over the v1 API of the agent that has started the process.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use caprock_client::{ClientError, EventStream, Executor};
 use caprock_proto::mesos::v1::executor::{Event, call, event};
 use caprock_proto::mesos::v1::{AgentInfo, TaskId, TaskInfo, TaskStatus};
+use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep, timeout};
 
@@ -61,11 +62,7 @@ impl ExecutorDriver {
 
     /// Connects to the agent that the environment names.
     pub fn start(&self, executor: impl Listener<Callback>) -> Status {
-        let unread = self
-            .unread
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let unread = self.unread.lock().take();
         if let Some(requests) = unread
             && let Some(callbacks) = self.life.begin()
             && let Err(error) = self.spawn(executor, callbacks, requests)

@@ -2,8 +2,10 @@
 //! running, aborted or stopped. A method called in the wrong state does nothing and returns the
 //! state.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// How long `stop()` waits for pending calls. A process often exits right afterwards, so they must
 /// be delivered first, but the peer may be gone.
@@ -61,19 +63,14 @@ impl<C> Default for Life<C> {
 }
 
 impl<C> Life<C> {
-    fn lock(&self) -> MutexGuard<'_, State<C>> {
-        // The state stays consistent after a panic in another thread.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the current status.
     pub fn status(&self) -> Status {
-        self.lock().status
+        self.state.lock().status
     }
 
     /// Starts the driver on the first call, and returns the receiver of its callbacks.
     pub fn begin(&self) -> Option<mpsc::Receiver<C>> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.status != Status::NotStarted {
             return None;
         }
@@ -85,7 +82,7 @@ impl<C> Life<C> {
 
     /// Queues a callback for the framework.
     pub fn tell(&self, callback: C) {
-        if let Some(callbacks) = &self.lock().callbacks {
+        if let Some(callbacks) = &self.state.lock().callbacks {
             // The receiver is gone only if the framework has failed.
             drop(callbacks.send(callback));
         }
@@ -93,7 +90,7 @@ impl<C> Life<C> {
 
     /// Stops all callbacks. Returns whether the driver was running.
     pub fn abort(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let running = state.status == Status::Running;
         if running {
             state.status = Status::Aborted;
@@ -106,7 +103,7 @@ impl<C> Life<C> {
 
     /// Stops the driver, and waits until the final request that `last` sends is done.
     pub fn stop(&self, last: impl FnOnce()) -> Status {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let before = state.status;
         if !matches!(before, Status::Running | Status::Aborted) {
             return before;
@@ -126,8 +123,8 @@ impl<C> Life<C> {
     /// Waits until the driver is stopped or aborted.
     pub fn join(&self) -> Status {
         let running = |state: &mut State<C>| state.status == Status::Running;
-        let state = self.changed.wait_while(self.lock(), running);
-        let state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, running);
         let status = state.status;
         if status == Status::Stopped {
             self.wait_for_end(state);
@@ -135,10 +132,9 @@ impl<C> Life<C> {
         status
     }
 
-    fn wait_for_end(&self, state: MutexGuard<'_, State<C>>) {
+    fn wait_for_end(&self, mut state: MutexGuard<'_, State<C>>) {
         let open = |state: &mut State<C>| !state.ended;
-        let waited = self.changed.wait_timeout_while(state, STOP_MAX, open);
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.changed.wait_while_for(&mut state, open, STOP_MAX);
         if !state.ended {
             tracing::warn!("stopped before the last calls were answered");
         }
@@ -146,7 +142,7 @@ impl<C> Life<C> {
 
     /// Records that all calls were sent, and wakes the waiters.
     pub fn end(&self) {
-        self.lock().ended = true;
+        self.state.lock().ended = true;
         self.changed.notify_all();
     }
 }
@@ -200,7 +196,7 @@ mod tests {
             });
             let stopped = life.stop(|| said.send("bye").expect("the receiver is open"));
             assert_eq!(stopped, Status::Stopped);
-            assert!(life.lock().ended);
+            assert!(life.state.lock().ended);
             assert_eq!(joined.join().expect("no panic"), Status::Stopped);
         });
     }

@@ -1,11 +1,12 @@
 //! Runs the operations of one `ZooKeeperState` in order, on a thread of its own.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use caprock_zookeeper::ZkUrl;
 use caprock_zookeeper::state::{State, StateError, Variable};
+use parking_lot::{Condvar, Mutex};
 
 use crate::threads::catch_panic;
 
@@ -37,15 +38,14 @@ pub struct Future {
 impl Future {
     /// Returns the outcome, or `None` after the timeout.
     pub fn wait(&self, timeout: Duration) -> Option<Arc<Outcome>> {
-        let outcome = self.outcome.lock().unwrap_or_else(PoisonError::into_inner);
-        let waited = self
-            .completed
-            .wait_timeout_while(outcome, timeout, |it| it.is_none());
-        waited.unwrap_or_else(PoisonError::into_inner).0.clone()
+        let mut outcome = self.outcome.lock();
+        self.completed
+            .wait_while_for(&mut outcome, |it| it.is_none(), timeout);
+        outcome.clone()
     }
 
     fn complete(&self, outcome: Outcome) {
-        *self.outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(outcome));
+        *self.outcome.lock() = Some(Arc::new(outcome));
         self.completed.notify_all();
     }
 }

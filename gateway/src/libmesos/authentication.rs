@@ -8,7 +8,7 @@ use caprock_libprocess::scheduler::FromScheduler;
 use caprock_libprocess::{Link, cram_md5};
 use caprock_proto::caprock::drivers::SchedulerRecord;
 
-use super::{Drivers, Inbox, Sender, lock, upstream};
+use super::{Drivers, Inbox, Sender, upstream};
 
 /// The timeout for the exchange, and for the SUBSCRIBE that follows it.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -39,7 +39,10 @@ pub(super) async fn run(
             link.send(cram_md5::verdict(false)).await?;
             bail!("wrong principal or secret: check the masters' --credentials");
         }
-        lock(&drivers.proofs).insert(scheduler.clone(), record.proof.clone());
+        drivers
+            .proofs
+            .lock()
+            .insert(scheduler.clone(), record.proof.clone());
         Ok(link.send(cram_md5::verdict(true)).await?)
     };
     let ended = caprock_process::pauses::timeout(TIMEOUT, exchange).await;
@@ -50,7 +53,7 @@ pub(super) async fn run(
     // the helper's PID.
     tokio::spawn(async move {
         caprock_process::pauses::sleep(TIMEOUT).await;
-        let mut proofs = lock(&drivers.proofs);
+        let mut proofs = drivers.proofs.lock();
         if proofs.get(&scheduler) == Some(&record.proof) {
             proofs.remove(&scheduler);
         }

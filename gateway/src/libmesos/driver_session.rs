@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_http::{Body, reply};
@@ -19,11 +19,12 @@ use caprock_process::pauses::{Stopwatch, timeout};
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event};
 use http::{HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::offers::{self, HeldOffers};
 use super::view::{self, StoredView};
-use super::{Drivers, Inbox, Sender, lock, upstream};
+use super::{Drivers, Inbox, Sender, upstream};
 use crate::session_table::SharedSession;
 use crate::standalone::stand_in::OwnAddress;
 
@@ -118,7 +119,7 @@ impl Session {
     fn begin(&mut self, subscribe: Call, returns: bool) {
         self.record.subscribe = Some(subscribe);
         self.record.key = driver_key(&self.sender.0.fingerprint(), clock::now());
-        if let Some(proof) = lock(&self.drivers.proofs).get(&self.sender) {
+        if let Some(proof) = self.drivers.proofs.lock().get(&self.sender) {
             self.record.proof.clone_from(proof);
         }
         (self.unanswered, self.takes_over) = (Some(returns), !returns);
@@ -208,7 +209,7 @@ impl Session {
 
     async fn subscribe(&self) -> Result<(Body, Arc<SharedSession>, event::Subscribed), End> {
         let gateway = &self.drivers.gateway;
-        let view = lock(&self.view).view.as_proto().clone();
+        let view = self.view.lock().view.as_proto().clone();
         let answer = upstream::subscribe(gateway, &self.record, view, !self.takes_over).await;
         let own = self.record.master_pid.trim_start_matches("master@");
         let answer = match own.parse::<SocketAddr>() {
@@ -258,7 +259,9 @@ impl Session {
             let message = timeout(silence, self.inbox.recv()).await;
             match message.ok().flatten().ok_or(End::Resubscribe)? {
                 FromScheduler::Call(call) => {
-                    lock(&self.view).begin(scheduler_view::launches(&call, None));
+                    self.view
+                        .lock()
+                        .begin(scheduler_view::launches(&call, None));
                     self.call = Some((call, headers::new_key()));
                 }
                 // The driver accepts no more offers, but its failover timeout starts only when it
@@ -292,7 +295,9 @@ impl Session {
     async fn make_call(&mut self, stream: &Stream<'_>) -> Result<(), End> {
         while let Some((call, key)) = &self.call {
             let accepted = call.accept.iter().flat_map(|it| &it.offer_ids);
-            lock(stream.offers)
+            stream
+                .offers
+                .lock()
                 .remove(accepted.chain(call.decline.iter().flat_map(|it| &it.offer_ids)));
             let answer = upstream::call(
                 &self.drivers.gateway,
@@ -316,7 +321,7 @@ impl Session {
             // A driver does not see the HTTP response, so it expects status updates even if the
             // call was rejected.
             let launches = scheduler_view::launches(call, None);
-            lock(&self.view).view.confirm(&launches);
+            self.view.lock().view.confirm(&launches);
             self.call = None;
             match (kind, status.is_success()) {
                 (call::Type::Teardown, true) => return Err(End::TornDown),
@@ -348,13 +353,13 @@ impl Session {
 
 impl Stream<'_> {
     async fn rescind_previous_offers(&self) -> io::Result<()> {
-        let previous = lock(self.offers).all();
+        let previous = self.offers.lock().all();
         for offer_id in previous.clone() {
             self.link
                 .send(scheduler::rescind(&event::Rescind { offer_id }))
                 .await?;
         }
-        lock(self.offers).remove(previous.iter());
+        self.offers.lock().remove(previous.iter());
         Ok(())
     }
 
@@ -364,15 +369,15 @@ impl Stream<'_> {
                 return Err(End::Error(error.message));
             }
             let offers = event.offers.iter().flat_map(|it| &it.offers);
-            lock(self.offers).add(offers.map(|offer| &offer.id));
+            self.offers.lock().add(offers.map(|offer| &offer.id));
             let rescinded = event.rescind.clone().map(|it| it.offer_id);
             let framework_id = self.subscribed.framework_id.clone();
             let message = scheduler::write((*event).clone(), framework_id, &self.master_pid);
             if let Some(message) = message {
                 self.link.send(message).await?;
             }
-            lock(&self.view).note_delivered(*event);
-            lock(self.offers).remove(rescinded.iter());
+            self.view.lock().note_delivered(*event);
+            self.offers.lock().remove(rescinded.iter());
         }
         Err(End::Resubscribe)
     }

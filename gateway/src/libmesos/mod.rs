@@ -13,7 +13,7 @@ mod view;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context;
 use caprock_http::server::Dialled;
@@ -28,6 +28,7 @@ use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_tls::Peer;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -147,7 +148,7 @@ impl Drivers {
             FromScheduler::Authenticate(_) => {
                 Some(self.open(sender, record(), authentication::run)?)
             }
-            _ => lock(&self.inboxes).get(&sender).cloned(),
+            _ => self.inboxes.lock().get(&sender).cloned(),
         };
         if let Some(inbox) = inbox
             && inbox.send(message).await.is_ok()
@@ -166,7 +167,7 @@ impl Drivers {
         record: SchedulerRecord,
         converse: impl FnOnce(Arc<Self>, Sender, SchedulerRecord, Inbox) -> F,
     ) -> Result<mpsc::Sender<FromScheduler>, Box<Reply>> {
-        let mut inboxes = lock(&self.inboxes);
+        let mut inboxes = self.inboxes.lock();
         if let Some(inbox) = inboxes.get(&sender) {
             return Ok(inbox.clone());
         }
@@ -181,15 +182,9 @@ impl Drivers {
         let drivers = Arc::clone(self);
         tokio::spawn(async move {
             drivers.stopping.run_until_cancelled(conversation).await;
-            lock(&drivers.inboxes).remove(&sender);
+            drivers.inboxes.lock().remove(&sender);
             drop(place);
         });
         Ok(inbox)
     }
-}
-
-/// Locks a mutex and ignores poisoning. Every change under these locks is a single call, so a panic
-/// cannot leave one half done.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

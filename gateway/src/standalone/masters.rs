@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -18,6 +18,7 @@ use caprock_proto::caprock::admin::{
 };
 use caprock_raft_store::{Leader, Leadership};
 use caprock_tls::Connector;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::transport;
 
@@ -119,7 +120,7 @@ pub(super) fn follow(
     );
     tokio::spawn(supervise::essential("list of members", keep));
     let leadership = masters.leadership.subscribe();
-    masters.watch_all(&mut masters.state());
+    masters.watch_all(&mut masters.state.lock());
     leadership
 }
 
@@ -160,7 +161,7 @@ async fn watch_master(masters: Arc<Masters>, master: String) {
         tracing::debug!(%master, %error, "cannot watch the leader through this master");
         masters.update(&master, None);
         tokio::time::sleep(RETRY).await;
-        let mut state = masters.state();
+        let mut state = masters.state.lock();
         if !masters.wanted(&state).contains(&master) {
             state.watched.remove(&master);
             return;
@@ -216,10 +217,6 @@ async fn watch_once(
 }
 
 impl Masters {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn wanted(&self, state: &State) -> BTreeSet<String> {
         let members = self.members.borrow();
         let known = self.given.iter().chain(&members.addresses);
@@ -238,7 +235,7 @@ impl Masters {
     /// Refuses a master of another cluster, to which an address may have passed. Only a given
     /// address can lead to a new cluster, and only while the previous one has no leader.
     fn identify(&self, master: &str, cluster_id: String) -> anyhow::Result<()> {
-        let state = self.state();
+        let state = self.state.lock();
         if cluster_id == self.members.borrow().cluster_id {
             return Ok(());
         }
@@ -253,7 +250,7 @@ impl Masters {
     }
 
     fn update(self: &Arc<Self>, master: &str, claim: Option<LeaderChange>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match claim {
             Some(claim) => state.claims.insert(master.to_owned(), claim),
             None => state.claims.remove(master),
@@ -272,7 +269,7 @@ impl Masters {
 
     /// Takes the members from a leader, unless a newer one is known.
     fn learn(self: &Arc<Self>, status: QuorumStatusResponse) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_newer = |claim: &LeaderChange| {
             claim.leader.is_some() && (claim.epoch, claim.term) > (status.epoch, status.term)
         };

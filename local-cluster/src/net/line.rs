@@ -1,8 +1,9 @@
 //! One direction of a long-distance line, whose bandwidth all connections on it share.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// How much of a timer's lateness the following chunks make up for. Without it, the resolution of
@@ -38,7 +39,7 @@ impl Line {
         let start = due.max(now.checked_sub(SLACK).unwrap_or(now));
         let length = Duration::from_secs_f64(bytes as f64 / f64::from(self.bytes_per_second));
         let passed = {
-            let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut free_at = self.free_at.lock();
             *free_at = start.max(*free_at) + length;
             *free_at
         };

@@ -2,7 +2,7 @@
 //! the memory of every task, and which parts of the confinement they provide.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use caprock_model::Confinement;
 use caprock_model::job_task::slurm;
@@ -10,6 +10,7 @@ use caprock_proto::caprock::session::FromMaster;
 use caprock_proto::caprock::session::from_master::Message;
 use caprock_proto::caprock::session::order::Order;
 use caprock_registry::Agent;
+use parking_lot::Mutex;
 use tonic::metadata::MetadataMap;
 
 const USER_AGENT_BYTES_MAX: usize = 128;
@@ -28,7 +29,7 @@ impl AgentVersions {
 
     /// Records the version of the agent at an address.
     pub fn note(&self, address: &str, version: &Arc<str>) {
-        let mut versions = self.lock();
+        let mut versions = self.0.lock();
         let is_new = versions
             .insert(address.to_owned(), Arc::downgrade(version))
             .is_none();
@@ -39,14 +40,14 @@ impl AgentVersions {
 
     /// Returns the version of the agent at an address.
     pub fn at(&self, address: &str) -> Option<Arc<str>> {
-        let text = self.lock().get(address)?.upgrade()?;
+        let text = self.0.lock().get(address)?.upgrade()?;
         text.split(' ').next().map(Arc::from)
     }
 
     /// Returns whether the agent at an address limits the memory of tasks without an image. Agents
     /// up to 0.3.0 do not report it.
     pub fn limits_memory(&self, address: &str) -> Option<bool> {
-        let text = self.lock().get(address)?.upgrade()?;
+        let text = self.0.lock().get(address)?.upgrade()?;
         value_in(&text, "limits-memory=")?.parse().ok()
     }
 
@@ -56,7 +57,7 @@ impl AgentVersions {
         if agent.is_mesos() {
             return Some(Confinement::NONE);
         }
-        let text = self.lock().get(&*agent.address)?.upgrade()?;
+        let text = self.0.lock().get(&*agent.address)?.upgrade()?;
         let bits = value_in(&text, "confines=").and_then(|it| it.parse().ok());
         Some(bits.map_or(Confinement::NONE, Confinement::from_bits))
     }
@@ -71,13 +72,9 @@ impl AgentVersions {
     /// Returns the addresses of the connected agents that cannot extend the time limit of a task.
     pub fn with_fixed_time_limits(&self) -> BTreeSet<String> {
         let is_old = |it: &Weak<str>| it.upgrade().is_some_and(|it| !is_at_least(&it, [0, 7]));
-        let versions = self.lock();
+        let versions = self.0.lock();
         let old = versions.iter().filter(|(_, version)| is_old(version));
         old.map(|(address, _)| address.clone()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Weak<str>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

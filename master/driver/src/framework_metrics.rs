@@ -2,7 +2,7 @@
 //! are counted as they pass, and the rest is read from the registry.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use caprock_master_access::Caller;
 use caprock_master_access::admission::encoded;
@@ -14,6 +14,7 @@ use caprock_process::metrics::{Family, Values};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::{Call, Event};
 use caprock_registry::{Framework, Registry};
+use parking_lot::Mutex;
 
 static CALLS: Family = Family {
     name: "master_framework_calls",
@@ -149,7 +150,7 @@ impl Traffic {
         framework: &FrameworkId,
         tell: impl FnOnce(&mut dyn FnMut(&'static str, &'static str, usize)),
     ) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let counts = all.entry(framework.clone()).or_default();
         tell(&mut |what, kind, amount| *counts.entry((what, kind)).or_default() += amount as u64);
     }
@@ -157,13 +158,13 @@ impl Traffic {
     /// Drops the counts of frameworks that do not exist any more. Must be called when a framework
     /// subscribes, so that such counts do not accumulate.
     pub fn prune_removed(&self, registry: &Registry) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|id, _| registry.framework(id).is_some());
     }
 
     /// Adds the counts of the existing frameworks.
     pub fn write(&self, snapshot: &Snapshot, caller: &Caller, values: &mut Values) {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         for (id, counts) in &*all {
             let framework = snapshot.registry.framework(id);
             let Some(framework) = framework.filter(|it| caller.sees_framework(it)) else {
@@ -306,7 +307,7 @@ mod tests {
         traffic.count_call(&Call::from_json(call.as_bytes()).unwrap());
         let event = Event::from_json(br#"{"type":"HEARTBEAT"}"#).unwrap();
         traffic.count_event(&FrameworkId::from("F"), &event);
-        let all = traffic.0.lock().unwrap();
+        let all = traffic.0.lock();
         let counts = &all[&FrameworkId::from("F")];
         assert_eq!(counts[&("calls", "ACCEPT")], 1);
         assert_eq!(counts[&("offers/accepted", "")], 2);
@@ -314,6 +315,6 @@ mod tests {
         assert_eq!(counts[&("events", "HEARTBEAT")], 1);
         drop(all);
         traffic.prune_removed(&Registry::new(caprock_registry::Limits::default()));
-        assert!(traffic.0.lock().unwrap().is_empty());
+        assert!(traffic.0.lock().is_empty());
     }
 }

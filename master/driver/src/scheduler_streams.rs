@@ -1,14 +1,15 @@
 //! Open scheduler streams and the requests that wait for an answer.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use caprock_http::account::Account;
 use caprock_http::backlog::{self, Backlog};
 use caprock_leader::{Reply, RequestId, SessionId, SubscribeError};
 use caprock_proto::mesos::v1::scheduler::Event;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::spool::Spool;
@@ -60,7 +61,7 @@ impl EventStream {
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Arc<Event>>> {
         let budget = ready!(tokio::task::coop::poll_proceed(context));
         let spooled = self.spool.as_deref().and_then(|spool| {
-            let mut spool = lock(spool);
+            let mut spool = spool.lock();
             self.events.is_empty().then(|| spool.pop())?
         });
         let Some(event) = spooled else {
@@ -80,10 +81,6 @@ struct Open {
     sender: mpsc::Sender<Arc<Event>>,
     backlog: Backlog,
     spool: Option<Arc<Mutex<Spool>>>,
-}
-
-fn lock(spool: &Mutex<Spool>) -> MutexGuard<'_, Spool> {
-    spool.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Why an event could not be queued.
@@ -197,7 +194,7 @@ impl Sessions {
     pub fn deliver(&mut self, session: SessionId, event: Arc<Event>) -> Result<(), Undelivered> {
         let open = self.open.get(&session).ok_or(Undelivered::Unknown)?;
         let sender = &open.sender;
-        let event = match open.spool.as_deref().map(lock) {
+        let event = match open.spool.as_deref().map(Mutex::lock) {
             None => event,
             Some(spool) if spool.is_evicted() => return Err(Undelivered::TooSlow),
             Some(mut spool) => {

@@ -6,7 +6,7 @@
 //! differs from the majority, and `events::alarms` records the result.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_master_state::config::{MasterConfig, MemberId};
@@ -21,6 +21,7 @@ use caprock_raft_store::{Finding, LogIndex, ProposeError};
 use caprock_registry::{Feature, Registry};
 use caprock_tls::Tls;
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::leader_health;
@@ -44,7 +45,7 @@ impl Verdicts {
     /// Returns the findings of this term. Another leader may have made newer ones since an earlier
     /// term.
     pub(crate) fn of_term(&self, term: u64) -> Findings {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         match known.0 == term {
             true => known.1.clone(),
             false => Findings::new(),
@@ -54,7 +55,7 @@ impl Verdicts {
     fn add(&self, term: u64, findings: Findings) {
         let mut all = self.of_term(term);
         all.extend(findings);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (term, all);
+        *self.0.lock() = (term, all);
     }
 }
 

@@ -2,10 +2,11 @@
 //! master. They report to every master, so a new leader knows them all.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use caprock_process::clock;
 use caprock_proto::caprock::admin::Validity;
+use parking_lot::Mutex;
 
 const HOLDER_CHARS_MAX: usize = 128;
 /// For how long, and for how many holders, a certificate is listed whose expiry has ended its
@@ -35,7 +36,7 @@ impl FileCertificates {
     /// Lists the certificate of a holder such as `agent a1`.
     pub fn add(self: &Arc<Self>, holder: &str, validity: Validity) -> Listing {
         let holder: String = holder.escape_debug().take(HOLDER_CHARS_MAX).collect();
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.expired.remove(&holder);
         state.last_key += 1;
         let (all, key) = (Arc::clone(self), state.last_key);
@@ -46,20 +47,16 @@ impl FileCertificates {
     /// Returns the holders with their certificates.
     pub fn list(&self) -> Vec<(String, Validity)> {
         let oldest_ms = clock::wall().0 - EXPIRED_LISTED_MS;
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.expired.retain(|_, it| it.ends_ms > oldest_ms);
         let connected = state.connected.values().cloned();
         connected.chain(state.expired.clone()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Listing {
     fn drop(&mut self) {
-        let mut state = self.all.lock();
+        let mut state = self.all.0.lock();
         let Some((holder, validity)) = state.connected.remove(&self.key) else {
             return;
         };

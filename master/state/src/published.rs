@@ -4,8 +4,8 @@
 pub mod change;
 pub(crate) mod timer;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, Guard};
 use caprock_leader::LeaderView;
@@ -14,6 +14,7 @@ use caprock_process::clock;
 use caprock_quorum::staleness::Evidence;
 pub use caprock_quorum::staleness::{Standing, WITNESS_AGE_MIN_MS};
 use caprock_registry::{Limits, PkiState, Registry};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, broadcast, watch};
 
 use crate::file_certificates::FileCertificates;
@@ -32,13 +33,13 @@ pub struct Refusals(Mutex<(u64, u64)>);
 
 impl Refusals {
     pub fn add(&self, term: u64, more: u64) {
-        let mut counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = self.0.lock();
         let earlier = if counted.0 == term { counted.1 } else { 0 };
         *counted = (term, earlier + more);
     }
 
     pub fn in_term(&self, term: u64) -> u64 {
-        let counted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let counted = self.0.lock();
         if counted.0 == term { counted.1 } else { 0 }
     }
 }
@@ -195,7 +196,7 @@ impl Published {
 
     /// Locks the facts behind [`Self::standing`].
     pub fn evidence(&self) -> MutexGuard<'_, Evidence> {
-        self.evidence.lock().unwrap_or_else(PoisonError::into_inner)
+        self.evidence.lock()
     }
 
     /// Records that the published registry had all entries that were committed at this time.
@@ -224,7 +225,7 @@ impl Published {
     }
 
     pub(crate) fn begin_batch(&self) -> MutexGuard<'_, ()> {
-        self.applying.lock().unwrap_or_else(PoisonError::into_inner)
+        self.applying.lock()
     }
 
     /// Returns the number of subscribers to changes.

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use http::StatusCode;
 use http_body_util::{Either, Full};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 
 /// Counters of this process.
 #[derive(Debug, Default)]
@@ -44,16 +44,13 @@ impl Requests {
 
     /// Counts a received call or message under this metric name.
     pub fn received(&self, metric: &'static str) {
-        let mut messages = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut messages = self.messages.lock();
         *messages.entry(metric).or_default() += 1;
     }
 
     /// Returns the counts of received calls and messages by metric name.
     pub fn messages(&self) -> BTreeMap<&'static str, u64> {
-        self.messages
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.messages.lock().clone()
     }
 
     /// Returns the number of requests in flight.

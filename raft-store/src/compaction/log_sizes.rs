@@ -1,7 +1,8 @@
 //! Measures the log in bytes, so that `compaction` can bound it by size.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The number of samples of the log size (marks) that are recorded per budget. It determines how
 /// precisely the size limit is enforced.
@@ -34,13 +35,9 @@ impl LogSizes {
         }
     }
 
-    fn marks(&self) -> MutexGuard<'_, Marks> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records applied commands of this size that end at `index`.
     pub(crate) fn note_applied(&self, index: u64, bytes: u64) {
-        let mut marks = self.marks();
+        let mut marks = self.marks.lock();
         let total = marks.total + bytes;
         marks.total = total;
         if total - marks.marked >= self.mark_every_bytes {
@@ -51,12 +48,12 @@ impl LogSizes {
 
     /// Returns the bytes applied since the start of this process.
     pub(crate) fn total(&self) -> u64 {
-        self.marks().total
+        self.marks.lock().total
     }
 
     /// Returns the approximate size of the commands after `index`.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
-        let marks = self.marks();
+        let marks = self.marks.lock();
         let before = marks.at.iter().rfind(|(at, _)| *at <= index);
         marks.total - before.map_or(marks.removed, |(_, total)| *total)
     }
@@ -64,7 +61,7 @@ impl LogSizes {
     /// Returns the index up to which the log must be purged so that about `keep` bytes remain, if
     /// it has grown beyond that. Only entries in the snapshot can be purged.
     pub(crate) fn purge_point(&self, snapshot: u64, keep: u64) -> Option<u64> {
-        let mut marks = self.marks();
+        let mut marks = self.marks.lock();
         let mut point = None;
         while marks.total - marks.removed > keep
             && let Some(&(index, total)) = marks.at.front()

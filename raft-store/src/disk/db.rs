@@ -4,10 +4,11 @@ use std::fs::{File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::anyhow;
+use parking_lot::Mutex;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType, DBRecoveryMode, WriteBatch,
     WriteOptions,
@@ -151,7 +152,7 @@ impl Db {
         let written = if !sync || faults::is(Fault::LogInMemory) {
             self.put(batch)
         } else {
-            let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut synced = self.synced.lock();
             synced.add_number(self.family(META), &mut batch);
             let written = self.put(batch).and_then(|()| self.rocks.flush_wal(true));
             written.inspect(|()| synced.confirm())
@@ -196,7 +197,7 @@ impl Db {
     /// batch must be synced.
     pub(crate) fn accept_damage(&self, batch: &mut WriteBatch) {
         if self.damage.is_some() {
-            let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut synced = self.synced.lock();
             synced.accept_loss(self.family(META), batch);
         }
     }

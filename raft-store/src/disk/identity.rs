@@ -2,11 +2,12 @@
 //! before anything else is read.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use caprock_proto::caprock::raft::{EpochRecord, StoreIdentity};
 use caprock_quorum::epochs::Origin;
+use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::WriteBatch;
 
@@ -156,7 +157,7 @@ impl MemberIdentity {
     /// Reads how this member's epoch began, and whether the member has given way.
     pub(crate) fn with_epoch_record<T>(&self, read: impl FnOnce(&EpochRecord) -> T) -> T {
         let record = self.epoch_record.lock();
-        read(&record.unwrap_or_else(PoisonError::into_inner))
+        read(&record)
     }
 
     /// Changes that record on disk. Readers do not wait for the disk.
@@ -165,7 +166,7 @@ impl MemberIdentity {
         change: impl FnOnce(&mut EpochRecord),
     ) -> anyhow::Result<()> {
         let epoch = self.epoch();
-        let db = self.db.lock().unwrap_or_else(PoisonError::into_inner);
+        let db = self.db.lock();
         let db = db.as_ref().context("the store is closed")?;
         let mut changed = self.with_epoch_record(EpochRecord::clone);
         changed.epoch = epoch;
@@ -173,8 +174,8 @@ impl MemberIdentity {
         let mut batch = WriteBatch::default();
         put_epoch_record(db, &mut batch, &changed);
         db.write(batch, true)?;
-        let record = self.epoch_record.lock();
-        *record.unwrap_or_else(PoisonError::into_inner) = changed;
+        let mut record = self.epoch_record.lock();
+        *record = changed;
         Ok(())
     }
 
@@ -250,7 +251,7 @@ impl MemberIdentity {
     /// Stores that this member was removed, so that it does not start again.
     pub(crate) fn set_removed(&self) -> anyhow::Result<()> {
         let epoch = self.epoch();
-        let db = self.db.lock().unwrap_or_else(PoisonError::into_inner);
+        let db = self.db.lock();
         let db = db.as_ref().context("the store is closed")?;
         let mut batch = WriteBatch::default();
         batch.put_cf(db.family(META), REMOVED, epoch.to_be_bytes());
@@ -258,18 +259,15 @@ impl MemberIdentity {
     }
 
     fn get(&self) -> StoreIdentity {
-        self.value
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.value.lock().clone()
     }
 
     fn change(&self, change: impl FnOnce(&mut StoreIdentity)) -> anyhow::Result<()> {
-        let mut value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut value = self.value.lock();
         let mut changed = value.clone();
         change(&mut changed);
         if changed != *value {
-            let db = self.db.lock().unwrap_or_else(PoisonError::into_inner);
+            let db = self.db.lock();
             let db = db.as_ref().context("the store is closed")?;
             store(db, &changed)?;
             *value = changed;
@@ -279,10 +277,7 @@ impl MemberIdentity {
 
     /// Drops the handle of the database.
     pub(crate) fn close(&self) {
-        self.db
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        self.db.lock().take();
     }
 }
 

@@ -11,9 +11,10 @@
 //! forgotten a vote could help to elect two leaders in one term, so it stops in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::MemberId;
@@ -72,23 +73,19 @@ impl Rollback {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the record that is sent to other members.
     pub(crate) fn acknowledged(&self) -> Acknowledged {
-        self.known().acknowledged.clone()
+        self.known.lock().acknowledged.clone()
     }
 
     /// Returns the record of votes that is sent to other members.
     pub(crate) fn voted(&self) -> Voted {
-        self.known().voted.clone()
+        self.known.lock().voted.clone()
     }
 
     /// Records that `member`, whose ID is bound to its disk, has stored a vote of this term.
     pub(crate) fn note_vote(&self, member: MemberId, term: u64) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let highest = known.voted.entry(member).or_default();
         *highest = term.max(*highest);
     }
@@ -96,7 +93,7 @@ impl Rollback {
     /// Records, on the leader, that `member`, whose ID is bound to its disk, has stored the log up
     /// to `matched`. Only committed entries count.
     pub(crate) fn note_matched(&self, member: MemberId, matched: u64, committed: u64) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if matched > known.unbound_until.get(&member).copied().unwrap_or(0) {
             known.raise(member, matched.min(committed));
         }
@@ -121,7 +118,7 @@ impl Rollback {
         for (member, term) in voted {
             self.note_vote(*member, *term);
         }
-        let mut known = self.known();
+        let mut known = self.known.lock();
         for (member, index) in theirs {
             known.raise(*member, *index);
         }
@@ -144,7 +141,7 @@ impl Rollback {
 
     /// Ignores what `member` has acknowledged up to `index`, because it is being bound to a disk.
     pub(crate) fn note_binding(&self, member: MemberId, index: u64) {
-        self.known().unbound_until.insert(member, index);
+        self.known.lock().unbound_until.insert(member, index);
     }
 
     /// Returns the loss because of which this member is stopping.
@@ -159,13 +156,13 @@ impl Rollback {
 
     /// Returns whether a log of `member` that ends at `last_index` lacks an acknowledged entry.
     pub(crate) fn lacks_entries(&self, member: MemberId, last_index: u64) -> bool {
-        let acknowledged = self.known().acknowledged.get(&member).copied();
+        let acknowledged = self.known.lock().acknowledged.get(&member).copied();
         acknowledged.is_some_and(|index| index > last_index)
     }
 
     /// Records what another member reports about its own disk.
     pub(crate) fn note_report(&self, member: MemberId, rolled_back: bool) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         if !rolled_back {
             known.reported.remove(&member);
         } else if known.reported.insert(member) {
@@ -177,6 +174,6 @@ impl Rollback {
     }
 
     pub(crate) fn is_reported(&self, member: MemberId) -> bool {
-        self.known().reported.contains(&member)
+        self.known.lock().reported.contains(&member)
     }
 }

@@ -1,7 +1,8 @@
 //! Remembers how the previous leader left, so that the next one can report why it was elected.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 /// How a leader left. Later variants take precedence because they explain the earlier ones: a
 /// leader that shuts down transfers leadership, exits and closes its connections.
@@ -36,7 +37,7 @@ impl Departures {
     /// Records that a leader has opened a stream. If the leader was recorded as disconnected, that
     /// record is cleared, because it has not left after all.
     pub(crate) fn arrived(&self, term: u64, leader: crate::MemberId) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let Some(known) = last.as_mut().filter(|known| known.term >= term) {
             known.departure.take_if(|it| *it == Departure::Disconnected);
             return;
@@ -50,14 +51,14 @@ impl Departures {
     }
 
     pub(crate) fn left(&self, leader: crate::MemberId, departure: Departure) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         if let Some(known) = last.as_mut().filter(|known| known.leader == leader) {
             known.departure = known.departure.max(Some(departure));
         }
     }
 
     pub(crate) fn last(&self, silence: Duration) -> Option<LastContact> {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.0.lock();
         last.map(|last| LastContact { silence, ..last })
     }
 }

@@ -1,9 +1,9 @@
 //! Records what a follower has received from its leader, and when.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ impl Default for Contact {
 impl Contact {
     pub(crate) fn heard(&self) {
         self.messages.fetch_add(1, Ordering::Relaxed);
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.latest.lock() = Instant::now();
     }
 
     pub(crate) fn set_behind(&self, is_behind: bool) {
@@ -59,7 +59,7 @@ impl Contact {
     }
 
     pub(crate) fn silence(&self) -> Duration {
-        let latest = *self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let latest = *self.latest.lock();
         latest.elapsed()
     }
 
@@ -70,7 +70,7 @@ impl Contact {
     /// Waits until no message has arrived for the duration `silence`.
     pub(crate) async fn lost_for(&self, silence: Duration) {
         loop {
-            let latest = *self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+            let latest = *self.latest.lock();
             let end = latest + silence;
             if end <= Instant::now() {
                 return;
@@ -109,13 +109,9 @@ impl Progress {
 }
 
 impl CatchUp {
-    fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records the commit index in a message from the leader.
     pub(crate) fn note_committed(&self, index: u64, now: Instant) {
-        let mut progress = self.progress();
+        let mut progress = self.0.lock();
         let highest = progress.newest.map_or(index, |(known, _)| known.max(index));
         progress.newest = Some((highest, now));
         progress.advance();
@@ -123,14 +119,14 @@ impl CatchUp {
 
     /// Records how far this member has applied the log.
     pub(crate) fn note_applied(&self, applied: LogIndex) {
-        let mut progress = self.progress();
+        let mut progress = self.0.lock();
         progress.applied = applied;
         progress.advance();
     }
 
     /// Returns the latest time whose committed entries have all been applied.
     pub(crate) fn current_as_of(&self) -> Option<Instant> {
-        self.progress().current_as_of
+        self.0.lock().current_as_of
     }
 
     pub(crate) fn is_current(&self, now: Instant, staleness_max: Duration) -> bool {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_model::marks;
@@ -12,6 +12,7 @@ use futures::{Stream, StreamExt};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::MemberId;
@@ -125,10 +126,7 @@ impl StateStore {
     }
 
     fn machine(&mut self) -> io::Result<&mut Box<dyn ErasedMachine>> {
-        let machine = self
-            .machine
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
+        let machine = self.machine.get_mut();
         machine.as_mut().ok_or_else(|| {
             io::Error::other("the state is unavailable after a failed snapshot restore")
         })
@@ -342,16 +340,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
         let meta = self.describe();
-        let machine = self
-            .machine
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner);
+        let machine = self.machine.get_mut();
         let frozen = machine.as_ref().map(|machine| machine.freeze());
-        let stale = self
-            .stale
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let stale = self.stale.get_mut().take();
         let frozen = stale.or(frozen);
         Builder {
             frozen: Mutex::new(frozen),
@@ -383,11 +374,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             marks::reach_if("snapshot_arrives_at_a_hung_disk", sync_time.as_secs() > 0);
             tokio::time::sleep(sync_time).await;
         }
-        let machine = self
-            .machine
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let machine = self.machine.get_mut().take();
         let mut machine = machine.ok_or_else(|| {
             io::Error::other("the state is unavailable after a failed snapshot restore")
         })?;
@@ -399,10 +386,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             Ok((machine, snapshot))
         })
         .await?;
-        *self
-            .machine
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner) = Some(machine);
+        *self.machine.get_mut() = Some(machine);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         cluster.revision = self.store_revision().await?;
@@ -433,11 +417,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = Arc<Generation>;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let frozen = self
-            .frozen
-            .get_mut()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let frozen = self.frozen.get_mut().take();
         let frozen =
             frozen.ok_or_else(|| io::Error::other("there is no state to take a snapshot of"))?;
         let (snapshots, meta) = (self.snapshots.clone(), self.meta.clone());

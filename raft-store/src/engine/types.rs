@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use caprock_quorum::seats::Intent;
 use openraft::impls::leader_id_std;
+use parking_lot::Mutex;
 
 use crate::MemberId;
 use crate::machine::AnyOutcome;
@@ -88,7 +88,7 @@ impl Reply {
     }
 
     pub(crate) fn into_outcome(self) -> Option<AnyOutcome> {
-        self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
+        self.0.into_inner()
     }
 }
 

@@ -4,10 +4,11 @@
 //! the record with their messages, so it reaches the member that differs, and the next leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_quorum::{Finding, Members};
+use parking_lot::Mutex;
 
 use crate::MemberId;
 use crate::disk::identity::{Loss, MemberIdentity};
@@ -33,16 +34,12 @@ impl Differing {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Record> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn members(&self) -> Record {
-        self.known().clone()
+        self.known.lock().clone()
     }
 
     pub(crate) fn contains(&self, member: MemberId) -> bool {
-        self.known().contains_key(&member)
+        self.known.lock().contains_key(&member)
     }
 
     /// Compares the members' digests at one index, and records those that differ.
@@ -52,7 +49,7 @@ impl Differing {
         digests: &BTreeMap<MemberId, Bytes>,
         voters: &[Members],
     ) -> BTreeMap<MemberId, Finding> {
-        let known = self.known().keys().copied().collect();
+        let known = self.known.lock().keys().copied().collect();
         let findings = caprock_quorum::compare(digests, voters, &known);
         for (member, finding) in &findings {
             if *finding == Finding::Differs && !faults::is(Fault::DifferenceIgnored) {
@@ -72,7 +69,7 @@ impl Differing {
     }
 
     fn note(&self, member: MemberId, index: u64) {
-        let index = *self.known().entry(member).or_insert(index);
+        let index = *self.known.lock().entry(member).or_insert(index);
         if member == self.identity.member_id() {
             self.rollback.note_loss(Loss::State(index));
         }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use caprock_model::{DurationMs, Millis};
 use caprock_quorum::{LogEnds, ReplicationState};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::MemberId;
@@ -246,16 +246,12 @@ impl Replicas {
         Millis(duration_ms(self.origin.elapsed()).0)
     }
 
-    fn log_ends(&self) -> MutexGuard<'_, (u64, LogEnds)> {
-        self.log_ends.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records the end of the log if this member leads.
     pub(crate) fn note_log_end(&self, metrics: &Metrics) {
         if metrics.replication.is_none() {
             return;
         }
-        let (term, ends) = &mut *self.log_ends();
+        let (term, ends) = &mut *self.log_ends.lock();
         if std::mem::replace(term, metrics.current_term) != metrics.current_term {
             *ends = LogEnds::new(duration_ms(self.recently));
         }
@@ -264,7 +260,7 @@ impl Replicas {
 
     /// Returns the entry that a usable member has stored.
     pub(crate) fn due(&self, metrics: &Metrics) -> u64 {
-        let (term, ends) = &*self.log_ends();
+        let (term, ends) = &*self.log_ends.lock();
         let due = ends
             .due(self.time())
             .filter(|_| *term == metrics.current_term);
@@ -273,28 +269,23 @@ impl Replicas {
 
     /// Returns the last entry that every member has had time to store from the leader of this term.
     pub(crate) fn overdue(&self, term: u64) -> Option<u64> {
-        let (known, ends) = &*self.log_ends();
+        let (known, ends) = &*self.log_ends.lock();
         ends.overdue(self.time()).filter(|_| *known == term)
     }
 
     /// Returns whether the member has long been answering heartbeats while nothing else arrives.
     pub(crate) fn is_starved(&self, member: MemberId) -> bool {
-        let starved_for = self.members().get(&member).map(|it| it.starved_for);
+        let starved_for = self.members.lock().get(&member).map(|it| it.starved_for);
         starved_for >= Some(STARVED_MIN.max(self.recently))
     }
 
-    fn members(&self) -> MutexGuard<'_, BTreeMap<MemberId, Replica>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn contradictions(&self) -> MutexGuard<'_, BTreeMap<MemberId, u64>> {
-        self.contradictions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, member: MemberId, change: impl FnOnce(&mut Replica)) {
-        change(self.members().entry(member).or_insert_with(Replica::new));
+        change(
+            self.members
+                .lock()
+                .entry(member)
+                .or_insert_with(Replica::new),
+        );
     }
 
     /// Records that the member has confirmed more bytes.
@@ -344,7 +335,7 @@ impl Replicas {
 
     /// Records a member's report that a leader contradicts this committed entry, or 0 for none.
     pub(crate) fn note_contradiction(&self, member: MemberId, index: u64) {
-        let mut contradictions = self.contradictions();
+        let mut contradictions = self.contradictions.lock();
         if index == 0 {
             contradictions.remove(&member);
         } else if contradictions.insert(member, index).is_none() {
@@ -359,13 +350,13 @@ impl Replicas {
 
     /// Returns when one of these members last confirmed bulk data.
     pub(crate) fn last_bulk_progress(&self, of: impl Iterator<Item = MemberId>) -> Option<Instant> {
-        let members = self.members();
+        let members = self.members.lock();
         of.filter_map(|id| members.get(&id)?.bulk_progress_at).max()
     }
 
     /// Returns whether a member is behind and has recently made progress.
     pub(crate) fn is_any_catching_up(&self) -> bool {
-        self.members().values().any(|replica| {
+        self.members.lock().values().any(|replica| {
             let Replication {
                 state, snapshot, ..
             } = replica.report;
@@ -392,12 +383,12 @@ impl Replicas {
     /// `contacts` has the time since each member's last response.
     pub(crate) fn tick(&self, metrics: &Metrics, contacts: &BTreeMap<MemberId, Duration>) {
         let Some(progress) = &metrics.replication else {
-            return self.members().clear();
+            return self.members.lock().clear();
         };
         self.note_log_end(metrics);
-        let log_ends = self.log_ends().1.clone();
-        let contradictions = self.contradictions().clone();
-        let mut members = self.members();
+        let log_ends = self.log_ends.lock().1.clone();
+        let contradictions = self.contradictions.lock().clone();
+        let mut members = self.members.lock();
         members.retain(|id, _| progress.contains_key(id));
         for (id, matched) in progress.iter().filter(|(id, _)| **id != metrics.id) {
             let replica = members.entry(*id).or_insert_with(Replica::new);
@@ -422,7 +413,7 @@ impl Replicas {
     }
 
     pub(crate) fn reports(&self) -> BTreeMap<MemberId, Replication> {
-        let members = self.members();
+        let members = self.members.lock();
         members
             .iter()
             .map(|(id, replica)| (*id, replica.report.clone()))

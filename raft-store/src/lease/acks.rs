@@ -9,9 +9,9 @@
 mod sleep;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::MemberId;
@@ -47,7 +47,7 @@ impl Known {
 
 impl Acks {
     fn known(&self) -> MutexGuard<'_, Known> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.sleep.was_suspended() {
             tracing::warn!("system suspend detected; discarding the leader lease");
             known.wake_up(Instant::now());

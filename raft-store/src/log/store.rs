@@ -1,15 +1,16 @@
 //! Implements the log storage of openraft with `Tail` (memory), `Writer` (queue) and RocksDB.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
 use anyhow::{Context, anyhow};
 use openraft::LogState;
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use rocksdb::IteratorMode;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -43,7 +44,7 @@ pub(crate) struct LogView(Arc<Mutex<Tail>>);
 impl LogView {
     /// Returns the current bounds, the committed entry and the vote that is on disk.
     pub(crate) fn bounds(&self) -> LogBounds {
-        let tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let tail = self.0.lock();
         LogBounds {
             purged: tail.purged,
             last: tail.last,
@@ -54,7 +55,7 @@ impl LogView {
 
     /// Returns the last entry that a restart would know to be committed.
     pub(crate) fn written_committed(&self) -> Option<LogId> {
-        let tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let tail = self.0.lock();
         tail.written_committed.max(tail.purged)
     }
 }
@@ -137,7 +138,7 @@ impl LogStore {
     }
 
     pub(super) fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tail.lock()
     }
 
     /// Queues an operation, and waits until it is on disk.

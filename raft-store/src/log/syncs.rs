@@ -1,8 +1,9 @@
 //! Measures how long syncs of the log take.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::health::latencies::Latencies;
@@ -24,26 +25,20 @@ impl Default for Syncs {
 }
 
 impl Syncs {
-    fn latencies(&self) -> MutexGuard<'_, Latencies> {
-        self.latencies
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn begin(&self) {
-        self.latencies().begin(self.start.elapsed());
+        self.latencies.lock().begin(self.start.elapsed());
     }
 
     pub(crate) fn end(&self) {
-        self.latencies().end(self.start.elapsed());
+        self.latencies.lock().end(self.start.elapsed());
     }
 
     /// Returns how long the sync in flight has taken so far.
     pub(crate) fn in_flight(&self) -> Option<Duration> {
-        self.latencies().in_flight(self.start.elapsed())
+        self.latencies.lock().in_flight(self.start.elapsed())
     }
 
     pub(crate) fn p99(&self) -> Duration {
-        self.latencies().p99(self.start.elapsed())
+        self.latencies.lock().p99(self.start.elapsed())
     }
 }

@@ -2,12 +2,13 @@
 //! batch, syncs once, and then answers all callers.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use openraft::entry::RaftEntry;
 use openraft::storage::IOFlushed;
+use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::WriteBatch;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -208,7 +209,7 @@ impl Writer {
         let sync = group.deletes || group.waiters.iter().any(Waiter::wants_sync);
         self.write(group.batch, sync);
         if self.failure.is_none() {
-            let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tail = self.tail.lock();
             if let Some(number) = group.written {
                 tail.written(number);
             }

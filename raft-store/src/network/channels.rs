@@ -2,12 +2,13 @@
 //! keepalives.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_proto::caprock::raft::raft_client::RaftClient;
 use caprock_tls::{Connector, Role, Tls};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -57,7 +58,7 @@ impl Channels {
         address: &str,
         lane: Lane,
     ) -> Result<RaftClient<Channel>, tonic::transport::Error> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let key = (address.to_owned(), lane);
         let channel = match open.get(&key) {
             Some(channel) => channel.clone(),
@@ -96,7 +97,7 @@ impl Channels {
 
     /// Drops a connection, so that the next use opens a new one.
     pub(crate) fn forget(&self, address: &str, lane: Lane) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         open.remove(&(address.to_owned(), lane));
     }
 

@@ -1,7 +1,7 @@
 //! Handles requests from other members.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use caprock_proto::caprock::raft as pb;
@@ -12,6 +12,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest,
     VoteResponse,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -211,11 +212,8 @@ impl Service {
     }
 
     fn snapshots(&self) -> Result<Arc<SnapshotStore>, Status> {
-        let snapshots = self
-            .snapshots
+        self.snapshots
             .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        snapshots
             .clone()
             .ok_or_else(|| stopped("its store is closed"))
     }

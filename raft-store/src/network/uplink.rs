@@ -1,9 +1,10 @@
 //! What the streams of one member know together. They may share its link, so the delay that one of
 //! them measures includes the data of the others.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The sum of the smallest windows. On a slow link, their queue must stay shorter than the lease.
@@ -28,29 +29,25 @@ pub(super) struct Share(Uplink);
 
 impl Uplink {
     pub(super) fn share(&self) -> Share {
-        self.state().streams += 1;
+        self.0.lock().streams += 1;
         Share(self.clone())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Share {
     /// Returns the window of a stream that does not know the speed of its path, in whole KiB.
     pub(super) fn smallest_window(&self) -> usize {
-        (FLOOR_BYTES / self.0.state().streams.clamp(2, 16)) & !1_023
+        (FLOOR_BYTES / self.0.0.lock().streams.clamp(2, 16)) & !1_023
     }
 
     /// Records how long this stream's data has waited in queues.
     pub(super) fn report_queue(&self, delay: Duration, now: Instant) {
-        self.0.state().queue = Some((delay, now));
+        self.0.0.lock().queue = Some((delay, now));
     }
 
     /// Returns the part of a round trip that may be due to this member's own data.
     pub(super) fn known_queue(&self, now: Instant) -> Duration {
-        let report = self.0.state().queue;
+        let report = self.0.0.lock().queue;
         let report = report.filter(|(_, at)| now < *at + REPORT_LIFETIME);
         report.map_or(Duration::ZERO, |(delay, _)| delay)
     }
@@ -58,6 +55,6 @@ impl Share {
 
 impl Drop for Share {
     fn drop(&mut self) {
-        self.0.state().streams -= 1;
+        self.0.0.lock().streams -= 1;
     }
 }

@@ -1,8 +1,9 @@
 //! The stages in the life of a running member: it is opened, then admitted, and finally stops.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -77,16 +78,12 @@ impl Lifecycle {
     }
 
     pub(crate) fn add_task(&self, task: AbortHandle) {
-        self.tasks().push(task);
+        self.tasks.lock().push(task);
     }
 
     pub(crate) fn abort_tasks(&self) {
-        for task in self.tasks().drain(..) {
+        for task in self.tasks.lock().drain(..) {
             task.abort();
         }
-    }
-
-    fn tasks(&self) -> MutexGuard<'_, Vec<AbortHandle>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,8 +9,8 @@ pub(crate) mod startup;
 pub(crate) mod storage;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::{Instant as _, ServerState};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::Instant;
 
@@ -281,8 +282,7 @@ impl Node {
     pub(crate) fn metrics_with_newest_leader(&self) -> Metrics {
         let mut metrics = self.metrics();
         let lease = Duration::from_millis(self.options.lease_ms());
-        let unstored = self.unstored_leader.lock();
-        let mut unstored = unstored.unwrap_or_else(PoisonError::into_inner);
+        let mut unstored = self.unstored_leader.lock();
         let in_flight = self.storage.syncs.in_flight();
         let hangs = in_flight.is_some_and(|took| took >= lease);
         if hangs {

@@ -1,10 +1,11 @@
 //! Starts a member: opens its data directory, puts the parts together, and runs their tasks.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use caprock_proto::caprock::raft::raft_server::RaftServer;
 use openraft::{Config, SnapshotPolicy};
+use parking_lot::Mutex;
 use tonic::service::Routes;
 
 use crate::disk::contradiction::Landmark;

@@ -1,8 +1,9 @@
 //! What a running member sees of its data directory. The engine owns the log itself.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::disk::db::Db;
@@ -45,7 +46,7 @@ impl Storage {
 
     /// Returns the snapshot store, or `None` once the store is closed.
     pub(crate) fn snapshots(&self) -> Option<Arc<SnapshotStore>> {
-        self.lock_snapshots().clone()
+        self.snapshots.lock().clone()
     }
 
     /// Returns the slot behind `snapshots`, for the member-to-member service.
@@ -55,17 +56,12 @@ impl Storage {
 
     /// Drops the snapshot store, which would keep the database open.
     pub(crate) fn release_snapshots(&self) {
-        self.lock_snapshots().take();
+        self.snapshots.lock().take();
     }
 
     /// Waits until the database is closed.
     pub(crate) async fn closed(&self) {
         // This returns an error once the sender, which the database owns, is dropped.
         let _dropped = self.closed.clone().changed().await;
-    }
-
-    fn lock_snapshots(&self) -> MutexGuard<'_, Option<Arc<SnapshotStore>>> {
-        let snapshots = self.snapshots.lock();
-        snapshots.unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -2,7 +2,8 @@
 //! change. After a move, the log has the old address until a leader commits the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::MemberId;
 
@@ -19,27 +20,23 @@ struct Known {
 }
 
 impl Addresses {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the address to use for a member whose address in the log is `logged`.
     pub(crate) fn of(&self, member: MemberId, logged: &str) -> String {
-        let confirmed = self.known().confirmed.get(&member).cloned();
+        let confirmed = self.0.lock().confirmed.get(&member).cloned();
         confirmed.unwrap_or_else(|| logged.to_owned())
     }
 
     /// Records the address that a member advertises.
     pub(crate) fn claim(&self, member: MemberId, address: &str) {
         if !address.is_empty() {
-            let mut known = self.known();
+            let mut known = self.0.lock();
             known.claimed.insert(member, address.to_owned());
         }
     }
 
     /// Returns all candidate addresses of the member.
     pub(crate) fn candidates(&self, member: MemberId) -> BTreeSet<String> {
-        let known = self.known();
+        let known = self.0.lock();
         let both = [known.confirmed.get(&member), known.claimed.get(&member)];
         both.into_iter().flatten().cloned().collect()
     }
@@ -48,7 +45,7 @@ impl Addresses {
     /// if it is one of them, because the advertised address may be a load balancer that routes to
     /// another member next time.
     pub(crate) fn answered(&self, member: MemberId, at: &BTreeSet<String>, logged: Option<&str>) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         let logged = at.iter().find(|address| logged == Some(address));
         let claimed = || {
             let claimed = known.claimed.get(&member);

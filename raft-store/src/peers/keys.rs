@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
 use caprock_quorum::{HeldKeys, Key, KeyId, Keys, Survey};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::MemberId;
@@ -51,7 +52,7 @@ impl KeyReports {
     /// Records the verdict in a heartbeat, and returns the report for the response.
     pub(crate) fn answer(&self, verdict: &str) -> Option<pb::HeldKeys> {
         let held = self.source.as_ref()?.held();
-        verdict.clone_into(&mut self.state().own_verdict);
+        verdict.clone_into(&mut self.state.lock().own_verdict);
         let id = |id: &KeyId| Bytes::copy_from_slice(id);
         Some(pb::HeldKeys {
             stored: held.stored.iter().map(id).collect(),
@@ -70,14 +71,14 @@ impl KeyReports {
             ignores_ca: report.ignores_ca,
             cannot_fetch: report.cannot_fetch,
         });
-        if self.state().reports.insert(member, held.clone()) != Some(held) {
+        if self.state.lock().reports.insert(member, held.clone()) != Some(held) {
             self.changed.notify_one();
         }
     }
 
     /// Returns whether this member's keys are unknown because it has not answered a heartbeat yet.
     pub(crate) fn is_pending(&self, member: MemberId) -> bool {
-        self.source.is_some() && !self.state().reports.contains_key(&member)
+        self.source.is_some() && !self.state.lock().reports.contains_key(&member)
     }
 
     /// Returns the facts for a survey by this member.
@@ -86,7 +87,7 @@ impl KeyReports {
             return Keys::default();
         };
         let (needed, own) = (source.needed(), source.held());
-        let state = self.state();
+        let state = self.state.lock();
         let others = state.reports.iter();
         let others = others.filter_map(|(id, held)| Some((*id, held.clone()?)));
         let held = others.chain([(me, own)]).collect();
@@ -96,18 +97,19 @@ impl KeyReports {
     /// Decides what the next heartbeats say. There is no survey unless this member leads.
     pub(crate) fn judge(&self, survey: Option<&Survey>) {
         let Some(survey) = survey else {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             state.reports.clear();
             state.verdicts.clear();
             return;
         };
         let verdict = |id: &MemberId| Some((*id, survey.key_for_readiness(*id)?.to_string()));
-        self.state().verdicts = survey.members.keys().filter_map(verdict).collect();
+        self.state.lock().verdicts = survey.members.keys().filter_map(verdict).collect();
     }
 
     /// Returns the text for a heartbeat to this member, which is empty if it lacks no key.
     pub(crate) fn verdict_on(&self, member: MemberId) -> String {
-        self.state()
+        self.state
+            .lock()
             .verdicts
             .get(&member)
             .cloned()
@@ -116,10 +118,6 @@ impl KeyReports {
 
     /// Returns which key this member lacks, according to the last heartbeat.
     pub(crate) fn own_verdict(&self) -> Option<String> {
-        Some(self.state().own_verdict.clone()).filter(|it| !it.is_empty())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        Some(self.state.lock().own_verdict.clone()).filter(|it| !it.is_empty())
     }
 }

@@ -2,9 +2,9 @@
 //! versions run together, and a leader may write only entries that all of them apply identically.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use caprock_quorum::revision::Report;
+use parking_lot::Mutex;
 
 use crate::MemberId;
 
@@ -14,7 +14,7 @@ pub(crate) struct Revisions(Mutex<BTreeMap<MemberId, Report>>);
 
 impl Revisions {
     pub(crate) fn note(&self, member: MemberId, report: Report) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         let before = known.insert(member, report);
         if before != Some(report) {
             tracing::debug!(member, ?report, "learned a member's log revision");
@@ -22,7 +22,7 @@ impl Revisions {
     }
 
     pub(crate) fn of(&self, member: MemberId) -> Option<Report> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.get(&member).copied()
     }
 }

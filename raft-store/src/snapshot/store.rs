@@ -1,11 +1,12 @@
 //! The current snapshot, and how a new one replaces it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
+use parking_lot::Mutex;
 use prost::Message;
 use rocksdb::WriteBatch;
 use tokio::time::Instant;
@@ -65,10 +66,7 @@ impl SnapshotStore {
     }
 
     pub(crate) fn current(&self) -> Option<Arc<Generation>> {
-        self.current
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.current.lock().clone()
     }
 
     /// Returns whether a snapshot is known to be damaged, and reports that once.
@@ -77,10 +75,7 @@ impl SnapshotStore {
             return false;
         };
         let generation = snapshot.meta.generation;
-        let mut last = self
-            .last_damage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_damage.lock();
         if last.as_ref().is_none_or(|(known, ..)| *known != generation) {
             tracing::error!(
                 error,
@@ -93,10 +88,7 @@ impl SnapshotStore {
 
     /// Returns when `report_damage` last found a damaged snapshot, and the error.
     pub(crate) fn last_damage(&self) -> Option<(Instant, String)> {
-        let last = self
-            .last_damage
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let last = self.last_damage.lock();
         last.clone().map(|(_, at, error)| (at, error))
     }
 
@@ -110,13 +102,9 @@ impl SnapshotStore {
         SnapshotWriter::new(self.db.clone(), generation)
     }
 
-    fn arriving(&self) -> MutexGuard<'_, Option<Arriving>> {
-        self.arriving.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts or resumes receiving a snapshot. Returns how many chunks and bytes are stored.
     pub(crate) fn resume(&self, meta: &pb::SnapshotMeta) -> (u64, u64) {
-        let mut arriving = self.arriving();
+        let mut arriving = self.arriving.lock();
         arriving.take_if(|(known, _)| known != meta);
         let (_, writer) = arriving.get_or_insert_with(|| (meta.clone(), self.begin()));
         writer.written()
@@ -130,7 +118,7 @@ impl SnapshotStore {
         first: u64,
         chunks: &[Bytes],
     ) -> anyhow::Result<()> {
-        let mut arriving = self.arriving();
+        let mut arriving = self.arriving.lock();
         let same = arriving.as_mut().filter(|(known, _)| known == meta);
         let (_, writer) = same.context(SUPERSEDED)?;
         let skipped = writer.written().0.checked_sub(first).context(SUPERSEDED)?;
@@ -143,7 +131,7 @@ impl SnapshotStore {
         &self,
         meta: &pb::SnapshotMeta,
     ) -> anyhow::Result<Arc<Generation>> {
-        let same = self.arriving().take_if(|(known, _)| known == meta);
+        let same = self.arriving.lock().take_if(|(known, _)| known == meta);
         same.context(SUPERSEDED)?.1.finish_received(meta)
     }
 
@@ -151,7 +139,7 @@ impl SnapshotStore {
     /// the current one.
     pub(crate) fn commit(&self, generation: Arc<Generation>) -> anyhow::Result<Arc<Generation>> {
         self.db.flush_chunks()?;
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         if let Some(existing) = current.as_ref() {
             let index = |meta: &pb::SnapshotMeta| meta.last_log_id.as_ref().map(|id| id.index);
             let is_same = Arc::ptr_eq(existing, &generation);
@@ -171,7 +159,7 @@ impl SnapshotStore {
         batch: WriteBatch,
     ) -> anyhow::Result<()> {
         self.db.flush_chunks()?;
-        let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.current.lock();
         self.replace(&mut current, generation, batch)
     }
 
@@ -190,7 +178,8 @@ impl SnapshotStore {
         self.db.write(batch, true)?;
         generation.current.store(true, Ordering::Release);
         let index = |meta: &pb::SnapshotMeta| meta.last_log_id.map(|id| id.index);
-        self.arriving()
+        self.arriving
+            .lock()
             .take_if(|(known, _)| index(known) <= index(&generation.meta));
         if let Some(old) = current.replace(generation.clone()) {
             old.current.store(false, Ordering::Release);

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Result;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::own_machines::shell;
 
@@ -48,7 +49,7 @@ impl NameServers {
     }
 
     pub fn zone(&self) -> MutexGuard<'_, Zone> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn serve(&self, socket: &UdpSocket, place: usize) -> std::io::Result<()> {

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 use std::io::{self, Read};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::{Buf, Bytes};
 use caprock_process::source;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use oci_spec::image::{Descriptor, Digest};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::archive::Archive;
@@ -325,8 +326,7 @@ impl Puller {
     /// Returns the lock of a layer. Its holder unpacks the layer, and the waiters then find it in
     /// the store.
     fn layer_lock(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let unpacking = self.unpacking.lock();
-        let mut unpacking = unpacking.unwrap_or_else(PoisonError::into_inner);
+        let mut unpacking = self.unpacking.lock();
         if let Some(lock) = unpacking.get(digest).and_then(Weak::upgrade) {
             return lock;
         }

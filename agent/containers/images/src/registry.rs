@@ -6,11 +6,11 @@ mod authorization;
 pub mod endpoint;
 mod retry;
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use oci_spec::image::{Descriptor, Digest};
+use parking_lot::Mutex;
 use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode};
@@ -239,7 +239,7 @@ impl Registry {
                 StatusCode::UNAUTHORIZED if !asked => {
                     asked = true;
                     let header = self.authorize(&response).await?;
-                    *self.lock() = Some(header);
+                    *self.authorization.lock() = Some(header);
                 }
                 _ => return Err(self.refusal(response).await),
             }
@@ -303,12 +303,7 @@ impl Registry {
     }
 
     fn authorization(&self) -> Option<HeaderValue> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<HeaderValue>> {
-        let authorization = self.authorization.lock();
-        authorization.unwrap_or_else(PoisonError::into_inner)
+        self.authorization.lock().clone()
     }
 }
 

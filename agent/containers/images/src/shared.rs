@@ -3,9 +3,10 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::Image;
@@ -51,7 +52,7 @@ impl Pulls {
         puller: &Arc<Puller>,
         counters: &Arc<Counters>,
     ) -> Pull {
-        let mut pulls = self.lock();
+        let mut pulls = self.0.lock();
         if let Some(pull) = pulls.get(&task) {
             return pull.clone();
         }
@@ -69,10 +70,6 @@ impl Pulls {
         });
         pull
     }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Task, Pull>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Removes a pull from the map when it ends, even after a panic.
@@ -83,7 +80,7 @@ struct Listed {
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        self.pulls.lock().remove(&self.task);
+        self.pulls.0.lock().remove(&self.task);
     }
 }
 

@@ -20,12 +20,13 @@ use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
 use caprock_process::atomic_file::{self, Survives};
 use oci_spec::image::{Config, Digest};
+use parking_lot::Mutex;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
@@ -127,7 +128,7 @@ pub struct Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let mut state = self.store.state();
+        let mut state = self.store.state.lock();
         if let Some(layer) = state.layers.get_mut(&self.id) {
             layer.leases -= 1;
         }
@@ -220,7 +221,7 @@ impl Store {
 
     /// Looks up an image by name, if it and all its layers are stored for these readers.
     pub fn image(self: &Arc<Self>, name: &str, readers: &Readers) -> Option<(Record, Vec<Lease>)> {
-        let record = self.state().images.get(name)?.record.clone();
+        let record = self.state.lock().images.get(name)?.record.clone();
         if !record.readers.includes(readers) {
             return None;
         }
@@ -230,7 +231,7 @@ impl Store {
             .map(|digest| self.layer(digest, readers));
         let leases = leases.collect::<Option<Vec<_>>>()?;
         let now = SystemTime::now();
-        if let Some(kept) = self.state().images.get_mut(name) {
+        if let Some(kept) = self.state.lock().images.get_mut(name) {
             kept.used = now;
         }
         // The modification time preserves the last use across restarts.
@@ -244,7 +245,7 @@ impl Store {
     /// Stores the record of an image. Its earlier readers stay, unless its name has moved.
     pub fn keep(&self, mut record: Record) -> io::Result<()> {
         // The lock keeps concurrent pulls from dropping each other's readers.
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let before = state.images.get(&record.name);
         if let Some(before) = before.filter(|it| it.record.digest == record.digest) {
             record.readers.add(&before.record.readers);
@@ -260,7 +261,7 @@ impl Store {
     pub fn layer(self: &Arc<Self>, digest: &Digest, readers: &Readers) -> Option<Lease> {
         let id = id(digest);
         // Check under the lock, because another thread may delete or restore the layer.
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let layer = state.layers.get_mut(&id)?;
         layer.is_complete &= self.layers.join(&id).is_dir();
         if !layer.is_complete || !layer.metadata.readers.includes(readers) {
@@ -297,7 +298,7 @@ impl Store {
         };
         let id = id(digest);
         let path = self.layers.join(&id);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // The layer may be stored for other readers, or a concurrent pull may have added it first.
         let stored = state.layers.get(&id).filter(|layer| layer.is_complete);
         if let Some(stored) = stored {
@@ -326,13 +327,13 @@ impl Store {
             let layers = state.layers.iter().filter(|(_, layer)| new(layer));
             layers.map(|(id, _)| id.clone()).collect()
         };
-        let written = ids(&self.state());
+        let written = ids(&self.state.lock());
         if written.is_empty() {
             return Ok(());
         }
         // One `syncfs` is much faster than syncing each file.
         rustix::fs::syncfs(File::open(&self.layers)?)?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         for id in written {
             let Some(layer) = state.layers.get_mut(&id).filter(|layer| new(layer)) else {
                 continue;
@@ -347,7 +348,7 @@ impl Store {
     /// Returns the directories of an image's layers, lowest first, without those that are
     /// completely hidden.
     pub fn dirs(&self, leases: &[Lease]) -> Vec<PathBuf> {
-        let state = self.state();
+        let state = self.state.lock();
         let hides_all = |lease: &Lease| {
             let layer = state.layers.get(&lease.id);
             layer.is_some_and(|layer| layer.metadata.hides_all)
@@ -358,7 +359,7 @@ impl Store {
     }
 
     pub fn usage(&self) -> Usage {
-        let state = self.state();
+        let state = self.state.lock();
         let is_complete = || state.layers.values().filter(|layer| layer.is_complete);
         Usage {
             images: state.images.len(),
@@ -370,10 +371,6 @@ impl Store {
     /// Returns the directory of the layers.
     pub fn path(&self) -> &Path {
         &self.layers
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn image_file(&self, name: &str) -> PathBuf {

@@ -43,10 +43,11 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_proto::mesos::v1::NetworkInfo;
+use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
 use attachment::Attachment;
@@ -483,7 +484,7 @@ impl Networks {
         let finish = move || {
             record.write(&dir, false)?;
             files.write(&dir)?;
-            let mut names = this.names();
+            let mut names = this.shared.names.lock();
             names.insert(&container, &record.networks);
             names.introduce(&container, &this.shared.settings.state_dir);
             Attached::of(&dir, &record)
@@ -500,7 +501,9 @@ impl Networks {
         if !dir.exists() {
             return Ok(());
         }
-        self.names()
+        self.shared
+            .names
+            .lock()
             .remove(container, &self.shared.settings.state_dir);
         let record = Record::read(&dir).unwrap_or_else(|error| {
             // The record is written before any plugin runs, so there is nothing to undo.
@@ -544,14 +547,14 @@ impl Networks {
     /// Takes the container's lock.
     async fn lock_container(&self, container: &str) -> OwnedMutexGuard<()> {
         let lock = {
-            let mut busy = self.busy();
+            let mut busy = self.shared.busy.lock();
             Arc::clone(busy.entry(container.to_string()).or_default())
         };
         lock.lock_owned().await
     }
 
     fn unlock_container(&self, container: &str, guard: OwnedMutexGuard<()>) {
-        let mut busy = self.busy();
+        let mut busy = self.shared.busy.lock();
         drop(guard);
         // Tasks that wait for the lock also hold a reference to it.
         if busy
@@ -560,17 +563,6 @@ impl Networks {
         {
             busy.remove(container);
         }
-    }
-
-    // Poisoning is harmless, because each change to these maps is a single call.
-    fn busy(&self) -> MutexGuard<'_, BTreeMap<String, Arc<tokio::sync::Mutex<()>>>> {
-        let busy = self.shared.busy.lock();
-        busy.unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn names(&self) -> MutexGuard<'_, Names> {
-        let names = self.shared.names.lock();
-        names.unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The paths that were reported. Some are polled every few milliseconds, which would flood the log.
 static REPORTED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
@@ -23,7 +24,7 @@ pub(super) fn ok_or_report<T>(path: &Path, read: io::Result<T>) -> Option<T> {
 }
 
 fn is_first_report(path: &Path) -> bool {
-    let mut reported = REPORTED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reported = REPORTED.lock();
     if reported.len() >= REPORTED_MAX {
         reported.clear();
     }
@@ -52,7 +53,7 @@ mod tests {
         assert!(run.engine().is_none() && run.group().is_none());
         assert!(run.limitation().is_none() && !run.has_terminated());
         assert_eq!(run.grace().is_some(), run.directory().is_some());
-        let reported = REPORTED.lock().unwrap();
+        let reported = REPORTED.lock();
         let is_reported = |name: &&str| reported.contains(&run.path.join(name));
         names.into_iter().partition(is_reported)
     }

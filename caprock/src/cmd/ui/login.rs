@@ -4,10 +4,10 @@
 //! the link remains in the browser's history and in the arguments of its process.
 
 use std::net::SocketAddr;
-use std::sync::{Mutex, PoisonError};
 
 use caprock_auth::credentials;
 use http::HeaderMap;
+use parking_lot::Mutex;
 
 pub struct Session {
     address: SocketAddr,
@@ -30,13 +30,13 @@ impl Session {
 
     /// Returns the link with the current code.
     pub fn link(&self) -> String {
-        let code = self.code.lock().unwrap_or_else(PoisonError::into_inner);
+        let code = self.code.lock();
         format!("http://{}/#/?code={code}", self.address)
     }
 
     /// Exchanges the current code for the token, and replaces the code.
     pub fn redeem(&self, given: &str) -> Option<&str> {
-        let mut code = self.code.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut code = self.code.lock();
         credentials::same(code.as_bytes(), given.as_bytes()).then(|| {
             *code = secret();
             self.token.as_str()

@@ -1,12 +1,13 @@
 //! The agents of the scenario `recovery`, and what its members have done.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use caprock_quorum::epochs::{Claim, Testimony, may_claim_agent};
 use caprock_raft_store::Witnesses;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 
 /// The number of a machine. It equals the ID of its member, except on the spare machine.
 pub type Host = u64;
@@ -44,81 +45,77 @@ impl Agent {
 }
 
 impl Site {
-    fn get(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a line to the trace.
     pub fn note(&self, now_ms: u64, text: &str) {
-        self.get().notes.push(format!("{now_ms:>6} {text}"));
+        self.0.lock().notes.push(format!("{now_ms:>6} {text}"));
     }
 
     pub fn take_notes(&self) -> Vec<String> {
-        std::mem::take(&mut self.get().notes)
+        std::mem::take(&mut self.0.lock().notes)
     }
 
     /// Records that a member starts, and returns whether its machine is new.
     pub fn note_start(&self, now_ms: u64, machine: Host) -> bool {
         self.note(now_ms, &format!("m{machine} starts"));
-        self.get().started.insert(machine)
+        self.0.lock().started.insert(machine)
     }
 
     pub fn started(&self) -> BTreeSet<Host> {
-        self.get().started.clone()
+        self.0.lock().started.clone()
     }
 
     /// Records that a member has stopped by itself.
     pub fn note_stop(&self, now_ms: u64, machine: Host, reason: &str) {
         self.note(now_ms, &format!("m{machine} stops: {reason}"));
         self.set_serving(machine, None);
-        self.get().stopped.insert(machine);
+        self.0.lock().stopped.insert(machine);
     }
 
     pub fn has_stopped(&self, machine: Host) -> bool {
-        self.get().stopped.contains(&machine)
+        self.0.lock().stopped.contains(&machine)
     }
 
     pub fn set_serving(&self, machine: Host, claim: Option<Claim>) {
-        let mut state = self.get();
+        let mut state = self.0.lock();
         state.serving.remove(&machine);
         state.serving.extend(claim.map(|claim| (machine, claim)));
         state.served.extend(claim.map(|it| (machine, it.epoch)));
     }
 
     pub fn has_served(&self, machine: Host, epoch: u64) -> bool {
-        self.get().served.get(&machine) == Some(&epoch)
+        self.0.lock().served.get(&machine) == Some(&epoch)
     }
 
     pub fn set_reaches_agents(&self, machine: Host, reaches: bool) {
-        let without = &mut self.get().without_agents;
+        let without = &mut self.0.lock().without_agents;
         without.remove(&machine);
         without.extend((!reaches).then_some(machine));
     }
 
     pub fn note_accepted(&self, now_ms: u64, epoch: u64) {
-        let mut state = self.get();
+        let mut state = self.0.lock();
         state.accepted_at_ms.insert(epoch, now_ms);
         state.accepted_count += 1;
     }
 
     pub fn accepted_since(&self, epoch: u64, since_ms: u64) -> bool {
-        self.get().accepted_at_ms.get(&epoch) >= Some(&since_ms)
+        self.0.lock().accepted_at_ms.get(&epoch) >= Some(&since_ms)
     }
 
     pub fn accepted_count(&self) -> u64 {
-        self.get().accepted_count
+        self.0.lock().accepted_count
     }
 
     /// Returns whether every agent is attached to a leader of this epoch.
     pub fn all_follow(&self, epoch: u64) -> bool {
-        let agents = self.get().agents;
+        let agents = self.0.lock().agents;
         let expected = Claim::plain(epoch, true);
         agents.iter().all(|agent| agent.claim() == expected)
     }
 
     /// Attaches each agent to the newest leader that it reaches and that accepts it.
     pub fn move_agents(&self, now_ms: u64) {
-        let mut state = self.get();
+        let mut state = self.0.lock();
         let mut leaders = state.serving.clone();
         leaders.retain(|machine, _| !state.without_agents.contains(machine));
         let mut moves = Vec::new();
@@ -146,12 +143,12 @@ pub struct Agents {
 
 impl Witnesses for Agents {
     fn is_followed(&self) -> bool {
-        let agents = self.site.get().agents;
+        let agents = self.site.0.lock().agents;
         agents.iter().any(|it| it.leader == Some(self.seen_from))
     }
 
     fn ask(&self, _: String, _: Vec<String>) -> BoxFuture<'_, Testimony> {
-        let state = self.site.get();
+        let state = self.site.0.lock();
         let answers = !state.without_agents.contains(&self.seen_from);
         let agents = state.agents.map(|it| answers.then(|| it.claim()));
         let testimony = Testimony {

@@ -6,12 +6,13 @@
 //! wakeups, and counts the peer's own pings as a sign of life, which hyper does not.
 
 use std::pin::Pin;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use caprock_process::pauses;
 use hyper::rt::{Sleep, Timer};
+use parking_lot::Mutex;
 
 use super::PING_TIMEOUT;
 
@@ -34,11 +35,11 @@ impl Default for LastRead {
 
 impl LastRead {
     pub(super) fn note(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = now();
+        *self.0.lock() = now();
     }
 
     fn ping_due_at(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) + PING_TIMEOUT
+        *self.0.lock() + PING_TIMEOUT
     }
 
     /// Returns whether the peer of an HTTP/2 connection is late in answering a ping. Another server

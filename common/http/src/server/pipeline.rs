@@ -12,11 +12,12 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use http::StatusCode;
 use http::header::RETRY_AFTER;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -107,10 +108,10 @@ impl Pipeline {
         &self,
         answer: impl Future<Output = Reply> + Send + 'static,
     ) -> Reply {
-        if let Some(deferred) = &self.state().deferred {
+        if let Some(deferred) = &self.0.lock().deferred {
             deferred.started.cancel();
         }
-        if !self.state().is_flushed {
+        if !self.0.lock().is_flushed {
             return answer.await;
         }
         let verdict = async {
@@ -129,7 +130,7 @@ impl Pipeline {
                 }
             }
         };
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let place = state.held.len();
         state.verdicts.push_back((place, Box::pin(verdict)));
         reply::empty(StatusCode::ACCEPTED)
@@ -144,9 +145,9 @@ impl Pipeline {
         F: Future<Output = Reply> + Send + 'static,
     {
         let (deferred, stand_in) = (Deferred::default(), Self::default());
-        stand_in.state().deferred = Some(deferred.clone());
+        stand_in.0.lock().deferred = Some(deferred.clone());
         let Deferred { settled, started } = deferred;
-        let previous = self.state().last_deferred.replace(started.clone());
+        let previous = self.0.lock().last_deferred.replace(started.clone());
         let answer = handle(stand_in);
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let _started = started.drop_guard();
@@ -155,7 +156,7 @@ impl Pipeline {
             }
             answer.await
         }));
-        if !self.state().is_flushed {
+        if !self.0.lock().is_flushed {
             self.settled().await;
         }
         // Only the oldest pending outcome of a connection is polled.
@@ -170,19 +171,19 @@ impl Pipeline {
     /// Returns whether a deferred request has yet to start. A later request must then be deferred
     /// too, or wait until the pipeline has settled.
     pub fn has_deferred(&self) -> bool {
-        let last = &self.state().last_deferred;
+        let last = &self.0.lock().last_deferred;
         last.as_ref().is_some_and(|it| !it.is_cancelled())
     }
 
     /// Waits until all earlier requests have taken effect. It must be called from the task that
     /// handles the request.
     pub async fn settled(&self) {
-        let deferred = self.state().deferred.clone();
+        let deferred = self.0.lock().deferred.clone();
         if let Some(deferred) = deferred {
             return deferred.settled.cancelled().await;
         }
         poll_fn(|context| {
-            let mut state = self.state();
+            let mut state = self.0.lock();
             state.released(context);
             if state.verdicts.is_empty() {
                 Poll::Ready(())
@@ -195,19 +196,15 @@ impl Pipeline {
 
     /// Records the start of a request, and returns whether the client pipelines.
     pub(super) fn begin(&self) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.is_used |= !state.has_read_since_answer;
         state.is_used
     }
 
     /// Records that the request was answered.
     pub(super) fn answer(&self) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         (state.has_read_since_answer, state.is_flushed) = (false, false);
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -220,7 +217,7 @@ pub(super) struct Pipelined<S> {
 impl<S: AsyncWrite + Unpin> Pipelined<S> {
     /// Writes the released bytes. A pending verdict wakes the task when it resolves.
     fn poll_release(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = self.pipeline.state();
+        let mut state = self.pipeline.0.lock();
         while let released @ 1.. = state.released(context) {
             let written =
                 ready!(Pin::new(&mut self.stream).poll_write(context, &state.held[..released]))?;
@@ -240,7 +237,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Pipelined<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-        self.pipeline.state().has_read_since_answer = true;
+        self.pipeline.0.lock().has_read_since_answer = true;
         Poll::Ready(Ok(()))
     }
 }
@@ -259,12 +256,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Pipelined<S> {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.pipeline.state().is_flushed = false;
-        if self.pipeline.state().is_idle() {
+        self.pipeline.0.lock().is_flushed = false;
+        if self.pipeline.0.lock().is_idle() {
             return Pin::new(&mut self.stream).poll_write_vectored(context, slices);
         }
         ready!(self.poll_release(context))?;
-        let held = &mut self.pipeline.state().held;
+        let held = &mut self.pipeline.0.lock().held;
         if held.len() >= HELD_BYTES_MAX {
             return Poll::Pending;
         }
@@ -277,13 +274,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Pipelined<S> {
 
     /// Does not wait for verdicts: hyper continues, and flushes again whenever its task is woken.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.pipeline.state().is_flushed = true;
+        self.pipeline.0.lock().is_flushed = true;
         self.poll_release(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_release(context))?;
-        if !self.pipeline.state().is_idle() {
+        if !self.pipeline.0.lock().is_idle() {
             return Poll::Pending;
         }
         Pin::new(&mut self.stream).poll_shutdown(context)

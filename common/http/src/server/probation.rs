@@ -2,7 +2,7 @@
 //! has too many. The first request identifies the peer, which is rejected if its rank is too low.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
 use std::time::Duration;
 
 use caprock_process::open_files::{self, Rank};
@@ -10,6 +10,7 @@ use http::header::{CONNECTION, HeaderValue};
 use http::{Request, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use rustix::net::{RecvFlags, SendFlags};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -55,10 +56,7 @@ impl Probation {
         self.first_request.call_once(|| {
             let rank = rank();
             if rank > Rank::Client {
-                self.place
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .take();
+                self.place.lock().take();
             }
             self.passed.send_replace(Some(rank >= self.needed));
         });

@@ -1,12 +1,13 @@
 //! Maps the numbers that Java objects hold to Rust values, so that Java never supplies a pointer.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use jni::errors::Result;
 use jni::objects::{JObject, JValue};
 use jni::strings::JNIStr;
 use jni::{Env, jni_sig};
+use parking_lot::Mutex;
 
 use super::throw;
 
@@ -24,13 +25,9 @@ impl<T> Handles<T> {
         Handles { field, values }
     }
 
-    fn lock(&self) -> MutexGuard<'_, (i64, BTreeMap<i64, Arc<T>>)> {
-        self.values.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the number of a new value, which the caller stores in its object.
     pub fn add(&self, value: Arc<T>) -> i64 {
-        let (last, values) = &mut *self.lock();
+        let (last, values) = &mut *self.values.lock();
         *last += 1;
         values.insert(*last, value);
         *last
@@ -48,7 +45,7 @@ impl<T> Handles<T> {
             return throw(env, "java/lang/NullPointerException", "an argument is null");
         }
         let number = env.get_field(of, self.field, jni_sig!(long))?.j()?;
-        let value = self.lock().1.get(&number).cloned();
+        let value = self.values.lock().1.get(&number).cloned();
         match value {
             Some(value) => Ok(value),
             None => throw(
@@ -62,7 +59,7 @@ impl<T> Handles<T> {
     /// Drops the value of an object that Java has finalized.
     pub fn remove(&self, env: &mut Env<'_>, of: &JObject<'_>) -> Result<()> {
         let number = env.get_field(of, self.field, jni_sig!(long))?.j()?;
-        let value = self.lock().1.remove(&number);
+        let value = self.values.lock().1.remove(&number);
         // The value's destructor must run without the lock.
         drop(value);
         Ok(())

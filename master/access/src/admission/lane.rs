@@ -1,13 +1,12 @@
 //! A fair queue that requests wait in.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use caprock_admission::Client;
 use caprock_admission::queue::{Capacity, FairQueue, Turn};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
-
-use super::lock;
 
 /// Numbers the requests that wait, in the order of their arrival at each lane.
 static NUMBERS: AtomicU64 = AtomicU64::new(0);
@@ -48,7 +47,10 @@ impl Waiting {
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        lock(&self.lane.0).withdraw(&self.client, self.number, |(number, _)| *number);
+        self.lane
+            .0
+            .lock()
+            .withdraw(&self.client, self.number, |(number, _)| *number);
     }
 }
 
@@ -62,7 +64,7 @@ impl Lane {
     }
 
     pub fn join(&self, client: &Client, cost: usize) -> Joined {
-        let mut queue = lock(&self.0);
+        let mut queue = self.0.lock();
         if let Some(turn) = queue.try_start(client, cost) {
             return Joined::Running(self.permit(turn));
         }
@@ -79,11 +81,11 @@ impl Lane {
     }
 
     pub fn waiting(&self) -> usize {
-        lock(&self.0).waiting()
+        self.0.lock().waiting()
     }
 
     pub fn waiting_of(&self, client: &Client) -> usize {
-        lock(&self.0).waiting_of(client)
+        self.0.lock().waiting_of(client)
     }
 
     fn permit(&self, turn: Turn) -> Permit {
@@ -98,7 +100,7 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut finished = Vec::from_iter(self.turn.take());
         while let Some(turn) = finished.pop() {
-            let mut queue = lock(&self.lane.0);
+            let mut queue = self.lane.0.lock();
             queue.finish(turn);
             let started: Vec<_> = std::iter::from_fn(|| queue.pop()).collect();
             drop(queue);

@@ -12,8 +12,8 @@ mod rates;
 mod report;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -30,6 +30,7 @@ use caprock_proto::Protobuf;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_registry::Registry;
 use http::StatusCode;
+use parking_lot::Mutex;
 
 pub use kind::Kind;
 pub use lane::Permit;
@@ -232,12 +233,14 @@ impl Admission {
     /// Counts a request, and returns its cost.
     fn record(&self, client: &Client, kind: Kind, bytes: usize) -> usize {
         let cost = kind.cost() + bytes / BYTES_PER_SLOT;
-        lock(&self.usage).record(client, cost, bytes, self.started_at.elapsed());
+        self.usage
+            .lock()
+            .record(client, cost, bytes, self.started_at.elapsed());
         cost
     }
 
     fn count_received(&self, registry: &Registry, principal: &Arc<str>) -> Arc<Messages> {
-        let mut principals = lock(&self.principals);
+        let mut principals = self.principals.lock();
         if principals.len().is_multiple_of(PRUNE_INTERVAL) && !principals.contains_key(principal) {
             let current = report::principals_of(registry);
             principals.retain(|name, _| current.contains(&**name));
@@ -290,7 +293,7 @@ impl Admission {
         text: &str,
         after: Duration,
     ) -> Box<Reply> {
-        lock(&self.usage).reject(client);
+        self.usage.lock().reject(client);
         self.rejected.fetch_add(1, Ordering::Relaxed);
         Box::new(reply::retry_later(status, text, after))
     }
@@ -312,8 +315,4 @@ fn rate_limits(config: &MasterConfig) -> anyhow::Result<RateLimits> {
     let limits = limits.transpose().context("--rate-limits");
     let limits = limits.map_err(caprock_process::invalid_setting::mark)?;
     Ok(limits.unwrap_or_default())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

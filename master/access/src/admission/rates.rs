@@ -1,15 +1,14 @@
 //! Makes calls wait for their rate limit.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_admission::Client;
 use caprock_admission::rate::RateLimits;
 use caprock_admission::throttle::{Throttle, Ticket};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
-
-use super::lock;
 
 /// The end of a wait. The error is the time after which a rejected call should be retried.
 type Outcome = Result<(), Duration>;
@@ -56,7 +55,7 @@ impl Rates {
     /// Returns `None` if a call may proceed now, and the time after which to retry if it is
     /// rejected.
     pub fn join(&self, client: &Client) -> Result<Option<Delay>, Duration> {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let now = self.0.started_at.elapsed();
         if state.throttle.try_start(client, now) {
             return Ok(None);
@@ -82,7 +81,7 @@ impl Rates {
     }
 
     pub fn replace(&self, limits: RateLimits) {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         let now = self.0.started_at.elapsed();
         end_waits(state.throttle.replace_limits(limits, now), Ok(()));
         self.0.changed.notify_one();
@@ -99,7 +98,7 @@ impl Rates {
 
     /// Releases the calls that are due, and returns the time of the next one.
     fn release(&self) -> Option<Duration> {
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         end_waits(state.throttle.release(self.0.started_at.elapsed()), Ok(()));
         let next = state.throttle.next_release();
         state.has_timer = next.is_some();
@@ -123,7 +122,7 @@ impl Delay {
 
 impl Drop for Delay {
     fn drop(&mut self) {
-        lock(&self.rates.0.state).throttle.withdraw(&self.ticket);
+        self.rates.0.state.lock().throttle.withdraw(&self.ticket);
     }
 }
 

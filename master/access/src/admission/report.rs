@@ -10,7 +10,7 @@ use caprock_process::metrics::{Family, Values};
 use caprock_registry::Registry;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::{Admission, lock};
+use super::Admission;
 use crate::Caller;
 
 /// The number of clients that have metrics of their own.
@@ -56,7 +56,7 @@ impl Admission {
     }
 
     fn busiest(&self, registry: &Registry) -> Vec<ClientLoad> {
-        let ranked = lock(&self.usage).ranked(self.started_at.elapsed());
+        let ranked = self.usage.lock().ranked(self.started_at.elapsed());
         let total: f64 = ranked.iter().map(|(_, used)| used.cost_per_second).sum();
         let rows = ranked.into_iter().map(|(client, used)| {
             let mut row = ClientLoad {
@@ -95,7 +95,7 @@ impl Admission {
         let evictions = self.limits.responses().evictions();
         values.set("caprock/http/slow_readers_closed", evictions as f64);
         let current = principals_of(registry);
-        let mut principals = lock(&self.principals);
+        let mut principals = self.principals.lock();
         principals.retain(|name, _| current.contains(&**name));
         for (principal, messages) in principals.iter() {
             if !caller.sees_framework_principal(principal) {

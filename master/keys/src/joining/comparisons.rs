@@ -2,7 +2,6 @@
 //! in the log, so a master without them would allow everything once it has won an election.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use caprock_master_access::{Access, settings};
@@ -10,6 +9,7 @@ use caprock_master_state::config::MemberId;
 use caprock_pki::sha256;
 use caprock_proto::caprock::identity::Fingerprint;
 use caprock_raft_store::VoteGate;
+use parking_lot::Mutex;
 
 /// How long a comparison counts. Either master may have reloaded its files since.
 const VALIDITY: Duration = Duration::from_secs(5);
@@ -21,7 +21,7 @@ pub struct Comparisons(Mutex<BTreeMap<MemberId, (Instant, Vec<String>)>>);
 impl Comparisons {
     /// Returns the flags in which a member differs, or `None` without a recent comparison.
     pub fn differing(&self, member: MemberId) -> Option<Vec<String>> {
-        let known = self.known();
+        let known = self.0.lock();
         let (at, flags) = known.get(&member)?;
         (at.elapsed() < VALIDITY).then(|| flags.clone())
     }
@@ -39,12 +39,10 @@ impl Comparisons {
             their.is_some_and(|it| it.hash != our.hash)
         };
         let flags = Vec::from_iter(ours.iter().filter(differs).map(|it| it.flag.clone()));
-        self.known().insert(member, (Instant::now(), flags.clone()));
+        self.0
+            .lock()
+            .insert(member, (Instant::now(), flags.clone()));
         flags
-    }
-
-    fn known(&self) -> MutexGuard<'_, BTreeMap<MemberId, (Instant, Vec<String>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -11,6 +11,7 @@ use caprock_pki::directory::directory_in;
 use caprock_pki::{IdentityError, UnlockKey, sha256};
 use caprock_process::threads;
 use caprock_raft_store::{KeyId, Purpose};
+use parking_lot::Mutex;
 
 /// The file in the data directory that holds the keys of secrets.
 pub(crate) const SECRETS_FILE: &str = "secrets.key";
@@ -96,9 +97,10 @@ impl KeyFile {
     fn change(&self, change: impl FnOnce(&mut Vec<UnlockKey>)) -> Result<(), IdentityError> {
         // Another change holds the lock for as long as the disk hangs. Waiting for it on a worker
         // thread would stop all requests.
-        let _changing = self.changing.try_lock().ok().unwrap_or_else(|| {
-            threads::compute(true, || self.changing.lock()).unwrap_or_else(PoisonError::into_inner)
-        });
+        let _changing = self
+            .changing
+            .try_lock()
+            .unwrap_or_else(|| threads::compute(true, || self.changing.lock()));
         let before = self.keys.load_full();
         let mut keys = Vec::clone(&before);
         change(&mut keys);
@@ -164,7 +166,7 @@ impl Keyring {
         now: Instant,
     ) -> Result<(), IdentityError> {
         let is_kept = |key: &UnlockKey| {
-            let (id, mut unused_since) = (id_of(key), self.unused_since());
+            let (id, mut unused_since) = (id_of(key), self.unused_since.lock());
             let is_used = in_use.iter().any(|wanted| wanted.is(key));
             if !is_used && now - *unused_since.entry(id).or_insert(now) < UNUSED_MAX {
                 return true;
@@ -181,7 +183,7 @@ impl Keyring {
 
     /// Restarts the time for which keys have been unused, because one may be about to be used.
     pub(crate) fn postpone_discarding(&self) {
-        self.unused_since().clear();
+        self.unused_since.lock().clear();
     }
 
     /// Returns data that takes the place of a CA's sealed key in the cover of a snapshot. It opens
@@ -204,11 +206,6 @@ impl Keyring {
             Purpose::Ca => &self.ca,
             Purpose::Secrets => &self.secrets,
         }
-    }
-
-    fn unused_since(&self) -> MutexGuard<'_, BTreeMap<KeyId, Instant>> {
-        let locked = self.unused_since.lock();
-        locked.unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -37,14 +37,14 @@ impl Keystore {
                     .to_owned(),
             }));
         };
-        if let Some((certificate, authority)) = &self.state().opened
+        if let Some((certificate, authority)) = &self.state.lock().opened
             && *certificate == record.certificate
         {
             return Ok(Arc::clone(authority));
         }
         let authority = Arc::new(self.open(pki, record).await?);
         let certificate = record.certificate.clone();
-        self.state().opened = Some((certificate, Arc::clone(&authority)));
+        self.state.lock().opened = Some((certificate, Arc::clone(&authority)));
         Ok(authority)
     }
 

@@ -77,10 +77,10 @@ impl Keystore {
             return Ok(());
         }
         // The same holds for a member that has missed a rotation, and has returned with a token.
-        if self.state().is_ahead_of_log && pki.store.readiness().is_err() {
+        if self.state.lock().is_ahead_of_log && pki.store.readiness().is_err() {
             return Ok(());
         }
-        self.state().is_ahead_of_log = false;
+        self.state.lock().is_ahead_of_log = false;
         self.apply(pki)?;
         let registry = pki.published.registry_to_keep();
         let leads = pki.store.leads();
@@ -140,7 +140,7 @@ impl Keystore {
         let is_usable = |own: &LocalCertificate| {
             own.is_valid(SystemTime::now()) && own.authorities.iter().any(|ca| own.is_signed_by(ca))
         };
-        if self.state().own.as_ref().is_some_and(is_usable) {
+        if self.state.lock().own.as_ref().is_some_and(is_usable) {
             return Ok(());
         }
         let authority = self.signing(pki).await?;
@@ -158,7 +158,7 @@ impl Keystore {
         logged: &caprock_registry::PkiState,
         signing: &CertificateDer<'_>,
     ) -> bool {
-        let state = self.state();
+        let state = self.state.lock();
         let Some(own) = &state.own else {
             return true;
         };
@@ -180,7 +180,7 @@ impl Keystore {
 
     /// Gets a certificate that is recorded in the log.
     async fn renew(&self, pki: &Pki, signing: &[u8]) -> anyhow::Result<()> {
-        let skew_seen_at = self.state().skew_seen_at;
+        let skew_seen_at = self.state.lock().skew_seen_at;
         ensure!(
             skew_seen_at.is_none_or(|at| at.elapsed() > BACKOFF),
             CLOCK_SKEW
@@ -190,7 +190,7 @@ impl Keystore {
             false => self.ask_leader(pki).await?,
         };
         if own.is_old(SystemTime::now(), None) {
-            self.state().skew_seen_at = Some(Instant::now());
+            self.state.lock().skew_seen_at = Some(Instant::now());
             ensure!(own.is_valid(SystemTime::now()), CLOCK_SKEW);
         }
         self.install(pki, own, true)?;
@@ -211,7 +211,7 @@ impl Keystore {
     ) -> anyhow::Result<()> {
         // A disk that hangs must not block the thread that serves `/ready`.
         threads::compute(true, || self.directory.store(&own))?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         (state.own, state.is_from_leader) = (Some(own), is_from_leader);
         drop(state);
         self.apply(pki)
@@ -221,7 +221,7 @@ impl Keystore {
     fn apply(&self, pki: &Pki) -> anyhow::Result<()> {
         let registry = pki.published.registry_to_keep();
         let logged = registry.pki();
-        let Some(mut own) = self.state().own.clone() else {
+        let Some(mut own) = self.state.lock().own.clone() else {
             return Ok(());
         };
         if !logged.authorities().is_empty() {
@@ -231,12 +231,12 @@ impl Keystore {
             if own.authorities != authorities {
                 own.authorities = authorities;
                 threads::compute(true, || self.directory.store_authorities(&own.authorities))?;
-                self.state().own = Some(own.clone());
+                self.state.lock().own = Some(own.clone());
             }
         }
         let shown = own.certificate.chain.first().cloned();
         let applied = (Arc::clone(logged), shown);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let known = state.applied.as_ref();
         if known.is_some_and(|(last, own)| Arc::ptr_eq(last, &applied.0) && *own == applied.1) {
             return Ok(());

@@ -22,7 +22,7 @@ mod unlock;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, bail, ensure};
@@ -41,6 +41,7 @@ use caprock_pki::{
 };
 use caprock_tls::{Material, Mode, Role, Tls};
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
 use crate::joining::{Comparisons, Probation};
@@ -178,7 +179,7 @@ impl Keystore {
         };
         if own.is_valid(SystemTime::now()) {
             self.tls.replace(own.material())?;
-            self.state().own = Some(own);
+            self.state.lock().own = Some(own);
             return Ok(());
         }
         // `keep` replaces the certificate as soon as the local log, which holds the CA, has been
@@ -208,7 +209,7 @@ impl Keystore {
         let joining = self.join(config, &token, Some(&stored));
         let error = match tokio::time::timeout(REJOIN_TIMEOUT, joining).await {
             Ok(Ok(own)) => {
-                self.state().is_ahead_of_log = true;
+                self.state.lock().is_ahead_of_log = true;
                 return own;
             }
             Ok(Err(error)) => format!("{error:#}"),
@@ -276,7 +277,7 @@ impl Keystore {
         let own = Masters::join_with_retries(&others, &applicant, proof, &request).await?;
         self.directory.store(&own)?;
         self.directory.note_token(&token.id())?;
-        self.state().is_from_leader = true;
+        self.state.lock().is_from_leader = true;
         tracing::info!(member = self.member, "joined the cluster with a token");
         Ok(own)
     }
@@ -294,9 +295,5 @@ impl Keystore {
 
     fn names(&self) -> Vec<String> {
         self.names.iter().cloned().collect()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

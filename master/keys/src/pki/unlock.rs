@@ -34,7 +34,7 @@ impl Keystore {
             // The key is sent over TLS only, so a master without a certificate can share it only
             // afterwards. Older masters also fetch it only once the CA is in their log.
             None => {
-                let own = self.state().own.clone();
+                let own = self.state.lock().own.clone();
                 let has_tls = own.is_some_and(|own| own.is_valid(SystemTime::now()));
                 let key = pki.keys.generate(Purpose::Ca)?;
                 (key, has_tls && !pki.keys.has_older_members())

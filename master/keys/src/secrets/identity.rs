@@ -7,7 +7,7 @@
 pub mod keys;
 pub mod tokens;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use caprock_process::clock;
 use caprock_proto::caprock::registry::PutSecret;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_registry::Feature;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::{SecretError, SecretStore, cipher, propose};
@@ -71,7 +72,7 @@ async fn load(secrets: &SecretStore, algorithm: Algorithm) -> Result<SigningKeys
         return Ok(SigningKeys::default());
     };
     let key = cipher::key(secrets, &record.key_id).await?;
-    let mut parsed = (secrets.signing_keys.parsed.lock()).unwrap_or_else(PoisonError::into_inner);
+    let mut parsed = secrets.signing_keys.parsed.lock();
     let known = &mut parsed[algorithm as usize];
     if let Some((_, keys)) = known
         .as_ref()

@@ -9,7 +9,7 @@ use caprock_libprocess::scheduler::{self, FromScheduler};
 use caprock_libprocess::{Letter, cram_md5};
 use tokio::sync::mpsc;
 
-use super::{MesosAgents, Route, Sender, lock};
+use super::{MesosAgents, Route, Sender};
 
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a proof stays valid. An agent may wait a minute between two attempts to register.
@@ -24,7 +24,7 @@ pub(super) async fn take(
     let agent = match scheduler::read(&letter.message, &agents.host.config.limits)? {
         FromScheduler::Authenticate(agent) => (agent, helper.1),
         step => {
-            let inbox = lock(&agents.authentications).get(&helper).cloned();
+            let inbox = agents.authentications.lock().get(&helper).cloned();
             if let Some(inbox) = inbox
                 && inbox.send(step).await.is_err()
             {
@@ -35,18 +35,21 @@ pub(super) async fn take(
     };
     let (route, place) = (agents.route(letter)?, agents.place_of(helper.1)?);
     let (inbox, steps) = mpsc::channel(2);
-    lock(&agents.authentications).insert(helper.clone(), inbox);
+    agents.authentications.lock().insert(helper.clone(), inbox);
     let shared = Arc::clone(agents);
     agents.spawn(async move {
         let exchange = exchange(&shared, &route, &helper, &agent, steps);
         let result = caprock_process::pauses::timeout(EXCHANGE_TIMEOUT, exchange).await;
         // A restarted agent reuses the helper's name, so the entry may belong to a newer exchange.
-        lock(&shared.authentications).retain(|_, inbox| !inbox.is_closed());
+        shared
+            .authentications
+            .lock()
+            .retain(|_, inbox| !inbox.is_closed());
         drop(place);
         match result.context("timed out").flatten() {
             Ok(proof) => {
                 tokio::time::sleep(PROOF_LIFETIME).await;
-                let mut proofs = lock(&shared.proofs);
+                let mut proofs = shared.proofs.lock();
                 if proofs.get(&agent) == Some(&proof) {
                     proofs.remove(&agent);
                 }
@@ -81,7 +84,7 @@ async fn exchange(
     let proof = cram_md5::proof(&challenge, &response);
     let principal = agents.host.authenticator.mesos_agent(&proof);
     principal.map_err(anyhow::Error::msg)?;
-    lock(&agents.proofs).insert(agent.clone(), proof.clone());
+    agents.proofs.lock().insert(agent.clone(), proof.clone());
     link.send(cram_md5::verdict(true)).await?;
     Ok(proof)
 }

@@ -17,7 +17,7 @@ mod wake;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_http::server::Dialled;
@@ -39,6 +39,7 @@ use caprock_process::threads;
 use caprock_tls::Tls;
 use caprock_tls::{Connector, Peer};
 use http::StatusCode;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -129,7 +130,7 @@ impl MesosAgents {
             }
             "AuthenticationStartMessage" | "AuthenticationStepMessage" => {
                 let sender = peer_of(letter).map(|peer| (letter.from.clone(), peer.address.ip()));
-                sender.is_ok_and(|sender| lock(&self.authentications).contains_key(&sender))
+                sender.is_ok_and(|sender| self.authentications.lock().contains_key(&sender))
             }
             name => AGENT_MESSAGES.iter().any(|row| row.name == name),
         }
@@ -149,7 +150,7 @@ impl MesosAgents {
         if name.starts_with("Authenticat") {
             return authentication::take(&self, sender, &letter).await;
         }
-        let mut inbox = lock(&self.conversations).get(&sender).cloned();
+        let mut inbox = self.conversations.lock().get(&sender).cloned();
         let is_registration = matches!(name, "RegisterSlaveMessage" | "ReregisterSlaveMessage");
         if inbox.is_none() && !is_registration {
             return Ok(());
@@ -171,7 +172,7 @@ impl MesosAgents {
 
     /// Returns the proof of an agent's principal, after checking that the agent may register.
     fn proof_of(&self, sender: &Sender) -> Result<String, Box<Reply>> {
-        let proof = lock(&self.proofs).get(sender).cloned().unwrap_or_default();
+        let proof = self.proofs.lock().get(sender).cloned().unwrap_or_default();
         let checked = caprock_master_access::check_mesos_agent(&self.host.access, &proof);
         let refusal = |text| reply::text(StatusCode::FORBIDDEN, format!("{}: {text}", sender.0));
         checked.map_err(refusal)?;
@@ -217,7 +218,7 @@ impl MesosAgents {
         route: Route,
         proof: String,
     ) -> Result<mpsc::Sender<FromMesos>, Box<Reply>> {
-        let mut conversations = lock(&self.conversations);
+        let mut conversations = self.conversations.lock();
         if let Some(inbox) = conversations.get(&sender) {
             return Ok(inbox.clone());
         }
@@ -233,7 +234,7 @@ impl MesosAgents {
             if let Err(error) = Box::pin(run).await {
                 tracing::warn!(agent = %sender.0, %error, "lost the connection to a Mesos agent");
             }
-            lock(&agents.conversations).remove(&sender);
+            agents.conversations.lock().remove(&sender);
             drop(place);
         });
         Ok(inbox)
@@ -263,10 +264,4 @@ fn internal_error() -> Box<Reply> {
 fn message(Outgoing { name, body }: Outgoing) -> Message {
     let name = format!("{PACKAGE}{name}");
     Message { name, body }
-}
-
-/// Locks a mutex and ignores poisoning. Every change under these locks is a single call, so a panic
-/// cannot leave one half done.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,8 +2,8 @@
 //! `Master::subscribe` with --max_operator_event_stream_subscribers).
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 /// The streams, oldest first.
@@ -14,7 +14,7 @@ impl Subscribers {
     /// Adds a stream. The returned receiver is closed when the stream has to end.
     pub fn admit(&self, limit: usize) -> oneshot::Receiver<()> {
         let (place, dismissed) = oneshot::channel();
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.0.lock();
         open.retain(|place| !place.is_closed());
         open.push_back(place);
         while open.len() > limit.max(1) {

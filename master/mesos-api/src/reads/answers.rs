@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use caprock_http::reply::Content;
@@ -11,6 +11,7 @@ use caprock_leader::LeaderView;
 use caprock_master_access::reads::Snapshot;
 use caprock_master_state::published::Published;
 use caprock_registry::Registry;
+use parking_lot::Mutex;
 
 /// The number of distinct requests whose responses are cached.
 const KEPT: usize = 4;
@@ -84,7 +85,7 @@ impl Answers {
     ) -> Result<Answer, E> {
         let zip = question.zip;
         let slot = self.slot(question);
-        let mut last = slot.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = slot.last.lock();
         let usable = |last: &&Answer| last.taken_at >= asked_at || last.is_current(published);
         if let Some(answer) = last.as_ref().filter(usable) {
             return Ok(answer.clone());
@@ -120,7 +121,7 @@ impl Answers {
         kind: &str,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>,
     ) -> Result<Vec<u8>, E> {
-        let sizes = || self.sizes.lock().unwrap_or_else(PoisonError::into_inner);
+        let sizes = || self.sizes.lock();
         let expected = sizes().get(kind).copied().unwrap_or(0);
         let mut out = Vec::with_capacity(expected + expected / 4);
         write(&mut out)?;
@@ -135,7 +136,7 @@ impl Answers {
     }
 
     fn slot(&self, question: Question) -> Arc<Slot> {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         let known = slots.iter().position(|slot| slot.question == question);
         let slot = match known {
             Some(index) => slots.remove(index),
@@ -153,10 +154,10 @@ impl Answers {
 
     /// Evicts the responses that exceed `KEPT_BYTES`, before another one is built.
     fn shrink(&self) {
-        let slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.slots.lock();
         let mut room = KEPT_BYTES;
         // A locked slot is being written.
-        for mut last in slots.iter().rev().filter_map(|it| it.last.try_lock().ok()) {
+        for mut last in slots.iter().rev().filter_map(|it| it.last.try_lock()) {
             let bytes = last.as_ref().map_or(0, |last| last.content.size());
             match room.checked_sub(bytes) {
                 Some(rest) => room = rest,
@@ -169,11 +170,11 @@ impl Answers {
     pub async fn evict_expired(&self) -> Infallible {
         loop {
             tokio::time::sleep(KEPT_FOR).await;
-            let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slots = self.slots.lock();
             slots.retain(|slot| {
                 // A locked slot is being written.
                 let last = slot.last.try_lock();
-                last.is_err() || last.is_ok_and(|last| last.as_ref().is_some_and(is_fresh))
+                last.is_none_or(|last| last.as_ref().is_some_and(is_fresh))
             });
         }
     }

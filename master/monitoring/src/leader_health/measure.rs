@@ -1,13 +1,14 @@
 //! Measures this member's disk latency and event-loop delay. The log reports each fsync; a probe
 //! waits in the driver's queue like every request.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use caprock_master_driver::DriverHandle;
 use caprock_master_state::machine::RegistryStore;
 use caprock_process::clock;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::delays::{Delays, Moment};
@@ -49,17 +50,11 @@ impl Health {
         }
     }
 
-    fn loop_delays(&self) -> MutexGuard<'_, Delays> {
-        self.loop_delays
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the current measurements.
     pub fn reading(&self, store: &RegistryStore) -> Reading {
         Reading {
             fsync: store.fsync_p99(),
-            loop_delay: self.loop_delays().p99(self.now()),
+            loop_delay: self.loop_delays.lock().p99(self.now()),
         }
     }
 
@@ -67,7 +62,7 @@ impl Health {
     pub(super) fn reading_of_stalls(&self, store: &RegistryStore) -> Reading {
         Reading {
             fsync: store.fsync_p99(),
-            loop_delay: self.loop_delays().stall_p99(self.moment()),
+            loop_delay: self.loop_delays.lock().stall_p99(self.moment()),
         }
     }
 
@@ -110,12 +105,12 @@ async fn probe_once(
     due.at += TICK;
     sleep_until(health.start + due.at).await;
     let was_held = is_held();
-    health.loop_delays().begin(due);
+    health.loop_delays.lock().begin(due);
     let is_answered = probe.await;
     // A leader without its lease pauses deliberately.
     match was_held || is_held() {
-        true => health.loop_delays().discard(),
-        false => health.loop_delays().end(health.moment()),
+        true => health.loop_delays.lock().discard(),
+        false => health.loop_delays.lock().end(health.moment()),
     }
     is_answered
 }
@@ -130,7 +125,7 @@ mod tests {
         for took in [Duration::from_secs(15), Duration::from_millis(3)] {
             let probe = async {
                 tokio::time::sleep(took).await;
-                assert_eq!(health.loop_delays().p99(health.now()), took);
+                assert_eq!(health.loop_delays.lock().p99(health.now()), took);
                 true
             };
             assert!(probe_once(&health, probe, || false).await);

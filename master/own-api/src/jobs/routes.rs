@@ -4,7 +4,6 @@
 //! changes. Callers share it if they may see the same owners, which is checked at every request.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 
 use caprock_auth::acl::Owner;
 use caprock_discovery::view::Instance;
@@ -17,6 +16,7 @@ use caprock_jobs::routes::traefik::{Backend, Configuration};
 use caprock_model::job_task::JobTask;
 use caprock_model::team;
 use caprock_registry::LogIndex;
+use parking_lot::Mutex;
 
 /// The limits of the kept responses. They allow for a proxy of each team.
 const RESPONSES_MAX: usize = 2_048;
@@ -52,7 +52,7 @@ impl ProxyRoutes {
         may_zip: bool,
         is_listed: impl Fn(Owner<'_>) -> bool,
     ) -> serde_json::Result<Content> {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.0.lock();
         let table = match kept.take().filter(|table| table.is_as_new_as(catalog)) {
             Some(table) => kept.insert(table),
             None => kept.insert(Table::of(catalog)?),

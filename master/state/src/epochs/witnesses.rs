@@ -1,7 +1,7 @@
 //! Asks agents and silent masters which epoch they follow, when the log needs to know.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_proto::caprock::session::Hello;
@@ -9,6 +9,7 @@ use caprock_quorum::epochs::{Activity, Claim, Testimony};
 use caprock_raft_store::Witnesses;
 use caprock_tls::{Material, Role, Tls};
 use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
 
 use super::probe::{self, AGENT_PATH, MASTER_PATH};
 use crate::published::Published;
@@ -45,7 +46,7 @@ pub struct NewerSession {
 
 impl Drop for NewerSession {
     fn drop(&mut self) {
-        let mut newer = self.witness.newer();
+        let mut newer = self.witness.newer.lock();
         // A later session of the agent may have replaced the record.
         if (newer.get(&self.agent_id)).is_some_and(|it| Arc::ptr_eq(it, &self.epoch)) {
             newer.remove(&self.agent_id);
@@ -64,14 +65,12 @@ impl Witness {
         })
     }
 
-    fn newer(&self) -> MutexGuard<'_, BTreeMap<String, Arc<u64>>> {
-        self.newer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records an agent that has seen a newer epoch than this master's.
     pub fn note_newer(self: &Arc<Self>, hello: &Hello) -> NewerSession {
         let (agent_id, epoch) = (hello.agent_id.clone(), Arc::new(hello.highest_epoch));
-        self.newer().insert(agent_id.clone(), Arc::clone(&epoch));
+        self.newer
+            .lock()
+            .insert(agent_id.clone(), Arc::clone(&epoch));
         NewerSession {
             witness: Arc::clone(self),
             agent_id,
@@ -81,7 +80,7 @@ impl Witness {
 
     /// Returns the address of each agent in the sample, and what its session says, if anything.
     fn sample(&self) -> Vec<(Arc<str>, Option<Claim>)> {
-        let (registry, newer) = (self.published.registry_to_keep(), self.newer());
+        let (registry, newer) = (self.published.registry_to_keep(), self.newer.lock());
         // Only these sessions are recorded, so they would be overrated if they were a minority.
         let are_typical = newer.len() * 2 > self.published.open().agent_streams;
         let step = registry.agents().len().div_ceil(SAMPLE_MAX).max(1);
@@ -95,7 +94,7 @@ impl Witness {
 
     /// Records an agent's answer, or recalls that it had a leader if it gave none.
     fn or_recalled(&self, address: &Arc<str>, answer: Option<Claim>) -> Option<Claim> {
-        let mut led = self.led.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut led = self.led.lock();
         led.retain(|_, (at, _)| at.elapsed() < LEADER_PRESUMED);
         match answer {
             Some(claim) if claim.activity == Activity::Led => {

@@ -2,10 +2,10 @@
 //! of recent ones (Mesos: 3rdparty/libprocess/include/process/metrics/timer.hpp).
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use caprock_process::metrics::Values;
+use parking_lot::Mutex;
 
 /// The number of times from which the distribution is computed.
 const KEPT: usize = 1_000;
@@ -26,7 +26,7 @@ pub struct Timer(Mutex<VecDeque<f64>>);
 impl Timer {
     /// Adds one measured time.
     pub fn record(&self, took: Duration) {
-        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.0.lock();
         if times.len() == KEPT {
             times.pop_front();
         }
@@ -36,11 +36,7 @@ impl Timer {
     /// Adds `NAME_ms`, `NAME_ms/count` and so on. Nothing is added before the first sample, and the
     /// distribution needs at least two.
     pub fn write(&self, name: &str, values: &mut Values) {
-        let times = self
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let times = self.0.lock().clone();
         let Some(last) = times.back() else { return };
         values.set(format!("{name}_ms"), *last);
         if times.len() < 2 {

@@ -15,13 +15,14 @@
 mod estimate;
 mod promise;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::TransferLeaderRequest;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::engine::state_machine::Raft;
@@ -80,15 +81,6 @@ impl Timeouts {
         }
     }
 
-    fn promise(&self) -> MutexGuard<'_, Promise> {
-        self.promise.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn deferred_until(&self) -> MutexGuard<'_, Instant> {
-        let until = self.deferred_until.lock();
-        until.unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the timeout for a leader's next message, or 0 if its timers are fixed.
     pub(crate) fn stated_ms(&self) -> u64 {
         match self.is_adaptive {
@@ -132,39 +124,41 @@ impl Timeouts {
         // faulty leader from blocking elections.
         let limit = self.lease.max(estimate::MAX);
         let timeout = is_stated.then(|| Duration::from_millis(stated_ms).min(limit));
-        self.promise().renew(term, leader, timeout, Instant::now());
+        self.promise
+            .lock()
+            .renew(term, leader, timeout, Instant::now());
     }
 
     /// Records that the leader of this term has resigned or is transferring leadership.
     pub(crate) fn released(&self, term: u64) {
-        self.promise().release(term);
+        self.promise.lock().release(term);
     }
 
     /// Records that the leader's connection has closed. From then on, the promise not to vote lasts
     /// only as long as the guaranteed lease.
     pub(crate) fn disconnected(&self) {
-        if let Some(given) = &mut self.promise().given {
+        if let Some(given) = &mut self.promise.lock().given {
             given.until = given.until.min(given.heard + self.lease);
         }
     }
 
     /// Returns whether the promise not to vote expires sooner than a fixed timeout would.
     pub(crate) fn is_short(&self) -> bool {
-        let given = self.promise().given;
+        let given = self.promise.lock().given;
         given.is_some_and(|given| given.until < given.heard + self.fixed)
     }
 
     /// Records that the silent leader's process is still running. The leader then gets as much time
     /// as it would with fixed timers.
     pub(crate) fn leader_is_alive(&self) {
-        if let Some(given) = &mut self.promise().given {
+        if let Some(given) = &mut self.promise.lock().given {
             given.until = given.until.max(given.heard + self.fixed);
         }
     }
 
     /// Returns the remaining time of the promise not to vote, or `None` if fixed timers apply.
     pub(crate) fn promise_left(&self) -> Option<Duration> {
-        let given = self.promise().given?;
+        let given = self.promise.lock().given?;
         Some(given.until.duration_since(Instant::now()))
     }
 
@@ -177,7 +171,11 @@ impl Timeouts {
     pub(crate) fn current(&self, leads: bool) -> Duration {
         match leads && self.is_adaptive {
             true => Duration::from_millis(self.stated_ms()),
-            false => self.promise().given.map_or(self.fixed, |it| it.timeout),
+            false => self
+                .promise
+                .lock()
+                .given
+                .map_or(self.fixed, |it| it.timeout),
         }
     }
 
@@ -186,12 +184,12 @@ impl Timeouts {
     pub(crate) fn may_vote(&self, term: u64) -> bool {
         let now = Instant::now();
         let has_outlasted = now >= self.inherited_until || faults::is(Fault::CampaignEarly);
-        has_outlasted && self.promise().forbids_for(term, now).is_zero()
+        has_outlasted && self.promise.lock().forbids_for(term, now).is_zero()
     }
 
     /// Checks like `may_vote`, but waits for a promise that is about to expire.
     pub(crate) async fn may_vote_soon(&self, term: u64) -> bool {
-        let left = self.promise().forbids_for(term, Instant::now());
+        let left = self.promise.lock().forbids_for(term, Instant::now());
         if !left.is_zero() && left <= VOTE_WAIT {
             sleep(left).await;
         }
@@ -202,20 +200,20 @@ impl Timeouts {
     /// start an election of its own and split the vote.
     pub(crate) fn defer_to_candidate(&self) {
         if self.promise_left().is_some() {
-            *self.deferred_until() = Instant::now() + DEFERENCE;
+            *self.deferred_until.lock() = Instant::now() + DEFERENCE;
         }
     }
 
     /// Returns whether this member may ask for pre-votes in this term now.
     pub(crate) fn may_campaign(&self, term: u64) -> bool {
-        self.may_vote(term) && *self.deferred_until() <= Instant::now()
+        self.may_vote(term) && *self.deferred_until.lock() <= Instant::now()
     }
 
     /// Ends openraft's lease if the promise not to vote has expired, in the same way as a
     /// `resignation`. For the rest of the term, only the followers' promises prevent an election
     /// while the leader is alive.
     pub(crate) async fn end_engine_lease(&self, raft: &Raft) -> Result<(), Fatal<TypeConfig>> {
-        let given = self.promise().given;
+        let given = self.promise.lock().given;
         let Some(given) = given.filter(|given| given.until <= Instant::now()) else {
             return Ok(());
         };
@@ -242,7 +240,7 @@ pub(crate) async fn run(timeouts: Arc<Timeouts>, raft: Raft, acks: Arc<Acks>) {
         sleep_until(due).await;
         let now = Instant::now();
         if now > due + STALL {
-            timeouts.promise().excuse_stall(due, now);
+            timeouts.promise.lock().excuse_stall(due, now);
         }
         let followed = {
             let metrics = metrics.borrow_watched();

@@ -1,12 +1,13 @@
 //! What a running member knows about its own epoch and about others.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_proto::caprock::raft as pb;
 use caprock_quorum::epochs::{Claim, Ruling, Testimony};
 use caprock_tls::Tls;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::network::{Channels, Throttle};
@@ -53,12 +54,8 @@ impl Standing {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn has_kept_working(&self) -> bool {
-        let led_at = self.state().led_at;
+        let led_at = self.state.lock().led_at;
         led_at.is_some_and(|at| at.elapsed() < self.break_after)
     }
 
@@ -69,7 +66,7 @@ impl Standing {
     }
 
     pub(super) fn confirm(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.led_at = Some(Instant::now());
         (state.ruling).take_if(|(_, ruling)| matches!(ruling, Ruling::Wait(_)));
     }
@@ -77,7 +74,7 @@ impl Standing {
     /// Records that this member has a leader. After a break, or a pause of the process, that does
     /// not count until the quorum is confirmed again.
     pub(crate) fn note_leader(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let unbroken = state.led_at.filter(|at| at.elapsed() < self.break_after);
         state.led_at = unbroken.map(|_| Instant::now());
     }
@@ -87,7 +84,7 @@ impl Standing {
         let Ok(claim) = request.claim.parse::<Claim>() else {
             return;
         };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if claim.epoch != own.epoch || claim.is_rival_of(own) {
             state.claims.retain(|_, (at, _)| at.elapsed() < REMEMBERED);
             let key = (claim.epoch, request.member_id);
@@ -99,7 +96,7 @@ impl Standing {
 
     /// Returns what other members have recently reported without being asked.
     pub(super) fn unasked(&self) -> Testimony {
-        let state = self.state();
+        let state = self.state.lock();
         let claims = state.claims.values();
         let recent = claims.filter(|(at, _)| at.elapsed() < REMEMBERED);
         Testimony {
@@ -110,7 +107,7 @@ impl Standing {
     }
 
     pub(super) fn witnesses_are_due(&self) -> bool {
-        let asked_at = &mut self.state().witnesses_asked_at;
+        let asked_at = &mut self.state.lock().witnesses_asked_at;
         let is_due = asked_at.is_none_or(|at| at.elapsed() >= WITNESS_INTERVAL);
         if is_due {
             *asked_at = Some(Instant::now());
@@ -120,11 +117,11 @@ impl Standing {
 
     /// Returns the epoch to which this leader gives way, or 0.
     pub(crate) fn gives_way_to(&self) -> u64 {
-        self.state().gives_way_to
+        self.state.lock().gives_way_to
     }
 
     pub(super) fn set_gives_way_to(&self, epoch: u64) {
-        self.state().gives_way_to = epoch;
+        self.state.lock().gives_way_to = epoch;
     }
 
     pub(super) fn note_ruling(&self, epoch: u64, ruling: Ruling) {
@@ -144,12 +141,12 @@ impl Standing {
                  epoch that should end, and run `caprock quorum recover` if agents reject the rest"
             ),
         }
-        self.state().ruling = Some((Instant::now(), ruling));
+        self.state.lock().ruling = Some((Instant::now(), ruling));
     }
 
     /// Returns the recent ruling about another epoch, if there is one.
     pub(crate) fn ruling(&self) -> Ruling {
-        let ruling = self.state().ruling;
+        let ruling = self.state.lock().ruling;
         let recent = ruling.filter(|(at, _)| at.elapsed() < REMEMBERED);
         recent.map_or(Ruling::Continue, |(_, ruling)| ruling)
     }
@@ -157,7 +154,7 @@ impl Standing {
     /// Returns connections to the members from before a recovery. They accept the certificates
     /// that the recovery has revoked, because those members have to learn of it.
     pub(super) fn channels_to_previous(&self, options: &Options) -> Arc<Channels> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (lenient, channels) = state.to_previous.get_or_insert_with(|| {
             let own = options.tls.as_ref();
             // Without random numbers the usual connector still reaches the members not revoked.

@@ -26,11 +26,11 @@ impl Store {
     ) -> io::Result<Collected> {
         let _alone = self.collecting.lock();
         // `in_use` may miss a launch that completes while it runs, so track released leases.
-        self.state().released = Some(HashSet::new());
+        self.state.lock().released = Some(HashSet::new());
         let in_use = in_use();
         // Pulls and launches lease layers under this lock, so none can be deleted while they use
         // it.
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let mut needed = state.released.take().unwrap_or_default();
         let in_use = in_use?;
         let in_use = in_use.iter().filter_map(|dir| id_of(dir));
