@@ -127,7 +127,7 @@ fn drain(specs: Vec<Spec>, order: Order) -> Result<Duration> {
     jobs.set_rules(Rules {
         order,
         backfill: true,
-    })?;
+    });
     let submission = Submission {
         specs,
         principal: None,

@@ -27,11 +27,7 @@ async fn send(
         let address = cluster.masters[cluster.leader().await].address();
         let answer = wire::send(&address, request, &headers, body.as_bytes()).await?;
         let text = answer.text();
-        // A new leader needs a moment to learn the releases of the others.
-        ensure!(
-            answer.status != 503 && !text.contains("older release"),
-            text
-        );
+        ensure!(answer.status != 503, text);
         Ok((answer.status, text))
     })
     .await

@@ -15,7 +15,7 @@
 //! | `recovery` | loading the records, a follower's standby, and the quarantine after a restore |
 //! | `view`, `dry_run` | what a reader sees, and what a request would do |
 //! | `registry` | reads the leader's tasks, and its contact with agents |
-//! | `table`, `roles`, `clock`, `mode` | the jobs, their roles, the time, the available features |
+//! | `table`, `roles`, `clock`, `mode` | the jobs, their roles, the time, the log revision |
 //! | `paged` | the map that lets a view share the jobs |
 //! | `record`, `changes`, `outbox` | the [`Effects`] of the current step |
 
@@ -274,14 +274,9 @@ impl Jobs {
             (self.quarantine).list_quarantined_tasks(&self.jobs, &mut self.changed);
         }
         self.sizes.end_step();
-        let changes = self.changes.take(&self.jobs, &self.changed, &self.mode);
+        let changes = self.changes.take(&self.jobs, &self.changed);
         self.limit_history();
-        history::accounting::store_totals(
-            &mut self.ledger,
-            &self.jobs,
-            &self.mode,
-            &mut self.changed,
-        );
+        history::accounting::store_totals(&mut self.ledger, &self.jobs, &mut self.changed);
         if self.changed.contains(&Key::Common) {
             self.common.led_at = recovery::downtime::Downtime::stamp(self.clock.now(), &self.mode);
         }
@@ -357,7 +352,6 @@ impl Jobs {
             let limits = history::Limits {
                 quota: self.sizes.quota,
                 queued_jobs: self.limits.jobs,
-                common_revision: self.mode.common_revision,
             };
             let now = self.clock.now();
             Arc::make_mut(&mut self.history).limit(now, limits, &mut self.jobs, &mut self.changed);

@@ -8,13 +8,12 @@ use caprock_jobs::spec::constraint::{self, Constraints, PARTITION};
 use caprock_jobs::spec::slurm::PARTITION_VARIABLE;
 use caprock_model::Resources;
 use caprock_proto::mesos::v1::AgentInfo;
-use caprock_registry::Feature;
 
 use crate::task;
 
 /// Restricts a script to its partitions, if agents define them, and returns warnings. `agents`
-/// lists each agent with all of its resources, and `revision` is the cluster's log revision.
-pub fn match_agents<'a, I>(spec: &mut Spec, revision: u32, agents: impl Fn() -> I) -> Vec<String>
+/// lists each agent with all of its resources.
+pub fn match_agents<'a, I>(spec: &mut Spec, agents: impl Fn() -> I) -> Vec<String>
 where
     I: Iterator<Item = (&'a AgentInfo, &'a Resources)>,
 {
@@ -27,14 +26,8 @@ where
         let names = names.text();
         let wanted = [format!("{PARTITION} == {names}")];
         let constraints = Constraints::of(&wanted);
-        let is_defined = agents().any(|it| constraints.matches(it.0));
-        if is_defined && Feature::Partitions.is_in(revision) {
+        if agents().any(|it| constraints.matches(it.0)) {
             spec.constraints.extend(wanted);
-        } else if is_defined {
-            // An older leader matches no agent that has a set of partitions.
-            let text = "--partition has no effect until the upgrade of the masters is finished: \
-                        see `caprock quorum status`";
-            warnings.push(text.to_owned());
         } else {
             warnings.push(format!(
                 "--partition has no effect, because no agent has the attribute \
@@ -78,12 +71,11 @@ mod tests {
             let total = format!("cpus:{cpus};mem:4096;disk:4096");
             (info, Resources::parse(&total, "*").unwrap())
         });
-        for (revision, partition, cpus, constraint, warning) in [
-            (9, "gpu", 8.0, "partition == gpu", ""),
-            (9, "other,short", 1.0, "partition == other,short", ""),
-            (9, "short", 4.0, "partition == short", "large enough"),
-            (9, "other", 4.0, "", "no effect"),
-            (8, "gpu", 8.0, "", "until the upgrade"),
+        for (partition, cpus, constraint, warning) in [
+            ("gpu", 8.0, "partition == gpu", ""),
+            ("other,short", 1.0, "partition == other,short", ""),
+            ("short", 4.0, "partition == short", "large enough"),
+            ("other", 4.0, "", "no effect"),
         ] {
             let mut spec = Spec::new("fit", "true");
             spec.slurm.get_or_insert_default();
@@ -92,7 +84,7 @@ mod tests {
             // A definition that is submitted again stays the same.
             for _ in 0..2 {
                 let all = || agents.iter().map(|it| (&it.0, &it.1));
-                let found = match_agents(&mut spec, revision, all).concat();
+                let found = match_agents(&mut spec, all).concat();
                 assert_eq!(spec.constraints.concat(), constraint);
                 assert_eq!(found.is_empty(), warning.is_empty(), "{found}");
                 assert!(found.contains(warning), "{found}");

@@ -841,10 +841,7 @@ fn job_within_its_guarantee_passes_the_earlier_jobs_of_its_role() {
     for backfill in [false, true] {
         let order = Order::Fcfs;
         let mut rig = ClusterRig::new(&[AGENT], &idle());
-        rig.runner
-            .jobs
-            .set_rules(Rules { order, backfill })
-            .unwrap();
+        rig.runner.jobs.set_rules(Rules { order, backfill });
         rig.guarantee("a", "cpus:2");
         start(&mut rig, spot("b", 4, 1.0));
         start(&mut rig, firm("a", 1, 3.0));
@@ -852,10 +849,7 @@ fn job_within_its_guarantee_passes_the_earlier_jobs_of_its_role() {
         assert_eq!(cpus(&rig, "a"), 1.0);
 
         let mut rig = ClusterRig::new(&["cpus:1;mem:2048;gpus:1"; 2], &Lending::default());
-        rig.runner
-            .jobs
-            .set_rules(Rules { order, backfill })
-            .unwrap();
+        rig.runner.jobs.set_rules(Rules { order, backfill });
         start(
             &mut rig,
             Spec {
@@ -887,10 +881,7 @@ fn job_within_its_guarantee_passes_the_earlier_jobs_of_its_role() {
 fn job_that_has_evicted_for_its_guarantee_goes_before_a_user_who_arrives_meanwhile() {
     let mut rig = ClusterRig::new(&[AGENT], &Lending::default());
     let (order, backfill) = (Order::Fair, false);
-    rig.runner
-        .jobs
-        .set_rules(Rules { order, backfill })
-        .unwrap();
+    rig.runner.jobs.set_rules(Rules { order, backfill });
     start(&mut rig, firm("a", 1, 2.0));
     start(&mut rig, spot("b", 1, 2.0));
     rig.guarantee("a", "cpus:4");
@@ -922,7 +913,7 @@ proptest! {
     ) {
         let mut rig = ClusterRig::new(&[AGENT; 3], &idle());
         rig.leader.is_checked = false;
-        rig.runner.jobs.set_rules(Rules { order, backfill }).unwrap();
+        rig.runner.jobs.set_rules(Rules { order, backfill });
         rig.guarantee("a", "cpus:4");
         rig.guarantee("b", "cpus:2");
         let mut ids = Vec::new();

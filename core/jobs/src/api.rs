@@ -173,11 +173,6 @@ pub enum Unmet {
     Missing(String),
     #[error("the name belongs to job {0}, so nothing was changed: update that job, or cancel it")]
     Exists(JobId),
-    #[error(
-        "a master runs an older release that does not support conditional changes: try again when \
-         all masters are upgraded"
-    )]
-    Unsupported,
 }
 
 fn is_zero<T: Default + PartialEq>(value: &T) -> bool {

@@ -118,7 +118,8 @@ pub trait Stored: Sized {
         self.encode_for(u32::MAX)
     }
 
-    /// Removes what leaders with this log revision do not know.
+    /// Removes what leaders with this log revision do not know. A record that contains another
+    /// one must pass the call on.
     fn withhold(_: &mut Self::Record, _revision: u32) {}
 
     /// Encodes the value as a leader with this log revision would.

@@ -37,7 +37,6 @@ pub use identity::Identity;
 pub use index_set::{COUNT_MAX, IndexSet};
 pub use named_ports::{NamedPorts, placeholder_port, port_position, port_variable};
 pub use options::{Fetch, Pool, Port, Variable, Volume};
-use revision::Since;
 pub use route::{Protocol, Route};
 use schema::{closed, field_names};
 pub use signal::signal_name;
@@ -48,240 +47,183 @@ use slurm::Slurm;
 #[schemars(rename = "Job", transform = closed)]
 pub struct Spec {
     /// Letters, digits, '-' and '_'.
-    #[schemars(transform = Since(2))]
     pub name: String,
     /// A shell command, or a program and its arguments as a list.
     #[serde(default, with = "Command")]
-    #[schemars(transform = Since(2))]
     pub command: String,
     /// The container image, such as debian:13.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub image: Option<String>,
     /// The user that runs the tasks; by default the team's first. Without one, the CLI names the
     /// local user, and other clients must name a user.
     #[serde(default, with = "Text")]
-    #[schemars(transform = Since(2))]
     pub user: String,
     /// CPUs per task, such as 2, 0.5 or 500m.
     #[serde(default = "default_cpus", with = "Cpus")]
-    #[schemars(transform = Since(2))]
     pub cpus: f64,
     /// Memory per task, in MB or with a unit.
     #[serde(default = "default_mem")]
-    #[schemars(transform = Since(2))]
     pub mem: Megabytes,
     /// Disk space per task, in MB or with a unit.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(2))]
     pub disk: Megabytes,
     /// GPUs per task.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
-    #[schemars(transform = Since(2))]
     pub gpus: u32,
     /// The number of ports per task, available as `$PORT0`, `$PORT1`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
-    #[schemars(transform = Since(2))]
     pub ports: u32,
     /// The number of tasks of a batch job, or of instances of a service.
     #[serde(default = "one", with = "Number::<u32>")]
-    #[schemars(transform = Since(2))]
     pub count: u32,
     /// The indexes of the tasks of a batch job, such as "1-10" or "1,3,7-20:2". It sets `count`.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub array: Option<IndexSet>,
     /// Environment variables: text or a template.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "Pairs::<Variable>")]
-    #[schemars(transform = Since(2))]
     pub env: BTreeMap<String, Variable>,
     /// URIs to download into the sandbox.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "ShortList::<Fetch>")]
-    #[schemars(transform = Since(2))]
     pub fetch: Vec<Fetch>,
     /// Labels of the tasks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "Pairs::<String>")]
-    #[schemars(transform = Since(2))]
     pub labels: BTreeMap<String, String>,
     /// Jobs with higher priorities start first.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<i32>")]
-    #[schemars(transform = Since(2))]
     pub priority: i32,
     /// The number of retries for a failed task.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
-    #[schemars(transform = Since(2))]
     pub retries: u32,
     /// The delay before the first retry. It doubles with each failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub backoff: Option<Span>,
     /// A task that runs longer is stopped, and fails. The default is that of the team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub time_limit: Option<Span>,
     /// The expected run time of a task, used to order the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub duration: Option<Span>,
     /// A task is replaced after this long without contact with its agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub lost_after: Option<Span>,
     /// Jobs that must succeed first, and services that must be ready. `NAME:started` only has to
     /// run, `NAME:any` only has to finish, and `NAME:failed` must not succeed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "List::<String>")]
-    #[schemars(transform = Since(2))]
     pub after: Vec<String>,
     /// A cron expression, such as '0 3 * * *'.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub schedule: Option<String>,
     /// The time zone of the schedule. The default is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub time_zone: Option<String>,
     /// With `true`, a scheduled run starts even if the previous one has not finished. With `false`,
     /// a batch job waits for the earlier jobs of its name.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(2))]
     pub overlap: Option<bool>,
     /// Makes the job a service, whose tasks are replaced when they exit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(with = "Section::<Service>")]
-    #[schemars(transform = Since(2))]
     pub service: Option<Service>,
     /// Arguments for the entrypoint of the image: text or templates.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<Variable>")]
-    #[schemars(transform = Since(5))]
     pub args: Vec<Variable>,
     /// Additional ports, available as `$PORT_NAME`.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub named_ports: NamedPorts,
     /// The time between the stop signal and SIGKILL.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub stop_grace: Option<Span>,
     /// Maximum number of tasks of an array that run concurrently; 0 for no limit.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
-    #[schemars(transform = Since(5))]
     pub max_running: u32,
     /// Conditions that an agent has to meet, such as `rack == r1`.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
-    #[schemars(transform = Since(5))]
     pub constraints: Vec<String>,
     /// The agent attribute over whose values the tasks are distributed.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub spread: Option<String>,
     /// Never runs two tasks of the job on one agent.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub one_per_agent: bool,
     /// Runs one instance of a service on each suitable agent.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub every_agent: bool,
     /// The team that owns the job. The default is the selected team.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(7))]
     pub team: Option<String>,
     /// The role whose share and quota the tasks use; by default the team's.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub role: Option<String>,
     /// Environment variables, each with the name of its secret.
     #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
-    #[schemars(transform = Since(5))]
     pub secrets: BTreeMap<String, String>,
     /// The secret with the Docker configuration for pulling the image.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub image_secret: Option<String>,
     /// Read-only files, by their path in the sandbox or their absolute path in the container.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub files: BTreeMap<String, File>,
     /// Persistent volumes and directories of the host.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<Volume>")]
-    #[schemars(transform = Since(5))]
     pub volumes: Vec<Volume>,
     /// `host` (the default), `bridge`, or the name of a CNI network.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub network: Option<String>,
     /// The ports in the container that named ports map to.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub container_ports: BTreeMap<String, u16>,
     /// The signal that stops a task instead of SIGTERM, such as SIGINT.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub stop_signal: Option<String>,
     /// Each task asks the registry for the image, even if its agent has stored that tag.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub force_pull: bool,
     /// The tasks run as the image's `USER`. `user` then only owns the job.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub image_user: bool,
     /// Restricts the tasks to reserved or to unreserved resources.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub resource_pool: Option<Pool>,
     /// Further variables for ports, such as {PORT: http}.
     #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
-    #[schemars(transform = Since(6))]
     pub port_variables: BTreeMap<String, String>,
     /// Containers that start before each task, in this order, and share its network and volumes.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<Sidecar>")]
-    #[schemars(transform = Since(6))]
     pub sidecars: Vec<Sidecar>,
     /// The tasks start together or not at all, and are retried together.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub gang: bool,
     /// The tasks may borrow idle resources, and be evicted for a higher priority or a guarantee.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub preemptible: bool,
     /// The directory in which the command starts, instead of the sandbox.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(7))]
     pub work_dir: Option<String>,
     /// The file to which standard output and standard error are appended.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(7))]
     pub output: Option<String>,
     /// The result of task 0 is the result of the gang, and stops the other tasks.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(7))]
     pub ends_with_rank_0: bool,
     /// Gives each task a short-lived token that names its team, job and task.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(with = "Section::<Identity>")]
-    #[schemars(transform = Since(7))]
     pub identity: Option<Identity>,
     /// Runs the command as Slurm runs a batch script. `caprock job submit SCRIPT` sets it.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub slurm: Option<Slurm>,
     /// A task gets `warn_signal` this long before its time limit, so that it can save its state.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub warn_before: Option<Span>,
     /// The signal for `warn_before`. The default is SIGUSR1.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub warn_signal: Option<String>,
     /// Only the main program gets the stop signal, instead of all processes of a task.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(11))]
     pub stop_main_only: bool,
 }
 
@@ -304,48 +246,37 @@ pub enum Awaited {
 #[schemars(transform = closed)]
 pub struct Sidecar {
     /// A letter, followed by letters, digits, '-' and '_'.
-    #[schemars(transform = Since(6))]
     pub name: String,
     /// A shell command, or a program and its arguments as a list.
     #[serde(default, skip_serializing_if = "is_default", with = "Command")]
-    #[schemars(transform = Since(6))]
     pub command: String,
     /// The container image.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub image: Option<String>,
     /// Arguments for the entrypoint of the image: text or templates.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<Variable>")]
-    #[schemars(transform = Since(6))]
     pub args: Vec<Variable>,
     /// CPUs, in addition to those of the task.
     #[serde(default = "default_cpus", with = "Cpus")]
-    #[schemars(transform = Since(6))]
     pub cpus: f64,
     /// Memory, in addition to that of the task.
     #[serde(default = "default_mem")]
-    #[schemars(transform = Since(6))]
     pub mem: Megabytes,
     /// Environment variables: text or a template.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(with = "Pairs::<Variable>")]
-    #[schemars(transform = Since(6))]
     pub env: BTreeMap<String, Variable>,
     /// Environment variables, each with the name of its secret.
     #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
-    #[schemars(transform = Since(6))]
     pub secrets: BTreeMap<String, String>,
     /// Files by path.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub files: BTreeMap<String, File>,
     /// The next container starts when this check has passed.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub health: Option<Health>,
     /// The next container starts when this one has exited with 0.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(6))]
     pub init: bool,
 }
 
@@ -355,45 +286,35 @@ pub struct Sidecar {
 pub struct Service {
     /// The health check. Without one, a running instance is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub health: Option<Health>,
     /// The number of instances that an update replaces at a time.
     #[serde(default = "one", with = "Number::<u32>")]
-    #[schemars(transform = Since(2))]
     pub parallel: u32,
     /// An update stops an old instance before it starts the new one. This needs no spare capacity,
     /// but reduces availability.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(2))]
     pub stop_first: bool,
     /// How long a new instance must stay healthy to count as ready.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub min_healthy_time: Option<Span>,
     /// An update without progress for this long is rolled back.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub progress_deadline: Option<Span>,
     /// How long an instance keeps running after it has left service discovery.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(5))]
     pub stop_delay: Option<Span>,
     /// An update starts this many new instances and then waits for `caprock job promote`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
-    #[schemars(transform = Since(5))]
     pub canaries: u32,
     /// Promotes the canaries as soon as all of them are ready.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(7))]
     pub auto_promote: bool,
     /// An update keeps the number of instances, so `count` applies only to the first version.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(7))]
     pub keep_count: bool,
     /// What proxies send to the service.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(with = "ShortList::<Route>")]
-    #[schemars(transform = Since(6))]
     pub routes: Vec<Route>,
 }
 
@@ -403,43 +324,33 @@ pub struct Service {
 pub struct Health {
     /// A path that must respond with 2xx or 3xx.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub http: Option<String>,
     /// Requests the path over HTTPS, without verifying the certificate.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(7))]
     pub tls: bool,
     /// The port must accept connections.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(2))]
     pub tcp: bool,
     /// A shell command that must exit with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(2))]
     pub command: Option<String>,
     /// The time between two checks.
     #[serde(default = "default_interval")]
-    #[schemars(transform = Since(2))]
     pub interval: Span,
     /// A check that takes longer fails.
     #[serde(default = "default_timeout")]
-    #[schemars(transform = Since(2))]
     pub timeout: Span,
     /// Failures are ignored for this long after the start, or until the first success.
     #[serde(default = "default_grace")]
-    #[schemars(transform = Since(2))]
     pub grace: Span,
     /// The number of consecutive failures after which an instance is replaced.
     #[serde(default = "default_failures", with = "Number::<u32>")]
-    #[schemars(transform = Since(2))]
     pub failures: u32,
     /// The name or number of the port to check instead of the first port.
     #[serde(default, skip_serializing_if = "is_default", with = "NameOrNumber")]
-    #[schemars(transform = Since(5))]
     pub port: Option<String>,
     /// Whether an instance that fails the check is replaced. Otherwise it only gets no traffic.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
-    #[schemars(transform = Since(7))]
     pub restart: bool,
 }
 

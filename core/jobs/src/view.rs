@@ -154,7 +154,7 @@ pub struct Detail {
     pub expected_ms: Option<DurationMs>,
     pub version: u32,
     /// Identifies the definition, for `If-Match`. Updates and actions change it, and the state of
-    /// tasks does not. It is absent until all masters support conditional changes.
+    /// tasks does not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
     /// Whether the job has left the history, so that only its outcome is known. `spec` then lacks

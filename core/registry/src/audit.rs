@@ -65,7 +65,7 @@ mod tests {
     use caprock_proto::caprock::registry::{RecordUpdates, RequestKill};
 
     use super::*;
-    use crate::{Limits, to_revision};
+    use crate::Limits;
 
     fn audited(kind: &str) -> Entry {
         let mut entry = crate::entry(Millis(7), Command::RecordUpdates(RecordUpdates::default()));
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn rejected_duplicate_or_downgraded_entries_are_not_audited() {
+    fn rejected_or_duplicate_entries_are_not_audited() {
         let mut registry = Registry::new(Limits::default());
         let once = Entry {
             idempotency_key: "k".to_owned(),
@@ -88,9 +88,7 @@ mod tests {
             command,
             ..audited("task")
         };
-        let mut older = audited("quota");
-        to_revision(&mut older, 3);
-        for (index, entry) in (1..).zip([&once, &once, &rejected, &older]) {
+        for (index, entry) in (1..).zip([&once, &once, &rejected]) {
             registry.apply(index, entry).unwrap();
         }
         let kept = registry.audit_records().map(|it| (it.index, it.time_ms));
@@ -98,11 +96,11 @@ mod tests {
     }
 
     #[test]
-    fn audit_record_keeps_its_wall_clock_time_once_all_members_support_it() {
-        for (revision, expected) in [(4, 7), (5, 3_600_007)] {
+    fn audit_record_has_its_own_time_or_else_that_of_its_entry() {
+        // Records had no time up to revision 4.
+        for (time_ms, expected) in [(0, 7), (3_600_007, 3_600_007)] {
             let mut entry = audited("quota");
-            entry.audit[0].time_ms = 3_600_007;
-            to_revision(&mut entry, revision);
+            entry.audit[0].time_ms = time_ms;
             let mut registry = Registry::new(Limits::default());
             registry.apply(1, &entry).unwrap();
             assert_eq!(registry.audit_records().next().unwrap().time_ms, expected);
@@ -110,12 +108,12 @@ mod tests {
     }
 
     #[test]
-    fn busy_team_spares_the_records_of_another_once_all_members_support_it() {
-        for (revision, expected) in [(8, 0), (9, 1)] {
+    fn busy_team_spares_the_records_of_another_unless_its_entries_are_old() {
+        // Entries lacked the flag up to revision 8.
+        for (by_team, expected) in [(false, 0), (true, 1)] {
             let [quiet, busy] = ["shop", "data"].map(|team| {
                 let mut entry = audited("job");
-                (entry.audit_by_team, entry.audit[0].team) = (true, team.to_owned());
-                to_revision(&mut entry, revision);
+                (entry.audit_by_team, entry.audit[0].team) = (by_team, team.to_owned());
                 entry
             });
             let flood = |registry: &mut Registry| {

@@ -54,7 +54,7 @@ impl Registry {
             (Some(_), _) => status.reason().as_str_name(),
         };
         let labels = task.info.labels();
-        // Older members record no team. No team exists until they are upgraded.
+        // Releases without teams recorded none, and their entries must give the same records.
         let team = team::of_task(&framework.info, labels.as_ref());
         let team = team.filter(|_| !self.teams.is_empty());
         let job = self.job_of_task(task).filter(|_| moment.audit_by_team);
@@ -142,11 +142,10 @@ mod tests {
     }
 
     /// Applies the command twice, and returns the task states of the recorded failures.
-    fn failures(command: &Command, revision: u32) -> Vec<String> {
+    fn failures(command: &Command, failure_time_ms: i64) -> Vec<String> {
         let mut registry = Cluster::with_running_task().registry;
         let mut entry = crate::entry(Millis(7), command.clone());
-        entry.failure_time_ms = 9;
-        crate::to_revision(&mut entry, revision);
+        entry.failure_time_ms = failure_time_ms;
         for index in [100, 101] {
             registry.apply(index, &entry).unwrap();
         }
@@ -161,18 +160,19 @@ mod tests {
     }
 
     #[test]
-    fn failure_is_recorded_once_and_only_if_all_members_support_it() {
+    fn failure_is_recorded_once_and_only_if_the_entry_has_its_time() {
         let failed = update(TaskState::TaskFailed, None);
-        assert_eq!(failures(&failed, 5), ["TASK_FAILED"]);
-        assert_eq!(failures(&failed, 4), [""; 0]);
+        assert_eq!(failures(&failed, 9), ["TASK_FAILED"]);
+        // Entries had no such time up to revision 4.
+        assert_eq!(failures(&failed, 0), [""; 0]);
     }
 
     #[test]
     fn a_kill_is_a_failure_only_after_failed_health_checks() {
         let unhealthy = update(TaskState::TaskKilled, Some(false));
-        assert_eq!(failures(&unhealthy, 5), ["TASK_KILLED"]);
+        assert_eq!(failures(&unhealthy, 9), ["TASK_KILLED"]);
         for state in [TaskState::TaskKilled, TaskState::TaskFinished] {
-            assert_eq!(failures(&update(state, None), 5), [""; 0]);
+            assert_eq!(failures(&update(state, None), 9), [""; 0]);
         }
     }
 
@@ -182,6 +182,6 @@ mod tests {
             agent_id: "a1".to_owned(),
             cause: "silent".to_owned(),
         });
-        assert_eq!(failures(&mark, 5).len(), 1);
+        assert_eq!(failures(&mark, 9).len(), 1);
     }
 }

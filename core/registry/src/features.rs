@@ -7,6 +7,9 @@
 /// The newest revision of the log that this build supports.
 pub const REVISION: u32 = 11;
 
+/// The oldest revision at which this build runs a cluster.
+pub const OLDEST_REVISION: u32 = 11;
+
 macro_rules! features {
     ($($revision:literal => { $($(#[$doc:meta])+ $name:ident,)+ })+) => {
         /// An addition to what masters store, or a change in how they apply it.

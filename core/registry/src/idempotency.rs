@@ -334,29 +334,19 @@ mod tests {
     }
 
     #[test]
-    fn rejection_uses_up_the_key_only_of_a_launch_or_in_a_released_revision() {
+    fn rejection_uses_up_the_key_only_of_a_launch_or_without_receipts() {
         let launch = || launch("f1", "a1", Vec::new());
-        for (command, revision, is_used) in [
-            (admit("a1"), 5, true),
-            (admit("a1"), 6, false),
-            (launch(), 5, true),
-            (launch(), 6, true),
+        for (command, receipts, is_used) in [
+            (admit("a1"), &[][..], true),
+            (admit("a1"), &["k"][..], false),
+            (launch(), &[][..], true),
+            (launch(), &["k"][..], true),
         ] {
             let mut registry = Registry::new(Limits::default());
             registry.apply(1, &entry(Millis(1), admit("a1"))).unwrap();
-            let mut rejected = with_receipts(&["k"], keyed("k", 1, entry(Millis(1), command)));
-            crate::to_revision(&mut rejected, revision);
+            let rejected = with_receipts(receipts, keyed("k", 1, entry(Millis(1), command)));
             assert!(registry.apply(2, &rejected).unwrap().rejection().is_some());
             assert_eq!(registry.remembered("k").is_some(), is_used, "{rejected:?}");
-        }
-    }
-
-    #[test]
-    fn receipts_are_not_written_while_an_older_member_would_ignore_them() {
-        for (revision, kept) in [(5, 0), (6, 1)] {
-            let mut entry = with_receipts(&["k"], Entry::default());
-            crate::to_revision(&mut entry, revision);
-            assert_eq!(entry.receipts.len(), kept);
         }
     }
 

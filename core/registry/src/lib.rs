@@ -82,7 +82,7 @@ pub use digest::{Digest, Hasher};
 pub use drain::{Drain, DrainDeadline};
 pub use executor::Executor;
 pub use failures::FAILURES_KIND;
-pub use features::{Feature, REVISION};
+pub use features::{Feature, OLDEST_REVISION, REVISION};
 pub use framework::{Framework, NAMED_AT_LABEL};
 pub use freed_ports::FreedPorts;
 pub use history::History;

@@ -13,126 +13,12 @@ use prost::{Message, encoding};
 
 const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");
 
-/// The fields of release 0.3.0. This file never changes.
-const REVISION_5: &str = include_str!("revision_5.txt");
+/// The fields of the oldest supported revision. This file changes only when that revision rises,
+/// and then takes over rows of [`ADDED`].
+const OLDEST_FIELDS: &str = include_str!("oldest_revision.txt");
 
-/// The later additions, each with its revision.
-const ADDED: &[(Feature, &str)] = &[
-    (Feature::Checkpoint, "Entry.checkpoint = 110"),
-    (Feature::History, "Entry.history_limits = 124"),
-    (Feature::Receipts, "Entry.receipts = 132"),
-    (Feature::History, "HistoryLimits.completed_frameworks = 1"),
-    (
-        Feature::History,
-        "HistoryLimits.completed_tasks_per_framework = 2",
-    ),
-    (
-        Feature::History,
-        "HistoryLimits.unreachable_tasks_per_framework = 3",
-    ),
-    (Feature::History, "HistoryLimits.bytes = 4"),
-    (Feature::LostAgentsImport, "Import.unreachable_agents = 170"),
-    (Feature::LostAgentsImport, "Import.gone_agents = 171"),
-    (Feature::LostAgentsImport, "Import.incomplete = 172"),
-    (Feature::LostAgentsImport, "LostAgent.agent_id = 1"),
-    (Feature::LostAgentsImport, "LostAgent.since_ms = 2"),
-    (Feature::LostAgentsImport, "LostAgent.deactivated = 3"),
-    (
-        Feature::LostAgentsImport,
-        "MigrationRecord.incomplete = 170",
-    ),
-    (Feature::History, "SnapshotChunk.history_limits = 124"),
-    (Feature::Receipts, "IdempotentOutcome.request_digest = 130"),
-    (Feature::Receipts, "IdempotentOutcome.response = 131"),
-    (Feature::Receipts, "Receipt.key = 1"),
-    (Feature::Receipts, "Receipt.request_digest = 2"),
-    (Feature::Receipts, "Receipt.response = 3"),
-    (Feature::Lending, "Launch.borrows = 180"),
-    (Feature::Teams, "Entry.change_team = 140"),
-    (Feature::Teams, "ChangeTeam.name = 1"),
-    (Feature::Teams, "ChangeTeam.create = 2"),
-    (Feature::Teams, "ChangeTeam.update = 3"),
-    (Feature::Teams, "ChangeTeam.delete = 4"),
-    (Feature::Teams, "ChangeTeam.put_member = 5"),
-    (Feature::Teams, "ChangeTeam.remove_member = 6"),
-    (Feature::Teams, "TeamSettings.roles = 1"),
-    (Feature::Teams, "TeamSettings.users = 2"),
-    (Feature::Teams, "TeamMember.principal = 1"),
-    (Feature::Teams, "TeamMember.permissions = 2"),
-    (Feature::Teams, "TeamMember.Permissions.VIEWER = 0"),
-    (Feature::Teams, "TeamMember.Permissions.SUBMITTER = 1"),
-    (Feature::Teams, "TeamMember.Permissions.ADMIN = 2"),
-    (Feature::Teams, "TeamRecord.name = 1"),
-    (Feature::Teams, "TeamRecord.roles = 2"),
-    (Feature::Teams, "TeamRecord.users = 3"),
-    (Feature::Teams, "TeamRecord.members = 4"),
-    (Feature::Teams, "SnapshotChunk.team = 140"),
-    (Feature::Owners, "TeamSettings.policy = 3"),
-    (Feature::Owners, "TeamSettings.cleared = 4"),
-    (Feature::Owners, "TeamPolicy.hosts = 1"),
-    (Feature::Owners, "TeamPolicy.ports = 2"),
-    (Feature::Owners, "TeamPolicy.default_time_limit_ms = 3"),
-    (Feature::Owners, "TeamPolicy.max_time_limit_ms = 4"),
-    (Feature::Owners, "TeamPolicy.relaxed = 5"),
-    (Feature::Owners, "TeamPolicy.jobs_submit_jobs = 6"),
-    (Feature::Owners, "TeamRecord.policy = 5"),
-    (Feature::Owners, "AuditRecord.team = 7"),
-    (Feature::Owners, "Origin.run = 3"),
-    (Feature::Owners, "RequestKill.requested_by = 4"),
-    (Feature::Owners, "TaskRecord.kill_requested_by = 14"),
-    (Feature::Login, "Entry.revoke_user = 160"),
-    (Feature::Login, "Entry.restore_user = 161"),
-    (Feature::Login, "RestoreUser.principal = 1"),
-    (Feature::Login, "RevokedUserRecord.principal = 1"),
-    (Feature::Login, "RevokedUserRecord.revoked_ms = 2"),
-    (Feature::Login, "RevokedUserRecord.revoked_by = 3"),
-    (Feature::Login, "SnapshotChunk.revoked_user = 160"),
-    (Feature::Drains, "DrainAgent.force_after_ms = 3"),
-    (Feature::Drains, "DrainRecord.force_after_ms = 4"),
-    (Feature::Drains, "DrainRecord.force_at_ms = 5"),
-    (Feature::Drains, "ReactivateAgent.cancels_drain = 2"),
-    (Feature::Quarantine, "Entry.discard_held = 150"),
-    (Feature::Quarantine, "DiscardHeld.items = 1"),
-    (Feature::Quarantine, "SnapshotChunk.hold = 150"),
-    (Feature::Quarantine, "HoldRecord.enabled = 1"),
-    (Feature::Quarantine, "HoldRecord.gaps = 2"),
-    (Feature::Quarantine, "HoldRecord.unreported_agents = 3"),
-    (Feature::Quarantine, "HoldRecord.awaited_agents = 4"),
-    (Feature::Quarantine, "HoldRecord.actions = 5"),
-    (Feature::Quarantine, "HoldRecord.spared_frameworks = 6"),
-    (Feature::Quarantine, "HoldRecord.found_volumes = 7"),
-    (Feature::Quarantine, "HoldRecord.restored_index = 8"),
-    (Feature::Quarantine, "LogGap.after = 1"),
-    (Feature::Quarantine, "LogGap.before = 2"),
-    (Feature::Quarantine, "HeldAction.item = 1"),
-    (Feature::Quarantine, "HeldAction.kill = 2"),
-    (Feature::Quarantine, "HeldAction.drain = 3"),
-    (Feature::Quarantine, "HeldAction.take_down = 4"),
-    (Feature::Quarantine, "HeldAction.destroy = 5"),
-    (Feature::Quarantine, "HeldDestroy.agent_id = 1"),
-    (Feature::Quarantine, "HeldDestroy.volume = 2"),
-    (Feature::Quarantine, "FoundVolume.agent_id = 1"),
-    (Feature::Quarantine, "FoundVolume.id = 2"),
-    (Feature::AuditByTeam, "Entry.audit_by_team = 8"),
-    (Feature::CommittedRevision, "Entry.raise_revision = 190"),
-    (Feature::CommittedRevision, "SnapshotChunk.revision = 190"),
-    (Feature::Attempts, "SubscribeFramework.attempt = 102"),
-    (Feature::Attempts, "SubscribeAttempt.scheduler = 1"),
-    (Feature::Attempts, "SubscribeAttempt.number = 2"),
-    (Feature::Attempts, "SubscribeAttempt.moves = 3"),
-    (Feature::Attempts, "DisconnectFramework.has_left = 3"),
-    (Feature::Attempts, "FrameworkRecord.attempts = 101"),
-    (Feature::Attempts, "FrameworkRecord.has_left = 102"),
-    (Feature::Spares, "Entry.claim_join_token = 200"),
-    (Feature::Spares, "ClaimJoinToken.id = 1"),
-    (Feature::Spares, "ClaimJoinToken.claimant = 2"),
-    (Feature::Spares, "ClaimJoinToken.lowest_member_id = 3"),
-    (Feature::Spares, "JoinTokenRecord.place = 200"),
-    (Feature::Spares, "JoinTokenRecord.claimant = 201"),
-    (Feature::Spares, "JoinTokenRecord.member_id = 202"),
-    (Feature::Spares, "QuorumPlace.spare = 1"),
-    (Feature::Spares, "QuorumPlace.replaces = 2"),
-];
+/// The later additions, each with its feature, such as `(Feature::Name, "Entry.name = 210")`.
+const ADDED: &[(Feature, &str)] = &[];
 
 /// A field of a message, or a value of an enum.
 struct Field<'a> {
@@ -214,6 +100,14 @@ fn sample(field: &Field<'_>) -> Content {
 }
 
 #[test]
+fn sample_of_a_nested_field_reaches_an_entry() {
+    let all = fields();
+    let field = all.iter().find(|it| it.name == "Receipt.key = 1").unwrap();
+    let entries = entries_with(&all, field, &sample(field));
+    assert_eq!(entries[0].receipts[0].key, "x");
+}
+
+#[test]
 fn every_addition_is_withheld_from_older_members() {
     let (all, mut tried) = (fields(), 0);
     for (feature, name) in ADDED {
@@ -240,22 +134,15 @@ fn every_addition_is_withheld_from_older_members() {
 #[test]
 fn every_field_of_the_log_declares_its_revision() {
     let added = ADDED.iter().map(|(_, field)| *field);
-    let declared: BTreeSet<String> = REVISION_5.lines().chain(added).map(Into::into).collect();
+    let declared: BTreeSet<String> = OLDEST_FIELDS.lines().chain(added).map(Into::into).collect();
     let fields: BTreeSet<String> = fields().into_iter().map(|it| it.name).collect();
     let undeclared: Vec<_> = fields.difference(&declared).collect();
     assert!(
         undeclared.is_empty(),
-        "add {undeclared:?} to ADDED with the revision of the next release"
+        "add {undeclared:?} to ADDED with a feature of the next release"
     );
     let removed: Vec<_> = declared.difference(&fields).collect();
     assert!(removed.is_empty(), "stored logs still contain {removed:?}");
-    for (feature, field) in ADDED {
-        let revision = &feature.revision();
-        assert!(
-            (6..=REVISION).contains(revision),
-            "{field} has revision {revision}"
-        );
-    }
 }
 
 fn raise(registry: &mut Registry, revision: u32) -> Result<(), Unsupported> {
@@ -266,7 +153,7 @@ fn raise(registry: &mut Registry, revision: u32) -> Result<(), Unsupported> {
 #[test]
 fn committed_revision_only_rises_and_survives_a_snapshot() {
     let mut registry = Registry::new(Limits::default());
-    assert_eq!(registry.chunks().count(), 2, "0.6.0 refuses the record");
+    assert_eq!(registry.chunks().count(), 2, "revision 0 has no record");
     raise(&mut registry, REVISION).unwrap();
     raise(&mut registry, REVISION - 1).unwrap();
     let restored = Registry::restore(registry.chunks()).unwrap();

@@ -19,7 +19,7 @@ use caprock_proto::caprock::session::mesos_agent_session_server::{
 };
 use caprock_proto::caprock::session::{FromAgent, FromMaster, Hello, from_agent};
 use caprock_quorum::epochs::{Claim, may_claim_agent};
-use caprock_registry::{Feature, IMPORTED_REGISTRATION, MESOS_REGISTRATION};
+use caprock_registry::{IMPORTED_REGISTRATION, MESOS_REGISTRATION};
 use caprock_tls::Peer;
 use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
@@ -115,10 +115,6 @@ impl MesosAgentSession for AgentService {
             .unwrap_or_default();
         access::check_mesos_agent(&self.access, &String::from_utf8_lossy(&proof))
             .map_err(|error| Status::permission_denied(error.to_string()))?;
-        if !Feature::Migration.is_in(self.store.common_revision()) {
-            let text = "Mesos agents require that all masters run Caprock 0.3.0 or newer";
-            return Err(Status::failed_precondition(text));
-        }
         if self.takeover.awaits_import() {
             let text = "Mesos agents are accepted after `caprock migrate import`; to do without an \
                         import, restart the masters without --await-import";

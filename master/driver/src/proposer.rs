@@ -207,6 +207,7 @@ mod tests {
 
     use caprock_proto::caprock::registry::{Entry, RecordUpdates, entry::Command};
     use caprock_raft_store::{Options, Store};
+    use caprock_registry::REVISION;
     use tokio::time::timeout;
 
     use super::*;
@@ -215,14 +216,14 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// Starts a single member that has log revision 5, and waits until it leads.
+    /// Starts a single member that has the newest log revision, and waits until it leads.
     async fn leader(dir: &tempfile::TempDir) -> (RegistryStore, LeadershipId) {
         let options = Options {
             member_id: 1,
             address: "127.0.0.1:1".to_owned(),
             data_dir: dir.path().to_owned(),
             propose_timeout_ms: 60_000,
-            revision: 5,
+            revision: REVISION,
             ..Options::default()
         };
         let published = Published::new(Shown {
@@ -252,7 +253,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (store, leadership) = leader(&dir).await;
         let (mut proposer, mut results) = Proposer::start(store.clone());
-        for (number, revision, is_logged) in [(0, 6, false), (1, 5, true)] {
+        for (number, revision, is_logged) in [(0, REVISION + 1, false), (1, REVISION, true)] {
             proposer.propose(
                 leadership,
                 ProposalId(number),

@@ -11,7 +11,6 @@ use caprock_master_state::events::{agent_conditions, notice};
 use caprock_model::Millis;
 use caprock_process::pauses;
 use caprock_proto::caprock::registry::event_details::Severity;
-use caprock_registry::Feature;
 
 use crate::health_facts::HealthSources;
 
@@ -48,9 +47,8 @@ async fn lead(checks: &HealthSources, term: u64) {
     loop {
         tokio::time::sleep(TICK).await;
         let facts = checks.facts();
-        // Older members do not keep the names of alarms. A leader without a lease lacks most facts,
-        // which must not clear their alarms.
-        if !Feature::Events.is_in(checks.store.common_revision()) || !facts.quorum.own.serving {
+        // A leader without a lease lacks most facts, which must not clear their alarms.
+        if !facts.quorum.own.serving {
             continue;
         }
         let verdict = caprock_health::evaluate(&facts);

@@ -18,7 +18,7 @@ use caprock_proto::caprock::admin::{DigestRequest, DigestResponse};
 use caprock_proto::caprock::registry::RecordUpdates;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_raft_store::{Finding, LogIndex, ProposeError};
-use caprock_registry::{Feature, Registry};
+use caprock_registry::Registry;
 use caprock_tls::Tls;
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -79,7 +79,6 @@ pub(crate) async fn run(checker: Arc<Checker>) {
         tokio::time::sleep(interval.saturating_mul(units)).await;
         if let Some(term) = checker.store.current_leadership().leading_term()
             && checker.store.status().members.len() > 1
-            && Feature::Checkpoint.is_in(checker.store.common_revision())
             && let Err(error) = compare(&checker, term).await
         {
             tracing::info!(%error, "skipping a comparison of the members' digests");

@@ -12,7 +12,6 @@ use caprock_master_state::audit::{self, Requester};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{RestoreUser, RevokedUserRecord};
-use caprock_registry::Feature;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -158,11 +157,6 @@ async fn commit(
     changed: ChangedUser,
 ) -> Answer<Json<ChangedUser>> {
     let refuse = |status, text: String| Box::new(reply::text(status, text));
-    if !Feature::Login.is_in(master.store.common_revision()) {
-        let text = "A master runs an older release that cannot revoke users: try again when all \
-                    masters are upgraded";
-        return Err(refuse(StatusCode::CONFLICT, text.to_owned()));
-    }
     let answer = Json::of(&changed);
     let mut entry = caprock_registry::entry(clock::now(), command);
     (caller.principal().unwrap_or_default()).clone_into(&mut entry.principal);

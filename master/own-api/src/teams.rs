@@ -18,7 +18,7 @@ use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::change_team::Change;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{ChangeTeam, TeamMember};
-use caprock_registry::{needed_revision, request_digest};
+use caprock_registry::request_digest;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -332,11 +332,6 @@ async fn change(
     term: u64,
 ) -> Answered<Json<Changed>> {
     let mut entry = caprock_registry::entry(clock::now(), Command::ChangeTeam((*call).clone()));
-    if master.store.common_revision() < needed_revision(&entry) {
-        let text = "A master runs an older release that does not support teams, or this setting: \
-                    try again when all masters are upgraded";
-        return Err(refuse(StatusCode::CONFLICT, text));
-    }
     let review = members::review(&master.access, teams, &call);
     if let (Some(Change::RemoveMember(name)), Some(warning)) = (&call.change, &review.warning)
         && teams.permissions(team::stored(&call.name), name).is_none()

@@ -201,7 +201,7 @@ pub(super) async fn assemble(
         OperatorApi: config, member, started_at, store, published, driver, access, admission,
         metrics, answers, logging_level, streams = Subscribers::default()
     };
-    let migration = part! { Migration: store, published, driver, agent_versions, takeover };
+    let migration = part! { Migration: published, driver, agent_versions, takeover };
     let timeline = part! { Timeline: member, store, published };
     let own_routes = part! {
         OwnRoutes: admission, console, discovery, driver, job_context, jobs, metrics, migration,

@@ -52,8 +52,8 @@ pub struct Open {
     pub timers: usize,
 }
 
-/// The number of entries shown from each history while older members prevent the leader from
-/// writing its limits to the log.
+/// The number of entries shown from each history until a leader has written its limits to the
+/// log.
 #[derive(Debug, Clone, Copy)]
 pub struct Shown {
     pub completed_frameworks: usize,

@@ -20,7 +20,6 @@ use crate::secure_cluster::SecureCluster;
 async fn token(cluster: &Cluster, flags: &[&str]) -> Result<PathBuf> {
     let masters = format!("--masters={}", cluster.addresses());
     let arguments = [&["token", "create", &masters, "--timeout=30secs"], flags].concat();
-    // A new cluster needs a moment to reach its log revision.
     let token = eventually("a token", async || command::output(&arguments).await).await;
     let file = cluster.dir.path().join("token");
     std::fs::write(&file, token)?;
@@ -328,17 +327,6 @@ async fn tokens_keep_to_their_purpose() -> Result<()> {
         ),
     ] {
         cluster.fails(&script, refusal).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test]
-async fn pinned_cluster_refuses_tokens_for_the_quorum() -> Result<()> {
-    let cluster = Cluster::start_with(1, 0, &["--pin-revision=9"]).await?;
-    let masters = format!("--masters={}", cluster.addresses());
-    for flag in ["--voter", "--spare", "--replace=1"] {
-        let refusal = command::failure(&["token", "create", flag, &masters]).await?;
-        ensure!(refusal.contains("pinned"), refusal);
     }
     Ok(())
 }

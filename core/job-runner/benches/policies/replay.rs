@@ -34,7 +34,7 @@ pub fn run(
 ) -> Result<Report, Box<dyn Error>> {
     let start = workload.first().map_or(Millis(0), |work| work.submitted);
     let mut queue = BareQueue::new(Jobs::default(), start, agents, each);
-    queue.jobs.set_rules(rules)?;
+    queue.jobs.set_rules(rules);
     let (mut report, mut arrivals) = (Report::default(), workload.iter().zip(0..).peekable());
     let mut waiting: BTreeMap<String, &Work> = BTreeMap::new();
     let mut running: BTreeSet<(Millis, String)> = BTreeSet::new();

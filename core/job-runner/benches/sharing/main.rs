@@ -132,7 +132,7 @@ fn replay(
     rig.runner.jobs.set_rules(Rules {
         order,
         backfill: true,
-    })?;
+    });
     for tenant in TENANTS {
         rig.guarantee(tenant, &format!("cpus:{GUARANTEE}"));
     }

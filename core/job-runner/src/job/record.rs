@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use caprock_jobs::deployment::{Deployments, Entry};
+use caprock_jobs::deployment::Deployments;
 use caprock_jobs::record::{
     DependencyRecord, EvictionRecord, ExpiredRecord, FallbackRecord, JobRecord, OutcomeRecord,
     PhaseRecord, ReadinessRecord, RunRecord, SCHEMA, ScheduleRecord, Stored, VersionRecord,
 };
 use caprock_jobs::timeline::{Ended, Timeline};
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::Feature;
 
 use super::{
     Counted, Dependency, Eviction, Fallback, Job, Outcome, Phase, Readiness, Run, ScheduleLog,
@@ -85,18 +84,6 @@ impl Stored for Job {
                 cancelled: totals.cancelled,
             }),
         }
-    }
-
-    fn withhold(record: &mut JobRecord, revision: u32) {
-        if !Feature::DeploymentLineage.is_in(revision) {
-            record.unneeded = false;
-            record.schedule.skipped_in_a_row = 0;
-        }
-        record.forced &= Feature::LastingPlaces.is_in(revision);
-        for deployment in &mut record.deployments {
-            Entry::withhold(deployment, revision);
-        }
-        Timeline::withhold(&mut record.timeline, revision);
     }
 
     fn from_record(record: JobRecord) -> Self {
@@ -205,12 +192,6 @@ impl Stored for Version {
         }
     }
 
-    fn withhold(record: &mut VersionRecord, revision: u32) {
-        if !Feature::DeploymentLineage.is_in(revision) {
-            record.author = None;
-        }
-    }
-
     fn from_record(record: VersionRecord) -> Self {
         Self {
             spec: Arc::from_record(record.spec),
@@ -255,13 +236,6 @@ impl Stored for Run {
                 by_agent: eviction.by_agent,
             }),
         }
-    }
-
-    fn withhold(record: &mut RunRecord, revision: u32) {
-        record.worked &= Feature::LastingPlaces.is_in(revision);
-        record.cut_off &= Feature::ReturningInstances.is_in(revision);
-        let attempts = record.earlier.iter_mut().chain(&mut record.last);
-        attempts.for_each(|it| Ended::withhold(it, revision));
     }
 
     fn from_record(record: RunRecord) -> Self {

@@ -8,9 +8,7 @@ use caprock_jobs::JobId;
 use caprock_jobs::changes::{Change, JobChange};
 use caprock_jobs::record::Key;
 use caprock_jobs::timeline::Cause;
-use caprock_registry::Feature;
 
-use super::mode::Mode;
 use super::{Changed, JobTable};
 use crate::job::{Eviction, Job, Outcome, Phase};
 
@@ -59,7 +57,7 @@ impl Changes {
 
     /// Ends a step, before any job is deleted. Returns its evictions and stops, then the versions
     /// that services have begun to deploy, then the results.
-    pub fn take(&mut self, jobs: &JobTable, changed: &Changed, mode: &Mode) -> Vec<JobChange> {
+    pub fn take(&mut self, jobs: &JobTable, changed: &Changed) -> Vec<JobChange> {
         let mut all = Vec::new();
         for ((id, reason, for_job, is_preemption), tasks) in take(&mut self.evictions) {
             let change = Change::Evicted {
@@ -71,10 +69,7 @@ impl Changes {
             all.push((id, change));
         }
         let stops = take(&mut self.stops).into_iter();
-        // Until the records have the causes, the next leader could not tell what was reported.
-        if mode.supports(Feature::Timeline) {
-            all.extend(stops.map(|((id, cause), tasks)| (id, Change::Stopped { tasks, cause })));
-        }
+        all.extend(stops.map(|((id, cause), tasks)| (id, Change::Stopped { tasks, cause })));
         for key in changed.range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX)) {
             if let Key::Job(id) = key
                 && let Some(change) = jobs.get(id).and_then(|job| self.note_version(job))

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use caprock_jobs::record::{Key, Stored};
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
-use caprock_registry::Feature;
 
 use super::{Changed, JobTable};
 use crate::job::Job;
@@ -37,7 +36,6 @@ pub(crate) struct Limits {
     pub quota: usize,
     /// The number of unfinished jobs that the queue accepts.
     pub queued_jobs: usize,
-    pub common_revision: Option<u32>,
 }
 
 impl Limits {
@@ -138,13 +136,7 @@ impl History {
         changed: &mut Changed,
     ) {
         let (details, outcomes) = limits.parts();
-        let has_outcomes = (limits.common_revision).is_none_or(|it| Feature::Outcomes.is_in(it));
         while let Some(id) = self.details.next_to_reduce(details) {
-            if !has_outcomes {
-                self.remove(&jobs[&id]);
-                delete(id, jobs, changed);
-                continue;
-            }
             changed.extend(keys_of(&jobs[&id]));
             jobs[&id] = jobs[&id].outcome();
             self.add(now, &jobs[&id]);
@@ -188,11 +180,7 @@ mod tests {
     fn full_history_of_an_earlier_release_fits() {
         for queued_jobs in [1, 999, 2_000, 2_001, 10_000, 1_000_001] {
             for quota in [1 << 20, 512 << 20] {
-                let limits = Limits {
-                    quota,
-                    queued_jobs,
-                    common_revision: None,
-                };
+                let limits = Limits { quota, queued_jobs };
                 let (details, outcomes) = limits.parts();
                 let released = released_parts(queued_jobs, quota);
                 for (limit, kept) in [(details, released.0), (outcomes, released.1)] {

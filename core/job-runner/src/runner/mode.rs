@@ -1,10 +1,10 @@
-//! What the runner can do at present: whether it runs jobs, and which features all masters support.
+//! What the runner can do at present: whether it runs jobs, and at which log revision.
 
 use std::collections::BTreeMap;
 
 use caprock_jobs::JobId;
 use caprock_jobs::record::Key;
-use caprock_registry::{Feature, REVISION};
+use caprock_registry::REVISION;
 
 use super::Refusal;
 
@@ -48,20 +48,12 @@ impl Mode {
         corrupt.unwrap_or_default()
     }
 
-    /// Returns whether the cluster's log revision has a feature.
-    pub fn supports(&self, feature: Feature) -> bool {
-        feature.is_in(self.revision())
-    }
-
     /// Returns the newest log revision that all masters have.
     pub fn revision(&self) -> u32 {
         self.common_revision.unwrap_or(REVISION)
     }
 
-    pub fn require(&self, feature: Feature, what: &str) -> Result<(), Refusal> {
-        self.require_revision(feature.revision(), what)
-    }
-
+    /// Refuses a feature that needs a newer log revision than the cluster has.
     pub fn require_revision(&self, revision: u32, feature: &str) -> Result<(), Refusal> {
         match revision <= self.revision() {
             true => Ok(()),

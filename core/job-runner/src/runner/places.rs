@@ -24,7 +24,7 @@ use caprock_leader::{InstancePlaces, JobCall, Kept};
 use caprock_model::{AgentId, Ranges, Resources};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1;
-use caprock_registry::{Feature, Map};
+use caprock_registry::Map;
 
 use super::Jobs;
 use crate::faults::{self, Fault};
@@ -180,8 +180,7 @@ impl Jobs {
                 true => places.unused.insert(key.clone()),
                 false => places.unused.remove(&key),
             };
-            let may_store = self.mode.supports(Feature::KeptRoom) && !tenancy.is_launching;
-            if may_store && places.stored.get(&key) != held {
+            if !tenancy.is_launching && places.stored.get(&key) != held {
                 (self.changed).insert(Key::Place(agent.to_string(), run.0, run.1));
                 match held {
                     Some(held) => places.stored.insert(key, held.clone()),

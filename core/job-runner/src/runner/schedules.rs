@@ -9,7 +9,6 @@ use caprock_jobs::spec::cron::Timetable;
 use caprock_jobs::spec::zones::{Database, Zones, zone_of};
 use caprock_jobs::{JobId, Problem};
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::Feature;
 
 use super::{Changed, JobTable, Jobs, Refusal, linked};
 use crate::job::{Job, Outcome, Phase};
@@ -185,10 +184,8 @@ impl Jobs {
     pub(crate) fn start_scheduled(&mut self, now: Millis) {
         let wall = self.clock.wall_time(now);
         (self.schedules).follow_zones(&mut self.jobs, &mut self.changed);
-        if self.mode.supports(Feature::JobValues) {
-            let zones = self.schedules.zones.take_unwritten();
-            self.changed.extend(zones.into_iter().map(Key::Zone));
-        }
+        let zones = self.schedules.zones.take_unwritten();
+        self.changed.extend(zones.into_iter().map(Key::Zone));
         while let Some((at, id)) = self.schedules.starts.first().copied()
             && at <= wall
         {

@@ -219,13 +219,10 @@ fn shortest_first_learns_from_earlier_runs() {
         world.run_until_over(id);
     }
     let order = caprock_jobs::Order::Sjf;
-    world
-        .jobs
-        .set_rules(Rules {
-            order,
-            backfill: false,
-        })
-        .unwrap();
+    world.jobs.set_rules(Rules {
+        order,
+        backfill: false,
+    });
     world.submit("blocker", "ok 10", |_| {});
     world.run(3);
     for name in ["slow", "quick"] {

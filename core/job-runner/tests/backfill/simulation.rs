@@ -70,7 +70,7 @@ fn stock(agent: &Agent) -> Stock {
 pub fn run(case: &Case, has_model: bool) -> TestCaseResult {
     let mut queue =
         BareQueue::with_agents(Jobs::default(), clock(0), case.agents.iter().map(stock));
-    queue.jobs.set_rules(case.rules).unwrap();
+    queue.jobs.set_rules(case.rules);
     if let Some(limit) = case.limit {
         let quota = Quota {
             limits: [("cpus".into(), Scalar(limit * 1000))].into(),

@@ -16,12 +16,6 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
 }
 
 impl Spec {
-    /// Returns whether a template of the job or of a sidecar contains a DNS name.
-    pub(crate) fn uses_dns_names(&self) -> bool {
-        let names = [Placeholder::DnsName, Placeholder::DnsDomain];
-        names.into_iter().any(|it| self.field_with(it).is_some())
-    }
-
     fn field_with(&self, wanted: Placeholder<'_>) -> Option<&'static str> {
         let field_of = |spec: &Spec| {
             let mut templates = spec.templates();
@@ -51,13 +45,9 @@ mod tests {
             job["named_ports"] = json!({"rpc": "auto"});
             let spec: Spec = serde_json::from_value(job.clone()).unwrap();
             crate::check(&spec).unwrap();
-            let (revision, _) = crate::spec::revision::needed_by(&spec);
-            assert_eq!(revision, caprock_registry::Feature::TaskValues.revision());
             job["service"] = json!({});
             let spec: Spec = serde_json::from_value(job).unwrap();
             crate::check(&spec).unwrap();
-            let (revision, _) = crate::spec::revision::needed_by(&spec);
-            assert_eq!(revision, caprock_registry::Feature::DnsNames.revision());
         }
     }
 }

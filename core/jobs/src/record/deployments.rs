@@ -1,6 +1,5 @@
 //! The stored form of a job's deployments. They were added in log revision 8.
 
-use caprock_registry::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
@@ -46,12 +45,6 @@ impl Stored for Entry {
             previous: (deployment.previous).map(|it| (it.version, it.count, it.had_other_routes)),
             key: self.key.clone(),
             member: (self.membership).map(|it| (it.first.job, it.first.number, it.position)),
-        }
-    }
-
-    fn withhold(record: &mut DeploymentRecord, revision: u32) {
-        if !Feature::DeploymentLineage.is_in(revision) {
-            (record.author, record.previous) = (None, None);
         }
     }
 

@@ -3,7 +3,6 @@
 use caprock_model::Millis;
 use caprock_model::exit::{Consumption, ExitReport};
 use caprock_proto::mesos::v1::TaskState;
-use caprock_registry::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
@@ -139,17 +138,6 @@ impl Stored for Ended {
             has_sidecars: record.has_sidecars,
         }
     }
-
-    fn withhold(record: &mut EndedRecord, revision: u32) {
-        if !Feature::Timeline.is_in(revision) {
-            (record.version, record.cause) = (0, None);
-        }
-        if !Feature::FailedSidecar.is_in(revision)
-            && let Some(cause) = &mut record.cause
-        {
-            cause.sidecar = None;
-        }
-    }
 }
 
 #[derive(Debug, Serialize, Deserialize, Default, PartialEq)]
@@ -174,15 +162,6 @@ struct RedeploymentRecord {
 
 impl Stored for Timeline {
     type Record = TimelineRecord;
-
-    fn withhold(record: &mut TimelineRecord, revision: u32) {
-        if !Feature::Timeline.is_in(revision) {
-            *record = TimelineRecord::default();
-        }
-        for attempt in &mut record.removed {
-            Ended::withhold(attempt, revision);
-        }
-    }
 
     fn to_record(&self) -> TimelineRecord {
         TimelineRecord {
@@ -215,17 +194,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_of_a_failed_sidecar_is_withheld_from_older_leaders() {
+    fn name_of_a_failed_sidecar_is_stored() {
         let stored = br#"{"removed": [{"task": "web.1.0.1", "agent": {"id": "a", "address": "b"},
             "ended_at": 1, "state": "TASK_FAILED",
             "cause": {"reason": "sidecar", "sidecar": "proxy"}}]}"#;
         let timeline = Timeline::decode(stored).unwrap();
-        for (revision, cause) in [
-            (8, r#"{"reason":"sidecar"}"#),
-            (9, r#"{"reason":"sidecar","sidecar":"proxy"}"#),
-        ] {
-            let text = String::from_utf8(timeline.encode_for(revision)).unwrap();
-            assert!(text.contains(cause), "{text}");
-        }
+        let text = String::from_utf8(timeline.encode()).unwrap();
+        let cause = r#"{"reason":"sidecar","sidecar":"proxy"}"#;
+        assert!(text.contains(cause), "{text}");
     }
 }

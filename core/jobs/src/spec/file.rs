@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::fields::Either;
 use super::options::Template;
-use super::revision::Since;
 
 /// A file: its text, or a map with one of `text`, `secret` and `template`, and optionally `mode`.
 #[derive(Clone, Debug, PartialEq, Eq, JsonSchema)]
@@ -43,11 +42,9 @@ type LongForms<'a> =
 #[serde(deny_unknown_fields)]
 struct SecretFile<'a> {
     /// The secret that holds the contents.
-    #[schemars(transform = Since(5))]
     secret: &'a str,
     /// The permissions in octal, such as "0440".
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(8))]
     mode: Option<String>,
 }
 
@@ -56,11 +53,9 @@ struct SecretFile<'a> {
 #[serde(deny_unknown_fields)]
 struct TextFile<'a> {
     /// The contents, as they are written.
-    #[schemars(transform = Since(8))]
     text: &'a str,
     /// The permissions in octal, such as "0755".
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(8))]
     mode: Option<String>,
 }
 
@@ -69,10 +64,8 @@ struct TextFile<'a> {
 #[serde(deny_unknown_fields)]
 struct TemplateFile<'a> {
     /// Text with placeholders such as `{{ port.http }}` or `{{ secret.NAME }}`.
-    #[schemars(transform = Since(7))]
     template: &'a str,
     /// The permissions in octal, such as "0755".
-    #[schemars(transform = Since(8))]
     mode: String,
 }
 

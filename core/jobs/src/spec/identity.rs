@@ -9,7 +9,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::fields::{Form, Pairs};
-use super::revision::Since;
 use super::{Span, Spec};
 use crate::ids::JobId;
 
@@ -23,19 +22,15 @@ pub struct Identity {
     /// The audiences of tokens for outside services, each under the name of its file.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "Pairs::<String>")]
-    #[schemars(transform = Since(7))]
     pub audiences: BTreeMap<String, String>,
     /// How long a token is valid. The default is 10 minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(7))]
     pub ttl: Option<Span>,
     /// Lets the tasks discover the services of all teams. Only an administrator may set it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[schemars(transform = Since(7))]
     pub all_teams: bool,
     /// The signature of the tokens for `audiences`. The default is ES256. Azure needs RS256.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(8))]
     pub algorithm: Option<Algorithm>,
 }
 

@@ -10,7 +10,6 @@ use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::revision::Since;
 use super::{Megabytes, fields};
 
 /// A file or archive to download into the sandbox: a URI, or a map with `uri` and optionally
@@ -19,18 +18,14 @@ use super::{Megabytes, fields};
 #[schemars(deny_unknown_fields)]
 pub struct Fetch {
     /// The URI of a file or an archive.
-    #[schemars(transform = Since(2))]
     pub uri: String,
     /// Makes the file executable.
-    #[schemars(transform = Since(5))]
     #[schemars(default)]
     pub executable: bool,
     /// The task fails unless the file has this checksum.
-    #[schemars(transform = Since(5))]
     #[schemars(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     /// The file in the sandbox, or a directory if it ends with '/'.
-    #[schemars(transform = Since(7))]
     #[schemars(skip_serializing_if = "Option::is_none")]
     pub destination: Option<String>,
 }
@@ -111,7 +106,6 @@ impl<'de> Deserialize<'de> for Fetch {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Template<'a> {
     /// Text with placeholders such as `{{ port.http }}` or `{{ secret.NAME }}`.
-    #[schemars(transform = Since(7))]
     template: Cow<'a, str>,
 }
 
@@ -200,23 +194,18 @@ impl<'de> Deserialize<'de> for Variable {
 #[serde(expecting = "{name: NAME, path: PATH, size: SIZE}, or {host_path: PATH, path: PATH}")]
 pub struct Volume {
     /// The path in the sandbox, or the absolute path in the container.
-    #[schemars(transform = Since(5))]
     pub path: String,
     /// Identifies a persistent volume across the versions of a service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(5))]
     pub name: Option<String>,
     /// The size of a persistent volume, in MB or with a unit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(5))]
     pub size: Option<Megabytes>,
     /// An existing absolute path on the agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(5))]
     pub host_path: Option<String>,
     /// Prevents writes to a directory of the host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[schemars(transform = Since(5))]
     pub read_only: bool,
 }
 

@@ -1,21 +1,19 @@
-//! The log revision that a job needs. A leader of an older release ignores the fields that it does
-//! not know, so a job may use a field only when all masters have the field's revision.
+//! The log revision that a job needs. A leader of the previous release ignores the fields that it
+//! does not know, so a job may use a field only when all masters have the field's revision.
 //!
-//! Each field states its revision with `Since`. A field without it needs a revision that no
-//! cluster has, so it cannot be used by accident.
+//! A field that is newer than the oldest supported revision states its own with [`Since`]. The
+//! others are listed in `oldest_revision.txt`, so that a test finds a new field that states none.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use caprock_model::template::{Part, Placeholder};
-use caprock_registry::Feature;
-use schemars::Schema;
+use caprock_registry::OLDEST_REVISION;
 use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
+use schemars::{JsonSchema, Schema};
 use serde_json::{Value, json};
 
-use super::constraint::Constraint;
-use super::{Awaited, Spec};
+use super::Spec;
 
 /// The keyword that holds the revision in the schema of a field.
 const KEYWORD: &str = "x-revision";
@@ -23,19 +21,13 @@ const KEYWORD: &str = "x-revision";
 const ANY_NAME: &str = "*";
 
 /// The revision of each field by its path, such as `.service.parallel` or `.env.*.template`.
-static REVISIONS: LazyLock<BTreeMap<String, u32>> = LazyLock::new(|| {
-    let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
-    let schema = settings
-        .for_serialize()
-        .into_generator()
-        .into_root_schema_for::<Spec>();
-    let mut revisions = BTreeMap::new();
-    collect(schema.as_value(), "", &mut revisions);
-    revisions
-});
+type Revisions = BTreeMap<String, u32>;
 
-/// The first log revision whose members understand a field.
-pub(crate) struct Since(pub u32);
+static REVISIONS: LazyLock<Revisions> = LazyLock::new(revisions_of::<Spec>);
+
+/// The first log revision whose members understand a field: `#[schemars(transform = Since(N))]`.
+#[derive(Debug)]
+pub struct Since(pub u32);
 
 impl Transform for Since {
     fn transform(&mut self, schema: &mut Schema) {
@@ -46,108 +38,27 @@ impl Transform for Since {
 /// A revision, and the feature that needs it.
 pub(crate) type Need = (u32, String);
 
-/// Returns the highest revision that a job needs.
+/// Returns the highest revision that a job needs. A value that becomes valid later than its field
+/// needs a check of its own here.
 pub fn needed_by(spec: &Spec) -> Need {
-    let health = spec
-        .service
-        .as_ref()
-        .and_then(|service| service.health.as_ref());
-    let checks_number = health.is_some_and(|it| spec.fixed_health_port(it).is_some());
-    let mut constraints = spec.constraints.iter().flat_map(|it| Constraint::parse(it));
-    let templates = || spec.all_templates();
-    let mut parts =
-        templates().flat_map(|it| caprock_model::template::parse(it.text).unwrap_or_default());
-    let zone = spec.time_zone.as_deref();
-    let is_task_value = |placeholder: Placeholder<'_>| match placeholder {
-        Placeholder::Count
-        | Placeholder::Size(_)
-        | Placeholder::Attribute(_)
-        | Placeholder::Gang(..) => true,
-        Placeholder::DnsName => spec.service.is_none(),
-        Placeholder::Port(_)
-        | Placeholder::HostPort(_)
-        | Placeholder::Address
-        | Placeholder::HostAddress
-        | Placeholder::DnsDomain
-        | Placeholder::Index
-        | Placeholder::Sandbox
-        | Placeholder::Secret(_) => false,
-    };
-    // These values became valid later than their fields.
-    let values = [
-        (
-            spec.placeholders().any(|it| is_task_value(it.1)),
-            Feature::TaskValues,
-            "a placeholder for a size, an attribute, a gang or the name of a batch task",
-        ),
-        (
-            spec.awaited().any(|it| it.1 == Awaited::Start),
-            Feature::AwaitedStarts,
-            "waiting for a start",
-        ),
-        (
-            spec.uses_dns_names(),
-            Feature::DnsNames,
-            "a DNS name in a template",
-        ),
-        (
-            parts.any(|it| matches!(it, Part::Encoded(..))),
-            Feature::JobValues,
-            "a filter in a template",
-        ),
-        (
-            templates().any(|it| it.field == "args"),
-            Feature::JobValues,
-            "a template in 'args'",
-        ),
-        (
-            zone.is_some_and(|it| super::zones::built_in(it).is_none()),
-            Feature::JobValues,
-            "a time zone that is newer than this release",
-        ),
-        (
-            constraints.any(|it| it.is_for_any_attribute()),
-            Feature::Slurm,
-            "a constraint on any attribute",
-        ),
-        (
-            spec.awaited().any(|it| it.1 == Awaited::Failure),
-            Feature::Slurm,
-            "waiting for a failure",
-        ),
-        (
-            spec.schedule.is_some() && !spec.after.is_empty(),
-            Feature::Deployments,
-            "a schedule that waits for other jobs",
-        ),
-        (
-            spec.command.is_empty(),
-            Feature::JobsSchema2,
-            "an image without a command",
-        ),
-        (spec.count == 0, Feature::JobsSchema2, "a count of 0"),
-        (
-            !spec.named_ports.keys().is_sorted(),
-            Feature::Teams,
-            "named ports that are not in alphabetical order",
-        ),
-        (
-            checks_number,
-            Feature::JobRoutes,
-            "a health check on a port number",
-        ),
-    ];
-    let values = values.into_iter().filter(|(is_used, ..)| *is_used);
-    let values = values.map(|(_, feature, what)| (feature.revision(), what.to_owned()));
-    let mut highest = values
-        .max()
-        .unwrap_or((Feature::Jobs.revision(), "jobs".to_owned()));
+    let mut highest = (OLDEST_REVISION, "jobs".to_owned());
     // Fields that were added later are only serialized if they differ from their defaults.
-    visit("", &json!(spec), &mut highest);
+    visit(&REVISIONS, "", &json!(spec), &mut highest);
     highest
 }
 
-fn collect(schema: &Value, path: &str, revisions: &mut BTreeMap<String, u32>) {
+fn revisions_of<T: JsonSchema>() -> Revisions {
+    let settings = SchemaSettings::default().with(|it| it.inline_subschemas = true);
+    let schema = settings
+        .for_serialize()
+        .into_generator()
+        .into_root_schema_for::<T>();
+    let mut revisions = Revisions::new();
+    collect(schema.as_value(), "", &mut revisions);
+    revisions
+}
+
+fn collect(schema: &Value, path: &str, revisions: &mut Revisions) {
     let alternatives = schema["anyOf"].as_array().into_iter().flatten();
     for inner in alternatives.chain(schema.get("items")) {
         collect(inner, path, revisions);
@@ -165,29 +76,31 @@ fn collect(schema: &Value, path: &str, revisions: &mut BTreeMap<String, u32>) {
     }
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
         let revision = field[KEYWORD].as_u64().and_then(|it| it.try_into().ok());
-        add(name, revision.unwrap_or(u32::MAX), field);
+        add(name, revision.unwrap_or(OLDEST_REVISION), field);
     }
 }
 
-fn visit(path: &str, value: &Value, highest: &mut Need) {
+fn visit(revisions: &Revisions, path: &str, value: &Value, highest: &mut Need) {
     for item in value.as_array().into_iter().flatten() {
-        visit(path, item, highest);
+        visit(revisions, path, item, highest);
     }
     for (name, value) in value.as_object().into_iter().flatten() {
-        let known = |name: &str| REVISIONS.get_key_value(&format!("{path}.{name}"));
+        let known = |name: &str| revisions.get_key_value(&format!("{path}.{name}"));
         let field = known(ANY_NAME).or_else(|| known(name));
         let revision = field.map_or(u32::MAX, |(_, revision)| *revision);
         if revision > highest.0 {
             *highest = (revision, format!("the field '{name}'"));
         }
         if let Some((path, _)) = field {
-            visit(path, value, highest);
+            visit(revisions, path, value, highest);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use caprock_registry::REVISION;
+
     use super::*;
 
     fn fields() -> impl Iterator<Item = (&'static str, u32)> {
@@ -195,6 +108,12 @@ mod tests {
             .iter()
             .map(|(path, revision)| (&path[1..], *revision));
         all.filter(|(path, _)| !path.ends_with(ANY_NAME))
+    }
+
+    fn need(revisions: &Revisions, job: &Value) -> Need {
+        let mut highest = Need::default();
+        visit(revisions, "", job, &mut highest);
+        highest
     }
 
     #[test]
@@ -215,43 +134,47 @@ mod tests {
     }
 
     #[test]
-    fn every_field_has_a_revision_that_exists() {
+    fn every_new_field_declares_a_revision_that_exists() {
+        // The file changes only when the oldest revision rises.
+        let oldest = Vec::from_iter(include_str!("oldest_revision.txt").lines());
+        let hint = "needs #[schemars(transform = Since(N))] with the next release's revision";
         for (path, revision) in fields() {
-            let revisions = Feature::Jobs.revision()..=caprock_registry::REVISION;
-            let hint = "needs #[schemars(transform = Since(N))] with the next release's revision";
-            assert!(revisions.contains(&revision), "'{path}' {hint}");
+            let is_new = !oldest.contains(&path);
+            assert_eq!(revision > OLDEST_REVISION, is_new, "'{path}' {hint}");
+            assert!(revision <= REVISION, "'{path}' {hint}");
+        }
+        for path in oldest {
+            let exists = fields().any(|it| it.0 == path);
+            assert!(exists, "stored jobs still have '{path}'");
         }
     }
 
     #[test]
-    fn released_revisions_get_no_further_fields() {
-        // A sidecar's check and files are those of a job, and would count twice.
-        let own = || {
-            fields()
-                .filter(|(path, _)| path.matches('.').count() < 2 || !path.starts_with("sidecars."))
-        };
-        for (revision, count) in [(2, 35), (4, 35), (5, 64), (6, 88)] {
-            let hint = "a new field needs a revision that has not been released";
-            assert_eq!(own().filter(|it| it.1 <= revision).count(), count, "{hint}");
+    fn job_needs_the_revision_of_a_new_field_only_if_it_uses_the_field() {
+        #[derive(JsonSchema, serde::Serialize)]
+        struct Job {
+            old: bool,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            #[schemars(transform = Since(REVISION + 1))]
+            new: Option<bool>,
         }
+        let revisions = revisions_of::<Vec<Job>>();
+        let need_of = |new| need(&revisions, &json!([Job { old: true, new }]));
+        assert_eq!(need_of(None).0, OLDEST_REVISION);
+        let expected = (REVISION + 1, "the field 'new'".to_owned());
+        assert_eq!(need_of(Some(true)), expected);
     }
 
     #[test]
     fn unknown_field_is_supported_by_no_cluster() {
-        let mut highest = Need::default();
         let job = json!({"name": "a", "service": {"health": {"future": 1}}});
-        visit("", &job, &mut highest);
-        assert_eq!(highest, (u32::MAX, "the field 'future'".to_owned()));
+        let expected = (u32::MAX, "the field 'future'".to_owned());
+        assert_eq!(need(&REVISIONS, &job), expected);
     }
 
     #[test]
     fn name_in_a_map_is_not_a_field() {
-        let mut highest = Need::default();
-        visit(
-            "",
-            &json!({"env": {"template": "a", "*.template": "b"}}),
-            &mut highest,
-        );
-        assert_eq!(highest.0, Feature::Jobs.revision());
+        let job = json!({"env": {"template": "a", "*.template": "b"}});
+        assert_eq!(need(&REVISIONS, &job).0, OLDEST_REVISION);
     }
 }

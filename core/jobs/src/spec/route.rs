@@ -7,8 +7,6 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
-use super::revision::Since;
-
 /// HTTP requests for a host, a path prefix or both, or TCP connections to a port of the proxy. The
 /// short form is `HOST`, `HOST/PATH` or `/PATH`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
@@ -16,39 +14,30 @@ use super::revision::Since;
 pub struct Route {
     /// The host name of HTTP requests.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(6))]
     pub host: Option<String>,
     /// The path prefix of HTTP requests, such as /api.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(6))]
     pub path: Option<String>,
     /// Removes the prefix before a request is forwarded.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schemars(transform = Since(6))]
     pub strip_path: bool,
     /// The port on which proxies accept TCP connections for the service.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(6))]
     pub tcp: Option<u16>,
     /// The named port that receives the traffic instead of the first port.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(6))]
     pub port: Option<String>,
     /// What the instances speak: http, https, or h2c, which is also grpc.
     #[serde(skip_serializing_if = "Protocol::is_default")]
-    #[schemars(transform = Since(7))]
     pub protocol: Protocol,
     /// The PEM text of the CAs that issue the certificates of HTTPS instances.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(7))]
     pub ca: Option<String>,
     /// The name in the instances' certificates, if it is not the host.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(transform = Since(7))]
     pub server_name: Option<String>,
     /// Accepts any certificate from HTTPS instances.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schemars(transform = Since(7))]
     pub insecure_skip_verify: bool,
 }
 

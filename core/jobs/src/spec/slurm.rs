@@ -11,7 +11,6 @@ use caprock_model::Invalid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::revision::Since;
 use super::{Spec, is_default, shell_word};
 
 /// The names of stored environments begin with this. No secret of a user can.
@@ -43,51 +42,39 @@ const SIGNALS: [(&str, &str); 12] = [
 pub struct Slurm {
     /// The name in `%x` and `$SLURM_JOB_NAME`, if it is not the job's.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub job_name: Option<String>,
     /// The number of processes that `srun` starts. They share the task's CPUs.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub ntasks: Option<u32>,
     /// The file to read as standard input.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub input: Option<String>,
     /// The file for standard error, instead of `output`.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub error: Option<String>,
     /// Appends to the output files instead of truncating them.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub append: bool,
     /// The umask in octal, such as "0022".
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub umask: Option<String>,
     /// A signal before the time limit, as in `sbatch --signal`, such as "B:USR1@60".
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub signal: Option<String>,
     /// Waits until the user's earlier jobs with the same name have finished.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub singleton: bool,
     /// Each task gets all CPUs of an agent that has at least `cpus`.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub all_cpus: bool,
     /// Each task gets all memory of an agent that has at least `mem`.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub all_memory: bool,
     /// Variables that override all others. They are stored encrypted, and never returned.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub environment: BTreeMap<String, String>,
     /// Replaces `environment` in a submitted job. Only the same principal can submit it again.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(8))]
     pub stored_environment: Option<String>,
 }
 

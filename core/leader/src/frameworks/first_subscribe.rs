@@ -58,7 +58,7 @@ impl LeaderState {
     }
 
     /// Checks both the log and the open stream, because a scheduler may use one key for all its
-    /// subscriptions, and the log names no schedulers while an older master is a member.
+    /// subscriptions, and the record of a framework from before log revision 5 names no schedulers.
     fn has_later_scheduler(&self, framework: &Framework, retry: &Session) -> bool {
         let logged = framework.scheduler_ids.last();
         let connected = self.sessions.of(&framework.id);

@@ -1,5 +1,5 @@
 //! Which of two subscriptions of a framework is the newer one. The registry decides this too, for
-//! schedulers that are not connected, but only with what the oldest master's revision can store.
+//! schedulers that are not connected, but only with what the log stores.
 
 use caprock_model::{FrameworkId, Millis};
 use caprock_registry::Outdated;

@@ -9,12 +9,11 @@ use super::*;
 use crate::testing::{
     Cluster, FINISHED, framework, remove_framework, subscribe, task, unreachable, update,
 };
-use crate::{DEFAULT_HISTORY, Feature, entry, to_revision};
+use crate::{DEFAULT_HISTORY, entry};
 
-fn set_limits(cluster: &mut Cluster, limits: HistoryLimits, revision: u32) {
+fn set_limits(cluster: &mut Cluster, limits: HistoryLimits) {
     let mut entry = entry(Millis(1), Command::RecordUpdates(RecordUpdates::default()));
     entry.history_limits = Some(limits);
-    to_revision(&mut entry, revision);
     cluster.index += 1;
     cluster.registry.apply(cluster.index, &entry).unwrap();
     assert_restorable(cluster);
@@ -50,19 +49,15 @@ fn completed(cluster: &Cluster, framework: &str) -> Vec<String> {
 }
 
 #[test]
-fn input_of_completed_tasks_is_dropped_only_once_all_members_drop_it() {
+fn input_of_completed_tasks_is_dropped_only_once_the_log_has_limits() {
     let mut cluster = Cluster::with_agent_and_framework();
     let idle = cluster.registry.state_bytes();
-    set_limits(
-        &mut cluster,
-        DEFAULT_HISTORY,
-        Feature::History.revision() - 1,
-    );
+    // Logs have no limits up to revision 5.
     finish(&mut cluster, "f1", "old", 10, 100_000);
     assert!(cluster.registry.history_bytes() > 100_000);
     assert_restorable(&cluster);
 
-    set_limits(&mut cluster, DEFAULT_HISTORY, Feature::History.revision());
+    set_limits(&mut cluster, DEFAULT_HISTORY);
     finish(&mut cluster, "f1", "new", 10, 100_000);
     assert!(cluster.registry.history_bytes() < 1_000);
     assert_eq!(cluster.registry.state_bytes(), idle);
@@ -79,7 +74,7 @@ fn lower_limits_evict_and_higher_limits_keep_more() {
         completed_frameworks: 52,
         ..DEFAULT_HISTORY
     };
-    set_limits(&mut cluster, higher, Feature::History.revision());
+    set_limits(&mut cluster, higher);
     for number in 0..53 {
         let id = format!("short{number}");
         cluster.done(subscribe(framework(&id, &[])));
@@ -99,7 +94,7 @@ fn lower_limits_evict_and_higher_limits_keep_more() {
         unreachable_tasks_per_framework: 0,
         ..DEFAULT_HISTORY
     };
-    set_limits(&mut cluster, lower, Feature::History.revision());
+    set_limits(&mut cluster, lower);
     assert_eq!(cluster.registry.completed_frameworks().len(), 1);
     assert_eq!(completed(&cluster, "f1"), ["b", "c"]);
     assert!(cluster.framework("f1").unreachable_tasks.is_empty());
@@ -112,7 +107,7 @@ fn large_history_of_one_framework_does_not_displace_the_others() {
         bytes: 50_000,
         ..DEFAULT_HISTORY
     };
-    set_limits(&mut cluster, limits, Feature::History.revision());
+    set_limits(&mut cluster, limits);
     cluster.done(subscribe(framework("f2", &[])));
     finish(&mut cluster, "f2", "small", 10, 0);
     for number in 0..20 {

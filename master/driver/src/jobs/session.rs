@@ -16,7 +16,7 @@ use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, JobRecord, Receipt, WriteJobs};
 use caprock_proto::mesos::v1::scheduler::{Event, call};
 use caprock_raft_store::{Leadership, ProposeError};
-use caprock_registry::{Feature, Outcome, Registry};
+use caprock_registry::{Outcome, Registry};
 use futures::FutureExt;
 use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
@@ -295,9 +295,7 @@ impl<'a> Session<'a> {
             }
             // A receipt promises that all changes of its request have been written.
             write(self.master, self.term, last, audit, receipts).await?;
-        } else if !receipts.is_empty()
-            && Feature::Receipts.is_in(self.master.store.common_revision())
-        {
+        } else if !receipts.is_empty() {
             // A request that changed nothing also needs its receipt, because a late retry might.
             write(
                 self.master,

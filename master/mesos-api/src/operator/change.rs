@@ -5,10 +5,9 @@ use caprock_http::{Reply, reply};
 use caprock_leader::{Reply as Verdict, was_carried_out};
 use caprock_master_access::admission::Kind;
 use caprock_master_driver::{Answer, answer};
-use caprock_model::{AgentId, FrameworkId};
+use caprock_model::FrameworkId;
 use caprock_proto::call::OperatorChange;
 use caprock_proto::mesos::v1::master::call;
-use caprock_registry::{Feature, Registry};
 use http::StatusCode;
 
 use super::OperatorApi;
@@ -42,11 +41,6 @@ pub async fn submit(api: &OperatorApi, asker: Asker<'_>, change: Box<OperatorCha
         Ok(change) => change,
         Err(denied) => return reply::text(StatusCode::FORBIDDEN, denied.to_string()),
     };
-    if !Feature::Drains.is_in(api.store.common_revision())
-        && let Some(refusal) = refusal_by_older_masters(&change, &registry)
-    {
-        return reply::bad_request(refusal);
-    }
     drop(registry);
     let bytes = change.payload_len();
     let admitted = api
@@ -62,23 +56,5 @@ pub async fn submit(api: &OperatorApi, asker: Asker<'_>, change: Box<OperatorCha
         (Answer::Reply(Verdict::Accepted), Some(_)) => reply::empty(StatusCode::OK),
         (Answer::Reply(verdict), _) => answer::reply(verdict),
         (Answer::Stream(_), _) => reply::status_line(StatusCode::INTERNAL_SERVER_ERROR),
-    }
-}
-
-/// Explains a change of a drain that the log cannot hold until all masters are upgraded.
-fn refusal_by_older_masters(change: &OperatorChange, registry: &Registry) -> Option<String> {
-    let cause = "a master runs an older release: try again when all masters are upgraded";
-    match change {
-        OperatorChange::DrainAgent(call) if call.force_after.is_some() => {
-            Some(format!("Cannot set 'force_after', because {cause}"))
-        }
-        OperatorChange::ReactivateAgent(call) => {
-            let agent = registry.agent(&AgentId::from(&call.agent_id))?;
-            let id = &agent.id;
-            (!agent.drain?.finished).then(|| {
-                format!("Agent {id} is still draining. That cannot be cancelled, because {cause}")
-            })
-        }
-        _ => None,
     }
 }

@@ -10,13 +10,11 @@ use caprock_master_access::reads::Snapshot;
 use caprock_master_driver::agent_versions::AgentVersions;
 use caprock_master_driver::takeover::Takeover;
 use caprock_master_driver::{Answer, DriverHandle};
-use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
 use caprock_mesos::migrate::{AwaitedFramework, Progress};
 use caprock_model::{Confinement, Protection};
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::Import;
-use caprock_registry::Feature;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -26,7 +24,6 @@ use crate::api::{self, Done, Input, Json, Operation, State};
 /// The parts that these endpoints use.
 #[derive(Debug)]
 pub struct Migration {
-    pub store: RegistryStore,
     pub published: Arc<Published>,
     pub driver: DriverHandle,
     pub agent_versions: Arc<AgentVersions>,
@@ -100,21 +97,7 @@ pub(crate) async fn finish(
         .into())
 }
 
-async fn migrate(migration: &Migration, caller: &Caller, mut step: MigrationStep) -> Reply {
-    if !Feature::Migration.is_in(migration.store.common_revision()) {
-        let text = "A migration requires that all masters run Caprock 0.3.0 or newer";
-        return reply::text(StatusCode::CONFLICT, text);
-    }
-    if let MigrationStep::Import(import) = &mut step
-        && !Feature::LostAgentsImport.is_in(migration.store.common_revision())
-    {
-        if !(import.unreachable_agents.is_empty() && import.gone_agents.is_empty()) {
-            let text = "Cannot import unreachable and gone agents while a master runs Caprock \
-                        0.3.0: finish the upgrade first";
-            return reply::text(StatusCode::CONFLICT, text);
-        }
-        import.incomplete = false;
-    }
+async fn migrate(migration: &Migration, caller: &Caller, step: MigrationStep) -> Reply {
     let principal = caller.principal().map(str::to_owned);
     match migration.driver.migrate(principal, step).await {
         Answer::Reply(answer) => caprock_master_driver::answer::reply(answer),

@@ -20,13 +20,11 @@ use caprock_jobs::api::{Precondition, Unmet};
 use caprock_jobs::view::Queue;
 use caprock_jobs::{JobId, Rules};
 use caprock_master_access::{Caller, Selection};
-use caprock_master_api::headers::idempotency_key;
 use caprock_master_driver::jobs::{LastKnown, Trace};
 use caprock_master_state::audit::{Requester, Run};
 use caprock_master_state::idempotency::Claim;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::AuditRecord;
-use caprock_registry::Feature;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -40,8 +38,6 @@ use crate::api::{
 
 const NOT_READY: &str = "The job runner is not ready because there is no leader, or the leader has \
                          just changed: try again";
-const TOO_OLD: &str = "A master runs an older release that does not support jobs: submit them when \
-                       all masters are upgraded";
 
 type Changed<T> = Result<(Vec<Audited>, T), Rejection>;
 
@@ -116,7 +112,6 @@ impl Request {
 
     pub async fn set_policy(self, _: Query<NoQuery>, body: Body<Rules>) -> Answer<Json<Queue>> {
         let rules = body.expecting(r#"{"order": "sjf", "backfill": true}"#)?;
-        self.check_revision()?;
         let text = format!("set the policy {}", serde_json::json!(rules));
         let set = self.change(move |jobs, _| {
             jobs.set_rules(rules)?;
@@ -177,35 +172,16 @@ impl Request {
     }
 
     /// Combines a precondition with the idempotency key of the request.
-    fn edit(&self, precondition: Precondition) -> Answer<Edit> {
-        let key = self.stored_key()?;
+    fn edit(&self, precondition: Precondition) -> Edit {
+        // A job's record has this key, which recognises a retry after its receipt has expired.
+        let key = Requester::current().claim().map(Claim::lasting_key);
         let run = self.parts.extensions.get::<Run>();
         let sender = run.and_then(|run| run.job).map(JobId);
-        Ok(Edit {
+        Edit {
             precondition,
-            key,
+            key: key.unwrap_or_default(),
             sender,
             ..Edit::default()
-        })
-    }
-
-    /// Returns the key to store in a job's record, which recognises a retry after its receipt has
-    /// expired. Older masters look for the key as the client sent it.
-    fn stored_key(&self) -> Result<String, Box<Reply>> {
-        if Feature::Receipts.is_in(self.master.store.common_revision()) {
-            let key = Requester::current().claim().map(Claim::lasting_key);
-            return Ok(key.unwrap_or_default());
-        }
-        let key = idempotency_key(&self.parts.headers)?;
-        Ok(key.unwrap_or_default().to_owned())
-    }
-
-    /// Checks that all members support jobs. A member that runs an older release would stop when it
-    /// reads a job record.
-    fn check_revision(&self) -> Result<(), Box<Reply>> {
-        match Feature::Jobs.is_in(self.master.store.common_revision()) {
-            true => Ok(()),
-            false => Err(Box::new(reply::text(StatusCode::CONFLICT, TOO_OLD))),
         }
     }
 }
@@ -252,9 +228,8 @@ fn refused(refusal: &Refusal) -> Box<Reply> {
 }
 
 fn unmet(unmet: &Unmet) -> Box<Reply> {
-    let status = match unmet {
-        Unmet::Changed(_) | Unmet::Missing(_) | Unmet::Exists(_) => StatusCode::PRECONDITION_FAILED,
-        Unmet::Unsupported => StatusCode::CONFLICT,
-    };
-    Box::new(reply::text(status, unmet.to_string()))
+    Box::new(reply::text(
+        StatusCode::PRECONDITION_FAILED,
+        unmet.to_string(),
+    ))
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
 use caprock_master_access::{self as access, Approved, Caller, Selection};
-use caprock_master_api::headers::idempotency_key;
 use caprock_master_driver::jobs::JobsHandle;
 use caprock_master_keys::secrets::{SecretError, SecretStore, admit_size, cipher, status_of};
 use caprock_master_state::audit::{self, Requester};
@@ -19,14 +18,14 @@ use caprock_model::{account, team};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret, SecretRecord};
-use caprock_registry::{Feature, Registry};
+use caprock_registry::Registry;
 use caprock_tls::Mode;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{
-    self, Condition, FromRef, Head, Input, Json, MayCreate, NoQuery, Operation, Path, Query,
+    self, Condition, FromRef, Input, Json, MayCreate, NoQuery, Operation, Path, Query,
 };
 
 /// The maximum size of a value. Every master keeps all secrets in memory.
@@ -128,7 +127,6 @@ pub(crate) struct Request {
     secrets: Arc<SecretStore>,
     jobs: JobsHandle,
     caller: Caller,
-    parts: Head,
     selection: Selection,
     /// A change is proposed only in this term, in which its checks were made.
     term: u64,
@@ -148,7 +146,6 @@ where
             secrets,
             jobs: FromRef::from_ref(state),
             caller: Caller::extract(state, request)?,
-            parts: Head::extract(state, request)?,
             selection: Selection::extract(state, request)?,
             term: term.unwrap_or_default(),
         })
@@ -206,11 +203,6 @@ impl Request {
             let text = format!("The value has {size} bytes: a secret needs 1 to {VALUE_BYTES_MAX}");
             return Err(refuse(StatusCode::BAD_REQUEST, text));
         }
-        if !Feature::Secrets.is_in(secrets.store.common_revision()) {
-            let text = "A master runs an older release that does not support secrets: try again \
-                        when all masters are upgraded";
-            return Err(refuse(StatusCode::CONFLICT, text));
-        }
         let _writing = secrets.keys.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
         check(&condition, name, registry.secret(name))?;
@@ -240,11 +232,7 @@ impl Request {
             })
         };
         let (secret, expected) = (Some(secret), answer(Some(next)));
-        let mut entry = self.entry(
-            name,
-            Command::PutSecret(PutSecret { secret }),
-            expected.text(),
-        )?;
+        let mut entry = self.entry(Command::PutSecret(PutSecret { secret }), expected.text());
         for receipt in &mut entry.receipts {
             receipt.request_digest = key.fingerprint(value);
         }
@@ -273,20 +261,15 @@ impl Request {
             name: name.to_owned(),
         };
         let answer = Json::of(&DeletedSecret { name });
-        let entry = self.entry(name, Command::DeleteSecret(delete), answer.text())?;
+        let entry = self.entry(Command::DeleteSecret(delete), answer.text());
         let _writing = secrets.keys.keyring.writing.lock().await;
         let registry = secrets.published.registry_to_keep();
-        // A retry gets here only while an older master prevents receipts.
-        let is_retry =
-            entry.receipts.is_empty() && registry.remembered(&entry.idempotency_key).is_some();
-        if !is_retry {
-            check(&condition, name, registry.secret(name))?;
-        }
-        if registry.secret(name).is_none() && !is_retry {
+        check(&condition, name, registry.secret(name))?;
+        if registry.secret(name).is_none() {
             let text = format!("There is no secret '{name}': see 'caprock secret list'");
             return Err(refuse(StatusCode::NOT_FOUND, text));
         }
-        if !force && !is_retry {
+        if !force {
             self.check_unused(&approved).await?;
         }
         self.propose(&approved, entry).await?;
@@ -318,7 +301,7 @@ impl Request {
         })
     }
 
-    fn entry(&self, name: &str, command: Command, answer: &str) -> Answered<Entry> {
+    fn entry(&self, command: Command, answer: &str) -> Entry {
         let mut entry = caprock_registry::entry(clock::now(), command);
         self.caller
             .principal()
@@ -326,15 +309,9 @@ impl Request {
             .clone_into(&mut entry.principal);
         let requester = Requester::current();
         requester.stamp(&mut entry);
-        let has_receipts = Feature::Receipts.is_in(self.secrets.store.common_revision());
-        if let Some(claim) = requester.claim().filter(|_| has_receipts) {
+        if let Some(claim) = requester.claim() {
             claim.bind(&mut entry, answer);
-        } else if let Some(key) = idempotency_key(&self.parts.headers)? {
-            entry.idempotency_key = format!("secret:{}:{name}:{key}", self.parts.method);
-            // Expire no idempotency keys, because only the leader's state machine knows which are
-            // old.
-            entry.forget_keys_to = Some(0);
         }
-        Ok(entry)
+        entry
     }
 }

@@ -4,7 +4,6 @@
 
 use caprock_jobs::JobId;
 use caprock_model::{AgentId, Millis};
-use caprock_registry::Feature;
 
 use super::{Edit, Judge};
 use crate::runner::{Action, Jobs};
@@ -22,21 +21,10 @@ impl Jobs {
         match action {
             Action::Hold => {
                 let principal = judge.rights.principal().filter(|it| !job.is_from(it))?;
-                if !self.mode.supports(Feature::AdminHolds) {
-                    return Some(
-                        "the owner can release a hold from before the upgrade is complete",
-                    );
-                }
                 self.jobs[&id].held_by = Some(principal.to_owned());
                 None
             }
-            Action::Update(amendment) => {
-                let limit = amendment.time_limit?.0;
-                if !self.mode.supports(Feature::ExtendedTimeLimits) {
-                    let mut limits = job.live().filter_map(|task| task.time_limit);
-                    let text = "running tasks cannot get more time until the upgrade is complete";
-                    return limits.any(|own| own < limit).then_some(text);
-                }
+            Action::Update(amendment) if amendment.time_limit.is_some() => {
                 self.extend_tasks(now, id, |agent| {
                     let known = judge.registry.agent(&AgentId::from(agent.id.as_str()));
                     known.is_some_and(|it| it.is_mesos())

@@ -12,7 +12,6 @@ use caprock_jobs::timeline::{Cause, EndReason};
 use caprock_jobs::view::dry_run::CountChange;
 use caprock_jobs::view::quarantine::Item;
 use caprock_model::Millis;
-use caprock_registry::Feature;
 
 use super::change::Request;
 use super::{Guarded, Rejection};
@@ -51,9 +50,6 @@ impl Guarded<'_> {
             jobs.preconditions()
                 .check_submission(&specs, &edit.precondition)?;
         }
-        if edit.is_forced {
-            (jobs.mode).require(Feature::LastingPlaces, "forced updates")?;
-        }
         let count_changes: Vec<CountChange> = specs
             .iter()
             .filter_map(|it| jobs.jobs.count_change(it))
@@ -61,7 +57,6 @@ impl Guarded<'_> {
         let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs, &jobs.teams));
         let submitter = principal.clone();
         let sender = edit.sender.and_then(|id| jobs.jobs.get(&id));
-        let sender = sender.filter(|_| jobs.mode.supports(Feature::OnBehalf));
         let on_behalf_of =
             sender.and_then(|it| it.on_behalf_of.as_ref().or(it.principal.as_ref()).cloned());
         let ids = jobs.submit(
@@ -268,7 +263,8 @@ impl Guarded<'_> {
     /// Changes the policy of the queue.
     pub fn set_rules(&mut self, rules: Rules) -> Result<(), Rejection> {
         let mut jobs = self.permit(Request::Administer(AclAction::UpdateJobQueue))?;
-        Ok(jobs.set_rules(rules)?)
+        jobs.set_rules(rules);
+        Ok(())
     }
 
     /// Records that quarantined batch jobs have succeeded since the snapshot.

@@ -13,10 +13,8 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::exit::Consumption;
 use caprock_model::sizes::truncated;
 use caprock_model::{Millis, account, team};
-use caprock_registry::Feature;
 
 use crate::job::{Counted, Job, Live, Run};
-use crate::runner::mode::Mode;
 use crate::runner::{Changed, JobTable, Jobs};
 
 /// A longer name is shortened, so that the size of a row is bounded.
@@ -73,12 +71,7 @@ impl Run {
 }
 
 /// Adds the records of the totals to the next write.
-pub(crate) fn store_totals(
-    ledger: &mut Ledger,
-    table: &JobTable,
-    mode: &Mode,
-    changed: &mut Changed,
-) {
+pub(crate) fn store_totals(ledger: &mut Ledger, table: &JobTable, changed: &mut Changed) {
     // A new leader knows what a surplus run has counted only if that run has a record.
     let jobs = changed.range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX));
     let jobs = jobs.filter_map(|key| match key {
@@ -88,11 +81,8 @@ pub(crate) fn store_totals(
     let surplus = jobs.flat_map(|job| job.surplus_runs().map(|it| Key::Run(job.id, it.0)));
     let surplus: Vec<Key> = surplus.collect();
     changed.extend(surplus);
-    // An older leader would not continue the totals. They wait in memory for its upgrade.
-    if mode.supports(Feature::Totals) {
-        let rows = ledger.take_changed();
-        changed.extend(rows.into_iter().map(Key::Totals));
-    }
+    let rows = ledger.take_changed();
+    changed.extend(rows.into_iter().map(Key::Totals));
 }
 
 impl Jobs {

@@ -9,7 +9,6 @@ use caprock_jobs::spec::constraint::Constraints;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::AgentState;
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::Feature;
 
 use super::end::End;
 use super::live::LiveRuns;
@@ -61,11 +60,7 @@ impl Jobs {
     }
 
     /// Withdraws the instances on exactly these agents. Every master learns that from the log.
-    pub(crate) fn withdraw_agents(&mut self, mut agents: BTreeSet<String>) {
-        // A leader of an older release would never delete the records.
-        if !self.mode.supports(Feature::SilentAgents) {
-            agents.clear();
-        }
+    pub(crate) fn withdraw_agents(&mut self, agents: BTreeSet<String>) {
         self.hosts.have_changed |= self.services.withdraw(agents, &mut self.changed);
     }
 

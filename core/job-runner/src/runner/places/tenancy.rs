@@ -6,7 +6,6 @@ use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{AgentState, InstancePlace};
 use caprock_model::{AgentId, Amount, DurationMs, Resources};
-use caprock_registry::Feature;
 
 use super::rule::{ByAgent, Facts, Holding, Standing, next_holding};
 use super::{RunId, union};
@@ -128,7 +127,6 @@ impl Jobs {
     /// Records the instances that are ready, in a service that has never had all of them ready.
     fn note_working_instances(&mut self, id: JobId) {
         let job = self.jobs.get(&id).filter(|job| !job.has_worked());
-        let job = job.filter(|_| self.mode.supports(Feature::LastingPlaces));
         let runs = job.into_iter().flat_map(Job::used_runs);
         let runs = runs.filter(|(_, run)| !run.has_worked && run.kept().any(|it| it.stable));
         for index in Vec::from_iter(runs.map(|(index, _)| index)) {

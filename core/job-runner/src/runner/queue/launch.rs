@@ -9,10 +9,8 @@ use caprock_jobs::spec::prologue::slurm::node_name;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
-use caprock_model::job_task::slurm;
 use caprock_model::{AgentId, DurationMs, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
-use caprock_registry::Feature;
 
 use super::need::Allotment;
 use super::pace::Cause;
@@ -98,10 +96,7 @@ impl Jobs {
     fn store_senior(&mut self) {
         let senior = self.senior().filter(|id| self.queue.has_ready(*id));
         let stored = self.stored_senior();
-        if senior != stored
-            && self.mode.supports(Feature::KeptRoom)
-            && (stored.is_some() || self.waiting_roles().len() > 1)
-        {
+        if senior != stored && (stored.is_some() || self.waiting_roles().len() > 1) {
             self.common.senior = senior;
             self.changed.insert(Key::Common);
         }
@@ -250,20 +245,13 @@ impl Jobs {
         };
         let stamps = self.secrets.stamps(&spec);
         let mut info = task::info(job, &place, agent, &resources, stamps, site);
-        if self.mode.supports(Feature::TaskRoutes) {
-            task::add_routes(&mut info, &spec);
-        }
+        task::add_routes(&mut info, &spec);
         if spec.slurm.is_some() {
             task::add_variables(&mut info, &[node_name(host.hostname())]);
             task::add_variables(&mut info, default_partition(&host.stock.info).as_slice());
         }
-        // An older leader could send the placeholders to an agent that does not know them.
-        let needs_code = spec.slurm.is_some() && !self.mode.supports(Feature::ScriptPlaceholders);
         let (live, operation) = if spec.sidecars.is_empty() {
             info.resources.extend(volumes.resources);
-            if needs_code {
-                info.container.iter_mut().for_each(slurm::fill);
-            }
             self.sizes.count_launch(job, sizes::of(&info));
             let live = task::live((&info, &Resources::new()), &place, at, now);
             let task_infos = vec![info];
@@ -271,13 +259,7 @@ impl Jobs {
         } else {
             let run = (job, &place, self.framework_id());
             let group = task::group::launch(run, info, &resources, volumes.resources, site);
-            let Some(mut group) = group else { return };
-            if needs_code {
-                let tasks = group.task_group.tasks.iter_mut();
-                tasks
-                    .filter_map(|it| it.container.as_mut())
-                    .for_each(slurm::fill);
-            }
+            let Some(group) = group else { return };
             let Some((main, sidecars)) = group.task_group.tasks.split_last() else {
                 return;
             };

@@ -4,7 +4,6 @@
 //! not charged for their downtime. To measure it, leaders leave the time in the log now and then.
 
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::Feature;
 
 use crate::job::Live;
 use crate::runner::JobTable;
@@ -62,6 +61,6 @@ impl Downtime {
 
     /// Returns the time for the common record, unless it must have none.
     pub fn stamp(now: Millis, mode: &Mode) -> Option<Millis> {
-        (mode.is_enabled() && mode.supports(Feature::Downtime)).then_some(now)
+        mode.is_enabled().then_some(now)
     }
 }

@@ -116,8 +116,8 @@ impl Jobs {
         }
     }
 
-    /// Loads a record, or deletes it if it has no job. When a leader of an older release deletes a
-    /// job, it leaves behind the kinds of records that it does not know.
+    /// Loads a record, or deletes it if it has no job. When a leader of an older release deleted a
+    /// job, it left behind the kinds of records that it did not know.
     pub(super) fn load_record(
         &mut self,
         now: Millis,

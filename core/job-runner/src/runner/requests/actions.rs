@@ -12,7 +12,6 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
-use caprock_registry::Feature;
 
 use super::submit::invalid;
 use crate::job::Phase;
@@ -142,8 +141,6 @@ impl Jobs {
                 affected = self.start_run(now, id).map_err(failed)?;
             }
             Action::Pause => {
-                self.mode
-                    .require(Feature::JobsSchema2, "paused schedules")?;
                 self.schedules.set_paused(&mut self.jobs[&id], true, wall);
             }
             Action::Resume => self.schedules.set_paused(&mut self.jobs[&id], false, wall),
@@ -190,9 +187,6 @@ impl Jobs {
         }
         let scaled = spec.with_count(count);
         check_count(&scaled).map_err(|problem| invalid(spec, problem.field, problem.text))?;
-        if count == 0 {
-            self.mode.require(Feature::JobsSchema2, "scaling to zero")?;
-        }
         let owner = self.jobs[&id].owner();
         self.check_limits(&owner, 0, count.saturating_sub(spec.count) as usize)?;
         self.sizes

@@ -9,7 +9,6 @@ use caprock_model::team;
 use super::overlap::predecessors;
 use super::submit::invalid;
 use crate::job::{Dependency, Phase, Readiness};
-use crate::runner::mode::Mode;
 use crate::runner::{JobTable, Refusal};
 
 /// The jobs of a submission, which can wait for each other.
@@ -19,7 +18,6 @@ pub(crate) struct Siblings<'a> {
     /// The positions of the jobs, by qualified name.
     pub positions: &'a BTreeMap<String, Vec<usize>>,
     pub principal: Option<&'a str>,
-    pub mode: &'a Mode,
 }
 
 impl Siblings<'_> {
@@ -61,7 +59,7 @@ impl JobTable {
         let earlier = named[..named.partition_point(|other| *other < at)].iter();
         let earlier = earlier.rev().map(|other| (ids[*other], &specs[*other]));
         let earlier = earlier.chain(self.namesakes(spec, siblings.principal, JobId::MAX));
-        let mut found = predecessors(spec, earlier, siblings.mode);
+        let mut found = predecessors(spec, earlier);
         for (name, awaited) in spec.awaited() {
             let any = matches!(awaited, Awaited::Any | Awaited::Failure);
             let unless_succeeded = awaited == Awaited::Failure;

@@ -6,7 +6,6 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::IndexSet;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
-use caprock_registry::Feature;
 
 use crate::job::{Job, Killed, Outcome, Phase, Readiness, Run};
 use crate::runner::limits::time_limits::check_team_maximum;
@@ -42,8 +41,6 @@ impl Jobs {
         indexes: &IndexSet,
         key: &str,
     ) -> Result<Option<IndexSet>, Refusal> {
-        self.mode
-            .require(Feature::SingleTasks, "cancelling single tasks")?;
         self.mode.require_enabled()?;
         let job = self.jobs.batch_job(id)?;
         if job.spec.gang {
@@ -109,8 +106,6 @@ impl Jobs {
         indexes: Option<&IndexSet>,
         key: &str,
     ) -> Result<Option<IndexSet>, Refusal> {
-        self.mode
-            .require(Feature::SingleTasks, "running tasks again")?;
         self.mode.require_enabled()?;
         if let Some(job) = self
             .jobs

@@ -6,10 +6,8 @@
 use caprock_jobs::JobId;
 use caprock_jobs::record::Key;
 use caprock_jobs::spec::Spec;
-use caprock_registry::Feature;
 
 use crate::job::{Dependency, Job, Phase};
-use crate::runner::mode::Mode;
 use crate::runner::{JobTable, Jobs};
 
 /// Which jobs of its name a job waits for. Each rule includes the one before it.
@@ -31,7 +29,6 @@ fn rule_of(spec: &Spec) -> Option<Rule> {
 pub(super) fn predecessors<'a>(
     spec: &Spec,
     earlier: impl Iterator<Item = (JobId, &'a Spec)>,
-    mode: &Mode,
 ) -> Vec<Dependency> {
     let Some(rule) = rule_of(spec) else {
         return Vec::new();
@@ -47,8 +44,8 @@ pub(super) fn predecessors<'a>(
             unless_succeeded: false,
             readiness: None,
         });
-        // That job waits for the rest. An older leader would not notice if it stopped doing so.
-        if rule_of(other) >= Some(rule) && mode.supports(Feature::CompactOverlap) {
+        // That job waits for the rest.
+        if rule_of(other) >= Some(rule) {
             break;
         }
     }
@@ -82,7 +79,7 @@ impl Jobs {
         let earlier = self
             .jobs
             .namesakes(&job.spec, job.principal.as_deref(), below);
-        predecessors(&job.spec, earlier, &self.mode)
+        predecessors(&job.spec, earlier)
     }
 
     /// Makes a job whose dependencies have finished wait for the predecessors that remain.

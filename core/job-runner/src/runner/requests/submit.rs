@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use caprock_jobs::deployment::{DeploymentId, DeploymentRequest, Membership};
-use caprock_jobs::queue::{Order, Rules};
+use caprock_jobs::queue::Rules;
 use caprock_jobs::record::Key;
 use caprock_jobs::spec::{Spec, revision};
 use caprock_jobs::view::dry_run::CountChange;
 use caprock_jobs::{JobId, Problem, QueueLimits, check};
 use caprock_model::Millis;
-use caprock_registry::Feature;
 
 use super::after::Siblings;
 use crate::faults::{self, Fault};
@@ -97,7 +96,6 @@ impl Jobs {
             specs: &specs,
             ids: &ids,
             positions: &positions,
-            mode: &self.mode,
             principal: principal.as_deref(),
         })?;
         let mut jobs = Vec::new();
@@ -204,9 +202,6 @@ impl Jobs {
     /// `submit --wait || rollback` would undo the deployment before it. An update in progress stays
     /// the newest deployment, because clients and other jobs wait for that one.
     fn record_rejected_updates(&mut self, jobs: &[Job], refusal: &Refusal) {
-        if !self.mode.supports(Feature::Deployments) {
-            return;
-        }
         let reason = format!("the update was rejected: {refusal}");
         for job in jobs {
             if let Some(service) = self.jobs.get_mut(&job.id)
@@ -224,18 +219,11 @@ impl Jobs {
         let (mut new_jobs, mut added, mut removed) = (0, 0, 0);
         for job in jobs {
             added += job.width();
-            if job.after.iter().any(|it| it.readiness.is_some()) {
-                (self.mode).require(Feature::Deployments, "waiting for a service")?;
-            }
             let Some(present) = self.jobs.get(&job.id) else {
                 new_jobs += 1;
                 continue;
             };
             removed += present.runs.len();
-            if job.phase == Phase::Blocked && present.phase == Phase::Active {
-                self.mode
-                    .require(Feature::JobsSchema2, "an update that waits for other jobs")?;
-            }
         }
         let more_runs = added.saturating_sub(removed);
         let owners: BTreeSet<_> = jobs.iter().map(Job::owner).collect();
@@ -263,26 +251,12 @@ impl Jobs {
     }
 
     /// Changes the policy of the queue.
-    ///
-    /// # Errors
-    /// A master does not support the policy.
-    pub fn set_rules(&mut self, rules: Rules) -> Result<(), Refusal> {
-        if rules.order == Order::Fair {
-            self.mode.require(Feature::JobRoutes, "the fair policy")?;
-        }
-        if rules.is_strict() {
-            // An older leader would store this choice like its default, which now means backfill.
-            self.mode.require(
-                Feature::StrictOrder,
-                "a lasting choice of fcfs without backfill",
-            )?;
-        }
+    pub fn set_rules(&mut self, rules: Rules) {
         if self.common.rules != rules {
             self.common.rules = rules;
             self.changed.insert(Key::Common);
             self.queue.wake();
         }
-        Ok(())
     }
 }
 

@@ -14,7 +14,6 @@ use caprock_jobs::spec::Spec;
 use caprock_leader::{JobCall, VolumeMove};
 use caprock_model::team::{self, Teams};
 use caprock_model::{Millis, Resource};
-use caprock_registry::Feature;
 
 use super::successors::SuccessorCheck;
 use super::volume_bindings::VolumeBindings;
@@ -23,7 +22,6 @@ use crate::cluster::Hosts;
 use crate::job::{Job, Phase};
 use crate::runner::limits::sizes::Change;
 use crate::runner::outbox::Outbox;
-use crate::runner::requests::assignments::check_assignments;
 use crate::runner::{Changed, FormerVolumes, JobTable, Jobs, Refusal, VolumeBinding};
 use crate::task::volumes;
 
@@ -196,8 +194,6 @@ impl Jobs {
         renames_volumes: &dyn Fn(&str) -> bool,
     ) -> Result<(), Refusal> {
         self.mode.require_enabled()?;
-        self.mode
-            .require(Feature::Owners, "moving a job to another team")?;
         let job = &self.jobs[&id];
         if job.spec.team() == spec.team() {
             return Ok(());
@@ -211,11 +207,6 @@ impl Jobs {
         if let Some(obstacle) = obstacle {
             let text = format!("cannot move '{}': {obstacle}", spec.name);
             return Err(Refusal::Conflict(text));
-        }
-        // An older leader would never start an instance on a port of another team.
-        if check_assignments(&spec, &self.teams).is_err() {
-            let what = "moving a job with a host name or a port of another team";
-            self.mode.require(Feature::MovedAssignments, what)?;
         }
         self.roles
             .check((&self.jobs, &self.teams), std::slice::from_ref(&spec), None)?;

@@ -8,7 +8,6 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::RolloutState;
 use caprock_model::Millis;
-use caprock_registry::Feature;
 
 use super::{Goals, Origin};
 use crate::faults::{self, Fault};
@@ -175,10 +174,7 @@ impl Jobs {
             DeploymentRequest::Rollback => job.fallback.is_none(),
             _ => false,
         };
-        // An older leader would drop the deployments, and their numbers would be used again.
-        if self.mode.supports(Feature::Deployments) {
-            job.add_deployment(before, origin);
-        }
+        job.add_deployment(before, origin);
         self.changed.insert(Key::Job(id));
         self.services.wake(job);
     }

@@ -101,19 +101,6 @@ fn totals_outlive_the_jobs() {
 }
 
 #[test]
-fn totals_are_not_written_until_all_masters_are_upgraded() {
-    let mut world = World::new(&[4]);
-    world.jobs.set_common_revision(6);
-    let id = world.submit("step", "ok 5", |_| {});
-    world.run_until_over(id);
-    assert_eq!(stored_rows(&world), [""; 0]);
-    world.jobs.set_common_revision(7);
-    world.step();
-    world.elect();
-    assert_eq!(totals(&world), (1, 5, Some(1)));
-}
-
-#[test]
 fn instance_that_was_given_up_does_not_count_again_when_it_returns() {
     let mut world = World::new(&[1, 1]);
     deploy(&mut world, web("ok 900000", 1));

@@ -73,25 +73,19 @@ fn extension_is_sent_immediately_and_whenever_the_agent_has_attached() {
 }
 
 #[test]
-fn older_master_or_agent_causes_a_warning_and_nothing_new_is_stored() {
-    for (revision, action, expected) in [
-        (8, time_limit(300), "upgrade"),
-        (8, Action::Hold, "upgrade"),
-        (9, time_limit(300), "an agent runs an older release"),
-    ] {
-        let (mut world, id) = running_job();
-        world.jobs.set_common_revision(revision);
-        let edit = Edit {
-            old_agents: ["a1:5051".to_owned()].into(),
-            ..Edit::default()
-        };
-        let answer = by(&mut world, "ops", |jobs, now| {
-            jobs.act(now, id, action, &edit)
-        });
-        assert!(answer.unwrap().warning.unwrap().contains(expected));
-        let job = &world.jobs.jobs[&id];
-        assert_eq!((&job.held_by, job.runs[0].extension), (&None, None));
-    }
+fn older_agent_causes_a_warning_and_nothing_new_is_stored() {
+    let (mut world, id) = running_job();
+    let edit = Edit {
+        old_agents: ["a1:5051".to_owned()].into(),
+        ..Edit::default()
+    };
+    let answer = by(&mut world, "ops", |jobs, now| {
+        jobs.act(now, id, time_limit(300), &edit)
+    });
+    let warning = answer.unwrap().warning.unwrap();
+    assert!(warning.contains("an agent runs an older release"));
+    let job = &world.jobs.jobs[&id];
+    assert_eq!((&job.held_by, job.runs[0].extension), (&None, None));
 }
 
 #[test]

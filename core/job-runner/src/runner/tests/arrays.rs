@@ -273,15 +273,6 @@ fn task_that_a_new_leader_has_not_seen_does_not_share_its_id_with_its_retry() {
 }
 
 #[test]
-fn older_masters_prevent_changes_of_single_tasks() {
-    let mut world = World::new(&[]);
-    let id = world.submit("a", "ok 1", |it| it.count = 2);
-    world.jobs.set_common_revision(7);
-    assert!(cancel(&mut world, id, "1").contains("older release"));
-    assert!(retry(&mut world, id, None).contains("older release"));
-}
-
-#[test]
 fn excerpt_prefers_failed_and_running_tasks_and_counts_all() {
     let mut world = World::new(&[3]);
     let id = world.submit("sweep", "ok 100", |spec| spec.count = 50);

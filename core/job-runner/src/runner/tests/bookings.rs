@@ -32,7 +32,7 @@ fn on(agent: &str) -> Vec<String> {
 
 fn strict(world: &mut World) {
     let (order, backfill) = (Order::Fcfs, false);
-    world.jobs.set_rules(Rules { order, backfill }).unwrap();
+    world.jobs.set_rules(Rules { order, backfill });
 }
 
 #[test]

@@ -259,21 +259,6 @@ fn service_on_every_agent_is_not_ready_without_an_agent() {
     assert_eq!(states(&world, id), [Failed, Ready]);
 }
 
-#[test]
-fn deployments_are_withheld_from_older_masters() {
-    let mut world = World::new(&[8]);
-    world.jobs.set_common_revision(7);
-    let id = deploy(&mut world, web("ok 9001", 1));
-    assert!(states(&world, id).is_empty());
-    let mut waiting = spec("migrate", "ok 1");
-    waiting.after = vec!["web".to_owned()];
-    let refusal = world.submit_all(vec![waiting.clone()]).unwrap_err();
-    assert!(refusal.to_string().contains("older release"), "{refusal}");
-    world.jobs.set_common_revision(8);
-    let migrate = world.submit_all(vec![waiting]).unwrap()[0];
-    world.run_until_over(migrate);
-}
-
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// Submits a version that behaves in this way, perhaps after a migration that does.

@@ -6,7 +6,7 @@ use caprock_model::DurationMs;
 use proptest::prelude::*;
 
 use super::world::{World, spec};
-use crate::runner::{Refusal, Submission};
+use crate::runner::Submission;
 
 const FAIR: Rules = Rules {
     order: Order::Fair,
@@ -15,7 +15,7 @@ const FAIR: Rules = Rules {
 
 fn fair(agents: &[u32]) -> World {
     let mut world = World::new(agents);
-    world.jobs.set_rules(FAIR).unwrap();
+    world.jobs.set_rules(FAIR);
     world
 }
 
@@ -132,16 +132,11 @@ fn usage_of_a_name_with_slashes_is_restored() {
 }
 
 #[test]
-fn other_policies_record_no_usage_and_fair_waits_for_the_upgrade() {
+fn other_policies_record_no_usage() {
     let mut world = World::new(&[1]);
     let id = submit(&mut world, "ann", "ok 5", 1);
     world.run_until_over(id);
     assert!(!world.records.keys().any(|key| key.starts_with("usage/")));
-    world.jobs.set_common_revision(5);
-    assert!(matches!(
-        world.jobs.set_rules(FAIR),
-        Err(Refusal::Conflict(_))
-    ));
 }
 
 proptest! {

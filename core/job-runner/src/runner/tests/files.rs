@@ -10,7 +10,6 @@ use caprock_proto::mesos::v1::{Secret, TaskInfo};
 use serde_json::{Value, json};
 
 use super::world::World;
-use crate::runner::Refusal;
 
 /// Parses a service from text, which keeps the order of its maps.
 fn service(fields: &str) -> Spec {
@@ -95,11 +94,6 @@ fn modes_filters_and_arguments_are_stored_and_reach_the_agent() {
             service_of(&fields),
             service_of(&json!({"sidecars": sidecar})),
         ] {
-            assert_eq!(
-                caprock_jobs::spec::revision::needed_by(&spec).0,
-                8,
-                "{fields}"
-            );
             let spec = Arc::new(spec);
             assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
         }
@@ -252,7 +246,6 @@ fn service_of_an_earlier_release_keeps_its_order_until_its_names_change() {
     world.submit_all(vec![Spec::clone(&stored)]).unwrap();
     world.run(20);
     world.elect();
-    world.jobs.set_common_revision(6);
     let dry_run = world
         .jobs
         .clone()
@@ -273,10 +266,6 @@ fn service_of_an_earlier_release_keeps_its_order_until_its_names_change() {
         assert!(is_first(&world, "PORT_ADMIN"));
     }
     let renamed = service(r#""named_ports":{"http":"auto","debug":"auto"}"#);
-    world.jobs.set_common_revision(6);
-    let refusal = world.submit_all(vec![renamed.clone()]);
-    assert!(matches!(refusal, Err(Refusal::Conflict(_))), "{refusal:?}");
-    world.jobs.set_common_revision(7);
     world.submit_all(vec![renamed]).unwrap();
     world.run(40);
     assert!(is_first(&world, "PORT_HTTP"));

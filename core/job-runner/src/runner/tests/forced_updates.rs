@@ -90,11 +90,3 @@ fn forced_update_is_withdrawn_without_spare_capacity() {
         assert_eq!(world.starts("batch"), 2);
     }
 }
-
-#[test]
-fn update_cannot_be_forced_below_its_log_revision() {
-    let (mut world, _) = full(web(LONG, 1));
-    world.jobs.set_common_revision(9);
-    let refusal = force(&mut world, web(NEW, 1)).unwrap_err().to_string();
-    assert!(refusal.contains("forced updates"), "{refusal}");
-}

@@ -85,7 +85,7 @@ fn small_jobs_do_not_starve_a_gang() {
     for backfill in [false, true] {
         let mut world = World::new(&[2, 2]);
         let order = Order::Fcfs;
-        world.jobs.set_rules(Rules { order, backfill }).unwrap();
+        world.jobs.set_rules(Rules { order, backfill });
         world.submit("early", "ok 20", |_| {});
         world.run(1);
         gang(&mut world, "large", "ok 5", 4);
@@ -176,7 +176,7 @@ fn gang_keeps_its_room_during_its_backoff() {
     for (role, backfill) in [(None, false), (None, true), (Some("other"), false)] {
         let mut world = World::new(&[2, 2]);
         let order = Order::Fcfs;
-        world.jobs.set_rules(Rules { order, backfill }).unwrap();
+        world.jobs.set_rules(Rules { order, backfill });
         world.stop_time = DurationMs::from_secs(3);
         world.submit("mpi", "ok 100", |spec| {
             (spec.gang, spec.count, spec.retries) = (true, 4, 1);
@@ -286,7 +286,7 @@ fn gang_keeps_its_room_from_another_role_through_a_failover() {
 fn room_held_for_a_gang_is_used_by_work_that_does_not_delay_it() {
     let mut world = World::new(&[2, 2, 2]);
     let (order, backfill) = (Order::Fcfs, true);
-    world.jobs.set_rules(Rules { order, backfill }).unwrap();
+    world.jobs.set_rules(Rules { order, backfill });
     world.submit("long", "ok 60", |spec| spec.duration = Some(Span::secs(60)));
     world.run(1);
     world.submit("mpi", "ok 9", |spec| {

@@ -43,7 +43,7 @@ fn full_cluster_leaves_the_tail_unexamined_but_honours_its_priorities() {
 fn strict_order_leaves_the_tail_unexamined() {
     let mut world = World::new(&[3]);
     let (order, backfill) = (Order::Fcfs, false);
-    world.jobs.set_rules(Rules { order, backfill }).unwrap();
+    world.jobs.set_rules(Rules { order, backfill });
     let examined = first_round(&mut world, |id, spec| {
         distinct(id, spec);
         spec.cpus = if id == 2 { 3.0 } else { 1.0 };
@@ -91,7 +91,7 @@ fn no_policy_examines_the_middle_of_jobs_that_all_differ() {
     let first = [[1, 2, 3], [298, 299, 300], [1, 2, 3]];
     for (order, first) in ORDERS.into_iter().zip(first) {
         let (mut world, backfill) = (World::new(&[3]), true);
-        world.jobs.set_rules(Rules { order, backfill }).unwrap();
+        world.jobs.set_rules(Rules { order, backfill });
         let examined = first_round(&mut world, distinct);
         assert_eq!((running(&world), examined), (first.to_vec(), 3));
     }
@@ -117,7 +117,7 @@ proptest! {
     ) {
         let started = [0, 70].map(|impossible| {
             let mut world = World::new(&[4, 3]);
-            world.jobs.set_rules(Rules { order: ORDERS[order], backfill }).unwrap();
+            world.jobs.set_rules(Rules { order: ORDERS[order], backfill });
             for (cpus, priority, name, kind) in &jobs {
                 world.submit(&format!("job-{name}"), &format!("ok {}", name + 1), |spec| {
                     (spec.cpus, spec.priority) = ((*cpus).into(), *priority);

@@ -145,12 +145,3 @@ fn new_array_keeps_its_details_although_its_owner_is_the_largest() {
     let kept = Vec::from_iter(world.jobs.list(true).iter().map(|it| it.id));
     assert_eq!(kept, [old[2], old[3], old[4], large, report]);
 }
-
-#[test]
-fn no_outcome_is_kept_while_a_master_would_take_it_for_a_whole_job() {
-    let mut world = with_short_history(&[]);
-    world.jobs.set_common_revision(7);
-    let ids = finish_jobs(&mut world, "me", JOBS_MIN + 1);
-    assert_eq!(world.jobs.state(ids[0]), None);
-    assert!(!world.records.contains_key("job/1"));
-}

@@ -13,14 +13,11 @@ fn segment() -> Spec {
 }
 
 #[test]
-fn job_stores_one_predecessor_unless_an_older_master_could_lead() {
-    for (revision, expected) in [(9, 1), (8, 39)] {
-        let mut world = World::new(&[]);
-        world.jobs.set_common_revision(revision);
-        let ids = [0; 2].map(|_| world.submit_all(vec![segment(); 20]).unwrap());
-        let lengths = ids.iter().flatten().map(|id| world.detail(*id).after.len());
-        assert_eq!(lengths.max(), Some(expected));
-    }
+fn job_stores_one_predecessor() {
+    let mut world = World::new(&[]);
+    let ids = [0; 2].map(|_| world.submit_all(vec![segment(); 20]).unwrap());
+    let lengths = ids.iter().flatten().map(|id| world.detail(*id).after.len());
+    assert_eq!(lengths.max(), Some(1));
 }
 
 #[test]

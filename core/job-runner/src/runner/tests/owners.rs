@@ -198,18 +198,3 @@ fn service_moves_with_a_host_name_or_a_port_of_its_former_team() {
         assert_eq!((world.serving("web").len(), world.starts("web")), (1, 2));
     }
 }
-
-#[test]
-fn move_with_a_port_of_the_former_team_waits_for_the_end_of_an_upgrade() {
-    let mut world = World::new(&[8]);
-    world.jobs.set_teams(&teams(&[], &["100"]));
-    let id = deploy(&mut world, of_team("shop", with_port("web", 100)));
-    let mut move_at = |revision: u32| {
-        world.jobs.set_common_revision(revision);
-        let moved = world.jobs.moved_spec(id, "blog").unwrap();
-        world.jobs.move_job(world.now, id, moved, &|_| true)
-    };
-    let refusal = move_at(8).unwrap_err().to_string();
-    assert!(refusal.contains("finish the upgrade first"), "{refusal}");
-    move_at(9).unwrap();
-}

@@ -131,21 +131,6 @@ fn additional_instance_waits_for_the_share_of_its_role() {
 }
 
 #[test]
-fn place_is_kept_without_a_record_below_its_log_revision() {
-    let backoff = Some(Span::secs(20));
-    let (mut world, _) = full(Spec {
-        backoff,
-        ..web(LONG, 1)
-    });
-    world.jobs.set_common_revision(8);
-    crash(&mut world);
-    world.run(5);
-    assert!(!has_record(&world));
-    world.run(20);
-    assert_eq!((world.starts("web"), world.starts("batch")), (2, 3));
-}
-
-#[test]
 fn instance_keeps_its_part_of_a_quota_even_if_the_limit_is_lowered() {
     let mut world = World::new(&[4, 4]);
     world.limits.insert("cpus".into(), 3.0.into());

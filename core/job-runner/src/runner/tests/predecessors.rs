@@ -223,29 +223,26 @@ fn later_service_does_not_prolong_the_downtime_of_a_broken_update() {
 }
 
 #[test]
-fn authors_and_predecessors_are_stored_once_all_masters_know_them() {
-    for revision in [8, 9] {
-        let mut world = World::new(&[8]);
-        world.jobs.set_common_revision(revision);
-        let id = submit(&mut world, "ann", in_team("shop", web(OLD, 1))).unwrap();
-        for (author, action) in [("ops", Action::Restart), ("ann", Action::Scale(2))] {
-            world.run(40);
-            act(&mut world, author, id, action).unwrap();
-        }
-        world.run(1);
-        world.elect();
-        let detail = world.detail(id);
-        let stored = |name: &str| (revision == 9).then(|| name.to_owned());
-        let versions = detail.history.iter().map(|it| it.author.clone());
-        assert_eq!(Vec::from_iter(versions), ["ann", "ops"].map(stored));
-        let deployments = detail.deployments.iter().map(|it| it.author.clone());
-        assert_eq!(
-            Vec::from_iter(deployments),
-            ["ann", "ops", "ann"].map(stored)
-        );
-        let previous = detail.deployments[2]
-            .previous
-            .map(|it| (it.version, it.count));
-        assert_eq!(previous, (revision == 9).then_some((2, 1)));
+fn authors_and_predecessors_are_stored() {
+    let mut world = World::new(&[8]);
+    let id = submit(&mut world, "ann", in_team("shop", web(OLD, 1))).unwrap();
+    for (author, action) in [("ops", Action::Restart), ("ann", Action::Scale(2))] {
+        world.run(40);
+        act(&mut world, author, id, action).unwrap();
     }
+    world.run(1);
+    world.elect();
+    let detail = world.detail(id);
+    let stored = |name: &str| Some(name.to_owned());
+    let versions = detail.history.iter().map(|it| it.author.clone());
+    assert_eq!(Vec::from_iter(versions), ["ann", "ops"].map(stored));
+    let deployments = detail.deployments.iter().map(|it| it.author.clone());
+    assert_eq!(
+        Vec::from_iter(deployments),
+        ["ann", "ops", "ann"].map(stored)
+    );
+    let previous = detail.deployments[2]
+        .previous
+        .map(|it| (it.version, it.count));
+    assert_eq!(previous, Some((2, 1)));
 }

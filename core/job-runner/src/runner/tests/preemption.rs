@@ -120,13 +120,10 @@ fn one_young_task_loses_less_than_four_older_ones() {
 fn fair_policy_spares_the_younger_task_of_a_user_with_less_usage() {
     for (order, victim) in [(Order::Fcfs, "light"), (Order::Fair, "heavy")] {
         let mut world = slow(&[8]);
-        world
-            .jobs
-            .set_rules(Rules {
-                order,
-                backfill: true,
-            })
-            .unwrap();
+        world.jobs.set_rules(Rules {
+            order,
+            backfill: true,
+        });
         spot(&mut world, "heavy", 7, |spec| spec.user = "ann".to_owned());
         spot(&mut world, "light", 1, |spec| spec.user = "ben".to_owned());
         world.run(10);
@@ -196,7 +193,7 @@ fn nothing_is_evicted_for_a_job_that_the_queue_holds_back() {
 fn resources_that_are_freed_in_pieces_go_to_no_lower_priority() {
     let mut world = slow(&[2]);
     let (order, backfill) = (Order::Sjf, true);
-    world.jobs.set_rules(Rules { order, backfill }).unwrap();
+    world.jobs.set_rules(Rules { order, backfill });
     spot(&mut world, "spot", 2, |_| {});
     let id = urgent(&mut world, 2.0, |_| {});
     world.submit("web", "ok 900", service);
@@ -320,7 +317,7 @@ proptest! {
     ) {
         let mut world = World::new(&[2, 4, 2]);
         world.stop_time = DurationMs::from_secs(3);
-        world.jobs.set_rules(Rules { order, backfill }).unwrap();
+        world.jobs.set_rules(Rules { order, backfill });
         let mut ids = Vec::new();
         for ((count, cpus, priority), (preemptible, gang), seconds, calls) in jobs {
             ids.push(world.submit(&format!("j{}", ids.len()), "ok 15", |spec| {

@@ -94,13 +94,6 @@ fn revision_follows_the_definition_and_survives_an_election() {
         );
         seen.extend(world.jobs.preconditions().revision(id));
     }
-    world.jobs.set_common_revision(6);
-    assert_eq!(world.jobs.preconditions().revision(id), None);
-    let checked = world
-        .jobs
-        .preconditions()
-        .check_submission(&[service("new")], &Precondition::Absent);
-    assert_eq!(checked, Err(Unmet::Unsupported));
 }
 
 #[test]

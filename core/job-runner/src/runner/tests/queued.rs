@@ -11,8 +11,8 @@ use caprock_model::team::Teams;
 use caprock_proto::caprock::registry::{TeamPolicy, TeamRecord};
 
 use super::world::{World, spec};
+use crate::runner::Action;
 use crate::runner::view::reason::Reader;
-use crate::runner::{Action, Refusal};
 
 fn priority(priority: i32) -> Action {
     Action::Update(Amendment {
@@ -262,10 +262,6 @@ fn invalid_changes_are_refused() {
     ] {
         let text = world.act(id, action).unwrap_err().to_string();
         assert!(text.contains(expected), "{text}");
-    }
-    world.jobs.set_common_revision(7);
-    for action in [Action::Hold, priority(1)] {
-        assert!(matches!(world.act(id, action), Err(Refusal::Conflict(_))));
     }
 }
 

@@ -8,7 +8,6 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::view::State;
 use serde_json::Value;
 
-use super::service;
 use super::world::{World, spec};
 use crate::runner::{Action, Refusal};
 
@@ -99,7 +98,7 @@ fn version_records_that_an_older_leader_left_behind_are_deleted() {
 }
 
 #[test]
-fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
+fn optional_fields_are_stored_and_accepted() {
     for fields in [
         r#""image":"i","args":["-v"]"#,
         r#""command":"x","fetch":["a",{"uri":"b","executable":true}]"#,
@@ -128,18 +127,6 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
             r#""command":"x","fetch":["a",{{"uri":"b","sha256":"{:064}"}}]"#,
             7
         ),
-    ] {
-        let json = format!(r#"{{"name":"a","user":"me",{fields}}}"#);
-        let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
-        assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
-        let mut world = World::new(&[]);
-        world.jobs.set_common_revision(4);
-        let refusal = world.submit_all(vec![Spec::clone(&spec)]);
-        assert!(matches!(refusal, Err(Refusal::Conflict(_))), "{fields}");
-        world.jobs.set_common_revision(5);
-        world.submit_all(vec![Spec::clone(&spec)]).unwrap();
-    }
-    for fields in [
         r#""image":"i","force_pull":true"#,
         r#""image":"i","image_user":true"#,
         r#""command":"x","gang":true"#,
@@ -158,11 +145,8 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
         assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
         let mut world = World::new(&[]);
-        for revision in [5, 6] {
-            world.jobs.set_common_revision(revision);
-            let result = world.submit_all(vec![Spec::clone(&spec)]);
-            assert_eq!(result.is_ok(), revision == 6, "{fields}: {result:?}");
-        }
+        let result = world.submit_all(vec![Spec::clone(&spec)]);
+        assert!(result.is_ok(), "{fields}: {result:?}");
     }
     for fields in [
         r#""team":"shop""#,
@@ -185,23 +169,20 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
         assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
         let mut world = World::new(&[]);
-        for revision in [6, 7] {
-            world.jobs.set_common_revision(revision);
-            let result = world.submit_all(vec![Spec::clone(&spec)]);
-            assert_eq!(result.is_ok(), revision == 7, "{fields}: {result:?}");
-        }
+        let result = world.submit_all(vec![Spec::clone(&spec)]);
+        assert!(result.is_ok(), "{fields}: {result:?}");
     }
-    let mut world = World::new(&[]);
-    world.jobs.set_common_revision(4);
-    world.submit("web", "ok 1", service);
-    let mut update = spec("web", "ok 2");
-    service(&mut update);
-    update.after = vec!["migrate".to_owned()];
-    assert!(
-        world
-            .submit_all(vec![spec("migrate", "ok 1"), update])
-            .is_err()
-    );
+}
+
+#[test]
+fn job_is_refused_until_the_cluster_has_the_revision_that_it_needs() {
+    let (mut world, job) = (World::new(&[]), spec("a", "ok 1"));
+    let (needed, _) = caprock_jobs::spec::revision::needed_by(&job);
+    world.jobs.set_common_revision(needed - 1);
+    let refusal = world.submit_all(vec![job.clone()]);
+    assert!(matches!(refusal, Err(Refusal::Conflict(_))), "{refusal:?}");
+    world.jobs.set_common_revision(needed);
+    world.submit_all(vec![job]).unwrap();
 }
 
 #[test]
@@ -216,13 +197,10 @@ fn only_the_default_policy_of_older_releases_gets_backfill() {
 }
 
 #[test]
-fn strict_order_survives_a_failover_and_is_refused_while_a_master_would_lose_it() {
+fn strict_order_survives_a_failover() {
     let (mut world, mut strict) = (World::new(&[1]), caprock_jobs::Rules::default());
     strict.backfill = false;
-    world.jobs.set_common_revision(7);
-    assert!(world.jobs.set_rules(strict).is_err());
-    world.jobs.set_common_revision(8);
-    world.jobs.set_rules(strict).unwrap();
+    world.jobs.set_rules(strict);
     world.apply_effects();
     world.elect();
     assert_eq!(world.jobs.rules(), strict);

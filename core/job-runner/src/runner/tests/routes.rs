@@ -271,7 +271,7 @@ fn tls_settings_that_would_not_verify_what_they_name_are_rejected() {
 }
 
 #[test]
-fn protocols_are_stored_and_wait_for_all_masters_to_be_upgraded() {
+fn protocols_are_stored_and_reach_the_proxy() {
     for (route, scheme, tls) in [
         (
             json!({"host": "a", "protocol": "grpc"}),
@@ -295,9 +295,6 @@ fn protocols_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         ),
     ] {
         let (mut world, spec) = (World::new(&[8]), routed("web", "me", json!([route])));
-        world.jobs.set_common_revision(6);
-        assert!(world.submit_all(vec![spec.clone()]).is_err(), "{route}");
-        world.jobs.set_common_revision(7);
         let id = deploy(&mut world, spec.clone());
         world.elect();
         assert_eq!(world.detail(id).spec, spec);

@@ -105,15 +105,12 @@ fn environment_is_needed_until_its_job_has_succeeded() {
 }
 
 #[test]
-fn task_has_the_shell_code_only_while_an_older_master_may_lead() {
-    for (revision, is_small) in [(8, false), (9, true)] {
-        let mut world = World::new(&[2]);
-        world.jobs.set_common_revision(revision);
-        world.submit("fit", "ok 900", |spec| slurm(spec).ntasks = Some(1));
-        world.run(2);
-        let size = sizes::of(world.serving("fit")[0]);
-        assert_eq!(size < 8000, is_small, "{size}");
-    }
+fn task_has_placeholders_instead_of_the_shell_code() {
+    let mut world = World::new(&[2]);
+    world.submit("fit", "ok 900", |spec| slurm(spec).ntasks = Some(1));
+    world.run(2);
+    let size = sizes::of(world.serving("fit")[0]);
+    assert!(size < 8000, "{size}");
 }
 
 #[test]

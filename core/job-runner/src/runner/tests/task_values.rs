@@ -1,7 +1,6 @@
 //! What a task learns about its size, its agent and its gang.
 
 use caprock_jobs::spec::Spec;
-use caprock_jobs::spec::revision::needed_by;
 use serde_json::{Value, json};
 
 use super::files::variable;
@@ -74,23 +73,5 @@ fn tasks_of_a_gang_get_the_same_peers() {
             variable(task, "A"),
             format!("{} {host_0} {port_1}", json!(peers))
         );
-    }
-}
-
-#[test]
-fn older_leaders_get_no_job_that_they_would_misread() {
-    let templates = [
-        "{{ count }}",
-        "{{ mem * 2 }}",
-        "{{ attribute.a }}",
-        "{{ gang.hosts }}",
-    ];
-    let templates = templates.map(|it| json!({"env": with_template(it)}));
-    let fields = [
-        json!({"stop_main_only": true}),
-        json!({"after": "b:started"}),
-    ];
-    for fields in templates.iter().chain(&fields) {
-        assert_eq!(needed_by(&job(fields)).0, 11, "{fields}");
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use caprock_jobs::JobId;
 use caprock_jobs::spec::zones::{Database, Release, built_in};
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::Feature;
 
 use super::world::{World, spec};
 
@@ -75,16 +74,10 @@ fn new_rules_do_not_repeat_the_last_run() {
 }
 
 #[test]
-fn rules_are_written_when_all_masters_know_them() {
+fn rules_are_written_with_the_first_schedule_of_their_zone() {
     let mut world = World::new(&[4]);
-    world
-        .jobs
-        .set_common_revision(Feature::JobValues.revision() - 1);
-    submit_noon(&mut world);
     assert!(!world.records.contains_key(RECORD));
-    world
-        .jobs
-        .set_common_revision(Feature::JobValues.revision());
+    submit_noon(&mut world);
     world.run(1);
     assert!(world.records.contains_key(RECORD));
 }

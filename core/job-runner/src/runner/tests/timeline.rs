@@ -244,20 +244,3 @@ fn single_tasks_remember_who_cancelled_or_killed_them() {
         ["sweep.1.1.1 cancel ann", "sweep.1.0.1 kill ops"]
     );
 }
-
-#[test]
-fn causes_are_withheld_from_older_leaders() {
-    let mut world = World::new(&[8]);
-    world.jobs.set_common_revision(7);
-    let id = deploy(&mut world, web("ok 9000", 2));
-    world.act(id, Action::Scale(1)).unwrap();
-    world.act(id, Action::Restart).unwrap();
-    world.run(60);
-    assert_eq!(story(&world, id).len(), 2);
-    for record in world.records.values().map(|it| String::from_utf8_lossy(it)) {
-        assert!(
-            !record.contains("timeline") && !record.contains("cause"),
-            "{record}"
-        );
-    }
-}

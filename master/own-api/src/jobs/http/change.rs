@@ -93,7 +93,7 @@ impl Request {
 
     /// Carries out an action. The caller is authorized before an invalid body is reported.
     async fn act(&self, Target { job, precondition }: Target, action: Answer<Action>) -> Acted {
-        let mut edit = self.edit(precondition)?;
+        let mut edit = self.edit(precondition);
         let id = self.job_to_change(job).await?;
         let action = action?;
         if matches!(action, Action::Update(_)) {

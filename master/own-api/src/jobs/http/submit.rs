@@ -59,7 +59,6 @@ impl Request {
                 .check_owner(spec.owner())
                 .map_err(|it| rejected(&it.into()))?;
         }
-        self.check_revision()?;
         Ok(specs)
     }
 
@@ -67,8 +66,7 @@ impl Request {
     fn match_agents(&self, specs: &mut [Spec]) -> Vec<Vec<String>> {
         let registry = self.master.published.registry();
         let agents = || registry.agents().map(|it| (&*it.info, &it.total));
-        let revision = self.master.store.common_revision();
-        let of_job = |spec| scripts::match_agents(spec, revision, agents);
+        let of_job = |spec| scripts::match_agents(spec, agents);
         specs.iter_mut().map(of_job).collect()
     }
 
@@ -168,7 +166,7 @@ impl Request {
             warnings.push(format!("job '{}': {}", spec.name, texts.join("; ")));
         }
         warnings.extend(json_keys::repeated(&String::from_utf8_lossy(body.bytes())));
-        let mut edit = self.edit(precondition)?;
+        let mut edit = self.edit(precondition);
         edit.is_forced = query.force;
         self.change(move |jobs, now| {
             let mut answer = jobs.submit(now, specs, &edit)?;

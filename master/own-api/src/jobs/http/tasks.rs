@@ -18,7 +18,7 @@ impl Request {
         Target { job, precondition }: Target,
         body: Body<CancelTasks>,
     ) -> Answer<Json<ChangedTasks>> {
-        let edit = self.edit(precondition)?;
+        let edit = self.edit(precondition);
         let id = self.job_to_change(job).await?;
         let CancelTasks { indexes } = parse("cancel", body)?;
         self.change(move |jobs, now| {
@@ -34,7 +34,7 @@ impl Request {
         Target { job, precondition }: Target,
         body: OptionalBody<Retry>,
     ) -> Answer<Json<ChangedTasks>> {
-        let edit = self.edit(precondition)?;
+        let edit = self.edit(precondition);
         let id = self.job_to_change(job).await?;
         let Retry { indexes } = parse("retry", body)?;
         self.change(move |jobs, _| {

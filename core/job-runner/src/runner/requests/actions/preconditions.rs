@@ -9,7 +9,7 @@ use caprock_jobs::JobId;
 use caprock_jobs::api::{Precondition, Unmet};
 use caprock_jobs::record::Stored;
 use caprock_jobs::spec::Spec;
-use caprock_registry::{Feature, request_digest};
+use caprock_registry::request_digest;
 
 use crate::job::{Job, Phase};
 use crate::runner::{JobTable, Jobs};
@@ -17,23 +17,18 @@ use crate::runner::{JobTable, Jobs};
 /// Checks preconditions against the jobs.
 pub(crate) struct Preconditions<'a> {
     jobs: &'a JobTable,
-    are_supported: bool,
 }
 
 impl Jobs {
     pub(crate) fn preconditions(&self) -> Preconditions<'_> {
-        Preconditions {
-            jobs: &self.jobs,
-            are_supported: self.mode.supports(Feature::Preconditions),
-        }
+        Preconditions { jobs: &self.jobs }
     }
 }
 
 impl Preconditions<'_> {
-    /// Returns the revision of a job, unless a master might ignore it.
+    /// Returns the revision of a job, if it exists.
     pub fn revision(&self, id: JobId) -> Option<String> {
-        let job = self.jobs.get(&id).filter(|_| self.are_supported);
-        job.map(revision)
+        self.jobs.get(&id).map(revision)
     }
 
     /// Checks the precondition of an action or a cancellation. It holds for the retry of an action
@@ -44,7 +39,6 @@ impl Preconditions<'_> {
     pub fn check_change(&self, id: JobId, wanted: &Precondition, key: &str) -> Result<(), Unmet> {
         match wanted {
             Precondition::None => Ok(()),
-            _ if !self.are_supported => Err(Unmet::Unsupported),
             _ if self.has_acted(key) => Ok(()),
             Precondition::Exists => Ok(()),
             Precondition::Absent => Err(Unmet::Exists(id)),
@@ -63,9 +57,6 @@ impl Preconditions<'_> {
     pub fn check_submission(&self, specs: &[Spec], wanted: &Precondition) -> Result<(), Unmet> {
         if *wanted == Precondition::None {
             return Ok(());
-        }
-        if !self.are_supported {
-            return Err(Unmet::Unsupported);
         }
         let is_lasting = |spec: &&Spec| spec.service.is_some() || spec.schedule.is_some();
         let has_only_batch = !specs.iter().any(|spec| is_lasting(&spec));
@@ -93,7 +84,7 @@ impl Preconditions<'_> {
 fn revision(job: &Job) -> String {
     let is_cancelled = matches!(job.phase, Phase::Cancelling | Phase::Cancelled);
     let flags = [job.schedule.paused, job.awaits_promotion(), is_cancelled];
-    // The revision of any other job must stay the one that older leaders compute.
+    // The revision of any other job must stay the one that earlier releases gave to clients.
     let flags = flags.into_iter().chain(job.is_on_hold.then_some(true));
     let digest = request_digest(&[
         &job.spec.encode(),

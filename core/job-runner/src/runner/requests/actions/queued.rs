@@ -6,7 +6,6 @@ use std::sync::Arc;
 use caprock_jobs::JobId;
 use caprock_jobs::api::Amendment;
 use caprock_jobs::check::check_time_limit;
-use caprock_registry::Feature;
 
 use crate::job::{Job, Phase};
 use crate::runner::limits::time_limits::check_team_maximum;
@@ -30,7 +29,6 @@ impl JobTable {
 impl Jobs {
     /// Keeps a job from starting tasks, or lets it start them again. Running tasks continue.
     pub(super) fn set_on_hold(&mut self, id: JobId, is_on_hold: bool) -> Result<(), Refusal> {
-        self.mode.require(Feature::QueuedChanges, "holding jobs")?;
         let job = self.jobs.batch_job_to_change(id, "pause it or resume it")?;
         if !matches!(job.phase, Phase::Active | Phase::Blocked) {
             let text = format!("has no tasks left to start: see 'caprock job status {id}'");
@@ -45,8 +43,6 @@ impl Jobs {
 
     /// Changes a job that can still start tasks, which a failed one can if it is retried.
     pub(super) fn amend(&mut self, id: JobId, amendment: Amendment) -> Result<(), Refusal> {
-        self.mode
-            .require(Feature::QueuedChanges, "updating batch jobs")?;
         let job = self
             .jobs
             .batch_job_to_change(id, "submit it again with the change")?;
