@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use percent_encoding::percent_decode_str;
-
 use crate::{Reply, reply};
 
 /// Returns the decoded parameters by name. If a name is repeated, the last value is used.
@@ -13,10 +11,7 @@ pub fn parse(query: &str) -> BTreeMap<String, String> {
 
 /// Returns the decoded names and values in their order, including repeated names.
 pub fn pairs(query: &str) -> impl Iterator<Item = (String, String)> {
-    query
-        .split('&')
-        .filter(|pair| !pair.is_empty())
-        .map(parse_pair)
+    form_urlencoded::parse(query.as_bytes()).into_owned()
 }
 
 /// Parses the value of a boolean parameter. Its name alone means true.
@@ -39,16 +34,6 @@ pub fn flag(parameters: &BTreeMap<String, String>, name: &str) -> Result<bool, B
             "{invalid}: expected true or false"
         )))
     })
-}
-
-fn parse_pair(pair: &str) -> (String, String) {
-    let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-    (decode(name), decode(value))
-}
-
-fn decode(text: &str) -> String {
-    let spaced = text.replace('+', " ");
-    percent_decode_str(&spaced).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
