@@ -8,7 +8,6 @@ use std::io::{self, Cursor, Read};
 use std::path::{Component, Path, PathBuf};
 
 use bzip2::read::MultiBzDecoder;
-use caprock_model::sort;
 use flate2::read::MultiGzDecoder;
 use lzma_rust2::XzReader;
 use zip::read::{ExtractOptions, SymlinkExtractAction};
@@ -114,7 +113,7 @@ fn untar(input: impl Read, dir: &Path) -> io::Result<()> {
         }
     }
     // Directories come last, innermost first, because their modes may forbid writing.
-    sort::by(&mut dirs, |a, b| b.path_bytes().cmp(&a.path_bytes()));
+    dirs.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
     for mut entry in dirs {
         entry.unpack_in(dir)?;
     }

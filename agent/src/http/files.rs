@@ -15,7 +15,7 @@ use bytes::BytesMut;
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView};
 use caprock_auth::acl::Action;
 use caprock_http::{Reply, query, reply, stream};
-use caprock_model::{Millis, sort};
+use caprock_model::Millis;
 use caprock_proto::mesos::v1::FileInfo;
 use http::header::{
     ACCEPT_RANGES, CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_RANGE, HeaderValue,
@@ -332,7 +332,7 @@ fn list_dir(place: &SandboxFile, path: &str) -> io::Result<Vec<FileInfo>> {
             ),
         });
     }
-    sort::by(&mut found, |a, b| a.path.cmp(&b.path));
+    found.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(found)
 }
 

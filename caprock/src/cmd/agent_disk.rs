@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use caprock_client::http::Http;
 use caprock_client::{Agent, ClientError};
 use caprock_model::disk_usage::{DiskUsage, Entry, Kind};
-use caprock_model::sort;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
@@ -130,9 +129,7 @@ async fn show(word: Option<&str>, query: &QueryFlags) -> anyhow::Result<ExitCode
         }
     }
     let free = |disk: &Disk<'_>| disk.share(disk.usage.free_bytes);
-    sort::by(&mut disks, |a, b| {
-        free(a).total_cmp(&free(b)).then(a.hostname.cmp(b.hostname))
-    });
+    disks.sort_by(|a, b| free(a).total_cmp(&free(b)).then(a.hostname.cmp(b.hostname)));
     if query.output == Format::Json {
         return output::print_one(&disks).map(|()| code);
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use caprock_client::http::Http;
 use caprock_client::{Agent, ClientError};
-use caprock_model::sort;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -152,9 +151,7 @@ async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
         Usage::Cpu => row.cpus_used.unwrap_or_default(),
         Usage::Memory => row.mem_used_mb,
     };
-    sort::by(&mut rows, |a, b| {
-        key(b).total_cmp(&key(a)).then_with(|| a.id.cmp(&b.id))
-    });
+    rows.sort_by(|a, b| key(b).total_cmp(&key(a)).then_with(|| a.id.cmp(&b.id)));
     output::print(flags.query.output, &rows, "running tasks")?;
     Ok(code)
 }

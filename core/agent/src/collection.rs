@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use caprock_model::{DurationMs, sort};
+use caprock_model::DurationMs;
 
 /// A sandbox is young for this long. It is kept unless the agent cannot start tasks.
 pub const YOUNG_FOR: DurationMs = DurationMs::from_secs(60 * 60);
@@ -55,9 +55,7 @@ pub fn choose<T: Clone>(sandboxes: &[(T, Space)], mut lacking: Space) -> Vec<T> 
         let total: u64 = left.iter().map(|(_, size)| measure(*size)).sum();
         let suffices = total >= measure(lacking);
         // Small ones count as equal, so they stay in the order of their age.
-        sort::by_key(&mut left, |(_, size)| {
-            Reverse(measure(*size).max(measure(SMALL) - 1))
-        });
+        left.sort_by_key(|(_, size)| Reverse(measure(*size).max(measure(SMALL) - 1)));
         left.retain(|(sandbox, size)| {
             let least = if suffices { 1 } else { measure(SMALL) };
             let helps = measure(lacking) > 0 && measure(*size) >= least;

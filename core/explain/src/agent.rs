@@ -1,7 +1,7 @@
 //! Explains which frameworks are offered an agent, and why the others are not.
 
 use caprock_allocator::{AgentCondition, AgentSupply, Grant, Verdict};
-use caprock_model::{AgentId, FrameworkId, Role, sort};
+use caprock_model::{AgentId, FrameworkId, Role};
 
 use crate::answer::{AgentAnswer, Candidate};
 use crate::framework::offer_line;
@@ -70,7 +70,7 @@ fn candidates(cluster: &ClusterView, id: &AgentId, agent: &AgentView) -> Vec<Can
             candidates.push(candidate);
         }
     }
-    sort::by_key(&mut candidates, |candidate| candidate.resources.is_empty());
+    candidates.sort_by_key(|candidate| candidate.resources.is_empty());
     candidates
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_allocator::{AgentSupply, Explanation, Reason, Request, Verdict};
-use caprock_model::{AgentId, FrameworkId, Quantities, Role, sort};
+use caprock_model::{AgentId, FrameworkId, Quantities, Role};
 
 use crate::advice::{amounts, limits, line};
 use crate::answer::{
@@ -187,7 +187,7 @@ fn refused(explained: &Explanation) -> Vec<ReasonLine> {
             )
         })
         .collect();
-    sort::by_key(&mut lines, |line| std::cmp::Reverse(line.agents));
+    lines.sort_by_key(|line| std::cmp::Reverse(line.agents));
     lines
 }
 

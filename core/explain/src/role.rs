@@ -1,7 +1,7 @@
 //! Explains how a role's resources are allocated, and what restricts it.
 
 use caprock_allocator::{Allocation, Explanation, Tally};
-use caprock_model::{FrameworkId, Quantities, Role, sort};
+use caprock_model::{FrameworkId, Quantities, Role};
 
 use crate::advice::{amounts, line};
 use crate::answer::{FrameworkInRole, RoleAnswer};
@@ -23,7 +23,7 @@ pub(crate) fn explain(cluster: &ClusterView, role: &Role) -> Option<RoleAnswer> 
         .iter()
         .map(|(id, framework)| in_role(cluster, &allocation, (id, framework), role))
         .collect();
-    sort::by(&mut frameworks, |a, b| a.share.total_cmp(&b.share));
+    frameworks.sort_by(|a, b| a.share.total_cmp(&b.share));
     // The role's share is the same for all frameworks in the role.
     let explained = members
         .iter()

@@ -84,7 +84,7 @@ impl DiskUsage {
     #[must_use]
     pub fn seen_by(&self, may_see: impl Fn(&Entry) -> bool) -> Self {
         let mut all: Vec<&Entry> = self.entries.iter().filter(|it| it.bytes > 0).collect();
-        crate::sort::by_key(&mut all, |it| Reverse(it.bytes));
+        all.sort_by_key(|it| Reverse(it.bytes));
         let (mut entries, mut sums) = (Vec::new(), Vec::<Entry>::new());
         for entry in all {
             let kind = match entry.name {
@@ -102,7 +102,7 @@ impl DiskUsage {
             }
         }
         entries.extend(sums);
-        crate::sort::by_key(&mut entries, |it| Reverse(it.bytes));
+        entries.sort_by_key(|it| Reverse(it.bytes));
         Self { entries, ..*self }
     }
 }

@@ -49,7 +49,6 @@ pub mod role;
 pub mod scheduler_view;
 pub mod secrets;
 pub mod sizes;
-pub mod sort;
 pub mod task;
 pub mod team;
 pub mod template;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use caprock_job_runner::Jobs;
 use caprock_jobs::view::quarantine::Restart;
-use caprock_model::{Millis, sort, team};
+use caprock_model::{Millis, team};
 use caprock_raft_store::{Options, Store};
 use caprock_registry::Registry;
 use serde::Serialize;
@@ -76,7 +76,7 @@ pub async fn rehearse(
         };
         items.push(item("secret", name, detail.to_owned()));
     }
-    sort::by_key(&mut items, |it| it.kind);
+    items.sort_by_key(|it| it.kind);
     Ok(Report {
         ca,
         items,

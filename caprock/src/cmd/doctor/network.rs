@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use caprock_client::Masters;
 use caprock_client::http::{Http, body_of, expect_status};
-use caprock_model::sort;
 use tokio::task::JoinSet;
 
 use super::{Check, Health, grade};
@@ -44,7 +43,7 @@ pub(super) async fn check(masters: &Masters, is_for_master: bool) -> Vec<Check> 
         measuring.spawn(async move { (measure(&address).await, address) });
     }
     let mut measured = measuring.join_all().await;
-    sort::by(&mut measured, |a, b| a.1.cmp(&b.1));
+    measured.sort_by(|a, b| a.1.cmp(&b.1));
     let judge = |(samples, address): (_, String)| judge(&address, samples, limits);
     measured.into_iter().flat_map(judge).collect()
 }
@@ -84,7 +83,7 @@ fn judge(address: &str, samples: anyhow::Result<Vec<Sample>>, limits: [Duration;
             return vec![Check::new(&name, Health::Unknown, detail, advice)];
         }
     };
-    sort::by_key(&mut samples, |sample| sample.round_trip);
+    samples.sort_by_key(|sample| sample.round_trip);
     let [median, longest] = [SAMPLES / 2, SAMPLES - 1].map(|at| samples[at].round_trip);
     let detail = format!("median {median:.1?}, longest {longest:.1?}");
     let advice = "keep the cluster in one region, or raise --election-timeout-min and \

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use caprock_client::{AccessProblem, ClientError};
 use caprock_health::{Mismatch, ReplicationState, describe_seat};
-use caprock_model::sort;
 use caprock_proto::caprock::admin::{
     Member, MemberIntent, MemberRole, QuorumStatusResponse, Replication,
 };
@@ -293,7 +292,7 @@ fn rows_of(answers: Vec<Answer>) -> Vec<MemberRow> {
     rows.append(&mut mismatches);
     mark_deposed(&mut rows);
     add_members(&mut rows, &ours.members);
-    sort::by_key(&mut rows, |row| (row.member_id.is_none(), row.member_id));
+    rows.sort_by_key(|row| (row.member_id.is_none(), row.member_id));
     rows
 }
 

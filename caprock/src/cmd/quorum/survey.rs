@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use caprock_client::http::Http;
 use caprock_client::{Admin, ClientError, Failover, Masters};
-use caprock_model::sort;
 use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
 use tokio::task::{JoinError, JoinSet};
 
@@ -125,7 +124,7 @@ async fn ask_within(masters: &Masters, limit: Duration) -> Vec<Answer> {
             answers.push((place, answer));
         }
     }
-    sort::by_key(&mut answers, |(place, _)| *place);
+    answers.sort_by_key(|(place, _)| *place);
     answers.into_iter().map(|(_, answer)| answer).collect()
 }
 

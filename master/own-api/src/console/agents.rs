@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_auth::acl::Action;
 use caprock_master_access::reads::Snapshot;
-use caprock_model::{AgentId, Millis, attribute, sort};
+use caprock_model::{AgentId, Millis, attribute};
 use caprock_registry::Agent;
 use serde_json::{Value, json};
 
@@ -71,7 +71,7 @@ impl AgentRow<'_> {
         let tasks = tasks::live_on(self.snapshot, self.agent);
         let tasks = tasks.filter(|row| tasks::is_listed(self.reader, row.framework, row.task));
         let mut tasks: Vec<_> = tasks.filter(|row| !row.task.has_ended()).collect();
-        sort::by_key(&mut tasks, |row| {
+        tasks.sort_by_key(|row| {
             let resources = &row.task.resources;
             std::cmp::Reverse((resources.gpus(), resources.cpus()))
         });

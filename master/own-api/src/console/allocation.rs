@@ -10,7 +10,7 @@ use caprock_master_access::reads::{Snapshot, role_uses};
 use caprock_master_api::responses::allocation::{
     Allocation, Amounts, Holder, KeptResources, RoleQuota, TeamAllocation,
 };
-use caprock_model::{FrameworkId, Name, Resources, Scalar, sort, team};
+use caprock_model::{FrameworkId, Name, Resources, Scalar, team};
 use caprock_registry::Framework;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -124,7 +124,7 @@ fn add_up(reader: &Reader, jobs: &[Summary]) -> Allocation {
     }
     allocation.hidden = sums.hidden;
     allocation.holders = sums.holders.into_values().collect();
-    sort::by(&mut allocation.holders, |a, b| {
+    allocation.holders.sort_by(|a, b| {
         let (a, b) = (a.allocated, b.allocated);
         b.gpus.total_cmp(&a.gpus).then(b.cpus.total_cmp(&a.cpus))
     });
