@@ -14,6 +14,7 @@ use caprock_client::{Masters, Operator};
 use caprock_local_cluster::{
     Certificates, Launcher, Process, Signal, Spec, active_agents, loopback, wait_for,
 };
+use caprock_model::shell;
 use caprock_tls::Role;
 use indicatif::ProgressBar;
 use tokio::signal::unix::{SignalKind, signal};
@@ -235,7 +236,8 @@ async fn watch(members: &mut [Member]) {
                 println!("{} exited with {status}. To restart it:", process.name);
                 // Flags may come from environment variables, which another shell does not have.
                 let variables = std::env::vars().filter(|(name, _)| name.starts_with("CAPROCK_"));
-                let variables = variables.map(|(name, value)| format!("{name}='{value}' "));
+                let variables =
+                    variables.map(|(name, value)| format!("{name}={} ", shell::quote(&value)));
                 let arguments = process.spec.arguments.iter().map(|word| quoted(word));
                 let arguments = arguments.collect::<Vec<_>>().join(" ");
                 println!("  {}caprock {arguments}", variables.collect::<String>());
@@ -245,13 +247,9 @@ async fn watch(members: &mut [Member]) {
     }
 }
 
-/// Quotes a word if a shell would interpret it.
-fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_=/.,:".contains(letter);
-    match word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
+/// Quotes the name and the value of `--flag=value` if a shell would interpret them.
+fn quoted(argument: &str) -> String {
+    Vec::from_iter(argument.split('=').map(shell::word)).join("=")
 }
 
 /// Stops the agents first, so that they are not reported as lost, and then the masters.

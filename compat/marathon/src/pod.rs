@@ -285,8 +285,8 @@ fn health_check(mut source: Source<'_>, endpoints: &[Endpoint]) -> Value {
     if source.has("exec") {
         let mut exec = source.object("exec");
         let mut command = exec.object("command");
-        let quoted = |word: &String| format!("'{}'", word.replace('\'', r"'\''"));
-        let words: Vec<String> = command.texts("argv").iter().map(quoted).collect();
+        let argv = command.texts("argv");
+        let words = Vec::from_iter(argv.iter().map(|word| caprock_model::shell::quote(word)));
         let shell = command.text("shell").unwrap_or_else(|| words.join(" "));
         set(&mut check, "protocol", "COMMAND");
         set(&mut check, "command", json!({ "value": shell }));

@@ -48,6 +48,7 @@ pub mod resources;
 pub mod role;
 pub mod scheduler_view;
 pub mod secrets;
+pub mod shell;
 pub mod sizes;
 pub mod task;
 pub mod team;

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use caprock_job_file::sbatch::{Directives, Export, Overrides};
 use caprock_jobs::Spec;
-use caprock_jobs::spec::{Contents, Span, shell_word};
+use caprock_jobs::spec::{Contents, Span};
+use caprock_model::shell;
 use caprock_process::source;
 
 use crate::cli::job::FieldFlags;
@@ -175,8 +176,8 @@ impl Script {
 
     fn set_command(&self, spec: &mut Spec, interpreter: String) {
         let file = format!("script/{}", self.name());
-        let script = format!(r#""$MESOS_SANDBOX"/{}"#, shell_word(&file));
-        let arguments = self.arguments.iter().map(|word| shell_word(word));
+        let script = format!(r#""$MESOS_SANDBOX"/{}"#, shell::word(&file));
+        let arguments = self.arguments.iter().map(|word| shell::word(word));
         let words: Vec<String> = [interpreter, script].into_iter().chain(arguments).collect();
         spec.command = format!("exec {}", words.join(" "));
         spec.files
@@ -226,12 +227,14 @@ impl Script {
             Some((program, rest)) if is_posix_login_shell(program, rest.trim()) => {
                 format!(
                     "{} -l -c {}",
-                    shell_word(program),
-                    shell_word(AFTER_PROFILE)
+                    shell::word(program),
+                    shell::word(AFTER_PROFILE)
                 )
             }
-            Some((program, rest)) => format!("{} {}", shell_word(program), shell_word(rest.trim())),
-            None => shell_word(line),
+            Some((program, rest)) => {
+                format!("{} {}", shell::word(program), shell::word(rest.trim()))
+            }
+            None => shell::word(line),
         })
     }
 }

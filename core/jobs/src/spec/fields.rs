@@ -12,4 +12,3 @@ pub use forms::Either;
 pub(crate) use forms::{
     Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text, or_text,
 };
-pub use shapes::shell_word;

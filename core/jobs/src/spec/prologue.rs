@@ -10,9 +10,9 @@ pub mod slurm;
 use std::fmt::Write;
 
 use caprock_model::exit::{ExitReport, PrologueFailure};
-use caprock_model::{DurationMs, Invalid};
+use caprock_model::{DurationMs, Invalid, shell};
 
-use super::{Spec, shell_word};
+use super::Spec;
 use crate::ids::{Index, JobId};
 use pattern::Value::{Shell, Text};
 
@@ -31,7 +31,7 @@ pub fn shell_command(spec: &Spec, (job, index): (JobId, Index)) -> String {
     // Writing to a string cannot fail.
     if let Some(path) = &spec.work_dir {
         let base = if path.starts_with('/') { "" } else { SANDBOX };
-        let _ = write!(text, "set -- {base}{}; ", shell_word(path));
+        let _ = write!(text, "set -- {base}{}; ", shell::word(path));
         // The `cd` of dash does not report the cause, but a redirection does.
         let _ = write!(
             text,
@@ -45,7 +45,8 @@ pub fn shell_command(spec: &Spec, (job, index): (JobId, Index)) -> String {
     if let Some(pattern) = &spec.output {
         let base = base_of(spec, pattern);
         // Submitted patterns are valid.
-        let path = output_path(spec, pattern, (job, index)).unwrap_or_else(|_| shell_word(pattern));
+        let path =
+            output_path(spec, pattern, (job, index)).unwrap_or_else(|_| shell::word(pattern));
         let _ = write!(
             text,
             r#"set -- {base}{path}; {}{}{}exec >>"$1" 2>&1; "#,

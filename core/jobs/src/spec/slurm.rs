@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use caprock_model::Invalid;
+use caprock_model::{Invalid, shell};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Spec, is_default, shell_word};
+use super::{Spec, is_default};
 
 /// The names of stored environments begin with this. No secret of a user can.
 pub const ENVIRONMENT_PREFIX: &str = "caprock:environment:";
@@ -153,7 +153,7 @@ pub fn environment_file(environment: &BTreeMap<String, String>) -> String {
     let submitter = environment.get("USER").or(environment.get("LOGNAME"));
     let (mut personal, mut text) = (String::new(), String::new());
     for (name, value) in environment {
-        let pair = shell_word(&format!("{name}={value}"));
+        let pair = shell::word(&format!("{name}={value}"));
         let is_plain = !name.starts_with(|c: char| c.is_ascii_digit())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         // Writing to a string cannot fail.
@@ -165,7 +165,7 @@ pub fn environment_file(environment: &BTreeMap<String, String>) -> String {
             false => writeln!(text, r#"set -- "$@" {pair}"#),
         };
     }
-    match submitter.map(|it| shell_word(it)) {
+    match submitter.map(|it| shell::word(it)) {
         Some(user) => format!("[ \"$USER\" != {user} ] || export{personal}\n{text}"),
         None => text,
     }

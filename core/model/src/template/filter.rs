@@ -51,7 +51,7 @@ impl Filter {
         match self {
             Self::Url => percent_encode(value.as_bytes(), RESERVED).to_string(),
             Self::Json => serde_json::Value::from(value).to_string(),
-            Self::Shell => format!("'{}'", value.replace('\'', r"'\''")),
+            Self::Shell => crate::shell::quote(value),
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
+use caprock_model::shell;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
@@ -70,20 +71,11 @@ pub(crate) fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Stri
                      element of its own, or the whole command in quotes"
                 )));
             }
-            let words: Vec<String> = words.iter().map(|word| shell_word(word)).collect();
+            let words: Vec<String> = words.iter().map(|word| shell::word(word)).collect();
             Ok(words.join(" "))
         }
     }
     deserializer.deserialize_any(Command)
-}
-
-/// Quotes a word so that the shell passes it on unchanged.
-pub fn shell_word(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,+@".contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
 }
 
 /// Deserializes a list, and accepts a single string or map as a list of one.

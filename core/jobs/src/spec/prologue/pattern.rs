@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use crate::spec::shell_word;
+use caprock_model::shell;
 
 /// The widest padding of a number, as in Slurm.
 const WIDTH_MAX: usize = 10;
@@ -52,9 +52,9 @@ pub(super) fn fill<E>(
         let letter = letters.next();
         match value_of(&Placeholder { digits, letter })? {
             Value::Text(value) => text += &value,
-            Value::Shell(code) => word += &(shell_word(&std::mem::take(&mut text)) + &code),
+            Value::Shell(code) => word += &(shell::word(&std::mem::take(&mut text)) + &code),
         }
         rest = letters.as_str();
     }
-    Ok(word + &shell_word(&(text + rest)))
+    Ok(word + &shell::word(&(text + rest)))
 }

@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 use std::fmt::Write;
 
-use caprock_model::Resources;
 use caprock_model::job_task::slurm::PROLOGUE;
+use caprock_model::{Resources, shell};
 
 use super::pattern::Value::{Shell, Text};
 use super::{SANDBOX, pattern};
 use crate::ids::JobId;
 use crate::spec::slurm::Slurm;
-use crate::spec::{Spec, prologue, shell_word};
+use crate::spec::{Spec, prologue};
 
 /// In Slurm, each task of an array has a job ID of its own. The factor is odd so that remainders,
 /// from which scripts derive ports, also differ between jobs.
@@ -118,7 +118,7 @@ pub(super) fn shell_command((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String 
         text += "_appends=1; ";
     }
     if let Some(umask) = &slurm.umask {
-        let _ = write!(text, "umask {}; ", shell_word(umask));
+        let _ = write!(text, "umask {}; ", shell::word(umask));
     }
     for (function, pattern) in [
         ("_input", &slurm.input),
@@ -133,14 +133,14 @@ pub(super) fn shell_command((spec, slurm): (&Spec, &Slurm), ids: Ids) -> String 
     if spec.output.is_some() && slurm.error.is_none() {
         text += "_error; ";
     }
-    text + "_run " + &shell_word(&spec.command)
+    text + "_run " + &shell::word(&spec.command)
 }
 
 /// Fills in a file name pattern of Slurm, and returns one word of the shell. As in Slurm, an
 /// unknown placeholder stays as it is, and a backslash turns all of them off.
 fn path(spec: &Spec, pattern: &str, ids: Ids) -> String {
     if pattern.contains('\\') {
-        return shell_word(&pattern.replace('\\', ""));
+        return shell::word(&pattern.replace('\\', ""));
     }
     let index = spec.is_array().then_some(u128::from(ids.1));
     let Ok(word) = pattern::fill::<Infallible>(pattern, |it| {
