@@ -4,7 +4,7 @@
 use std::io::{self, Read};
 use std::path::Path;
 
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::UTF_8;
 
 /// Returns inline JSON unchanged, or the content of the file that a path or `file://` URL names.
 pub fn read(value: &str) -> io::Result<String> {
@@ -87,27 +87,12 @@ fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
 /// Decodes UTF-8, or UTF-16 with a byte-order mark. Otherwise returns the number of the first
 /// invalid line, because guessing a code page could silently change a secret.
 fn decode(bytes: &[u8]) -> Result<String, usize> {
-    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
     // ASCII text in UTF-16 without a mark is also valid UTF-8, but contains NUL bytes.
-    let (text, zero) =
-        match encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]) {
-            Some(text) => {
-                let zero = text.find('\0');
-                (text.into_owned(), zero)
-            }
-            None => {
-                let valid = std::str::from_utf8(bytes).map_or_else(|e| e.valid_up_to(), str::len);
-                return Err(line_at(bytes, valid));
-            }
-        };
-    match zero {
-        Some(at) => Err(line_at(text.as_bytes(), at)),
-        None => Ok(text),
+    match text.find(|c| c == '\0' || (is_malformed && c == char::REPLACEMENT_CHARACTER)) {
+        Some(at) => Err(1 + text[..at].matches('\n').count()),
+        None => Ok(text.into_owned()),
     }
-}
-
-fn line_at(bytes: &[u8], at: usize) -> usize {
-    1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count()
 }
 
 #[cfg(test)]

@@ -194,27 +194,13 @@ fn has(content: &[u8], text: &str) -> bool {
 /// Reads a file and undoes what editors add: UTF-16, a byte-order mark and indentation.
 fn read(path: &Path) -> Result<Vec<u8>, FilesError> {
     let bytes = std::fs::read(path).map_err(|error: io::Error| wrong(path, error.to_string()))?;
-    let unit: Option<fn([u8; 2]) -> u16> = match bytes[..] {
-        [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    let text = match unit {
-        Some(unit) => {
-            let units = bytes[2..]
-                .chunks_exact(2)
-                .map(|pair| unit([pair[0], pair[1]]));
-            String::from_utf16_lossy(&units.collect::<Vec<_>>()).into_bytes()
-        }
-        None => bytes,
-    };
-    if text.starts_with(&[0x30]) && !has(&text, "-----BEGIN ") {
-        return Ok(text);
+    // DER is binary, and starts with the tag of a sequence.
+    if bytes.starts_with(&[0x30]) && !has(&bytes, "-----BEGIN ") {
+        return Ok(bytes);
     }
-    let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
-    let lines: Vec<&[u8]> = text.split(|byte| matches!(byte, b'\r' | b'\n')).collect();
-    let lines = lines.into_iter().map(<[u8]>::trim_ascii);
-    Ok(lines.collect::<Vec<_>>().join(&b'\n'))
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    let lines = Vec::from_iter(text.split(['\r', '\n']).map(str::trim_ascii));
+    Ok(lines.join("\n").into_bytes())
 }
 
 fn wrong(path: &Path, reason: String) -> FilesError {
