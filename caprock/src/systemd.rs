@@ -1,4 +1,6 @@
 //! The notification that systemd expects from a service of `Type=notify`: see sd_notify(3).
+//!
+//! The crate `sd-notify` cannot reach an abstract socket (`@NAME`), which the protocol allows.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
