@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use http::HeaderMap;
 use http::header::{IF_RANGE, RANGE};
+use http_range_header::parse_range_header;
 
 /// The part of a file that a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,31 +19,17 @@ pub enum Wanted {
 /// Returns the requested part of a file of this size. As the RFC allows, multiple ranges are
 /// ignored, and so is a conditional range, because these files have no entity tags.
 pub fn wanted(headers: &HeaderMap, size: u64) -> Wanted {
-    let range = headers
+    let ranges = headers
         .get(RANGE)
         .filter(|_| !headers.contains_key(IF_RANGE))
-        .and_then(|value| parse(value.to_str().ok()?, size));
-    match range {
-        None => Wanted::All,
-        Some(range) if range.is_empty() => Wanted::Nothing,
-        Some(range) => Wanted::Part(range),
-    }
-}
-
-fn parse(text: &str, size: u64) -> Option<Range<u64>> {
-    let (first, last) = text.trim().strip_prefix("bytes=")?.split_once('-')?;
-    let number = |text: &str| text.trim().parse::<u64>().ok();
-    if first.trim().is_empty() {
-        return Some(size.saturating_sub(number(last)?)..size);
-    }
-    let first = number(first)?;
-    let end = match last.trim() {
-        "" => size,
-        last => number(last)
-            .filter(|last| *last >= first)?
-            .saturating_add(1),
+        .and_then(|value| parse_range_header(value.to_str().ok()?).ok());
+    let Some(ranges) = ranges.filter(|ranges| ranges.len() == 1) else {
+        return Wanted::All;
     };
-    Some(first..end.min(size))
+    match ranges.validate(size).as_deref() {
+        Ok([range]) => Wanted::Part(*range.start()..range.end() + 1),
+        _ => Wanted::Nothing,
+    }
 }
 
 #[cfg(test)]
@@ -78,5 +65,13 @@ mod tests {
         ];
         assert_eq!(wanted(&HeaderMap::from_iter(conditional), 100), Wanted::All);
         assert_eq!(wanted(&HeaderMap::new(), 100), Wanted::All);
+    }
+
+    #[test]
+    fn empty_file_has_no_part() {
+        for text in ["bytes=0-", "bytes=-5"] {
+            let headers = HeaderMap::from_iter([(RANGE, HeaderValue::from_static(text))]);
+            assert_eq!(wanted(&headers, 0), Wanted::Nothing, "{text}");
+        }
     }
 }
