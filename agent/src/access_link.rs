@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use backon::Retryable;
 use caprock_auth::proxied::{RECENCY, Recency};
 use caprock_model::team::Teams;
 use caprock_pki::MasterList;
@@ -27,8 +28,6 @@ const LEADER_WAIT: Duration = Duration::from_millis(400);
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 /// The maximum response size, which exceeds all teams together.
 const RESPONSE_MAX_BYTES: usize = 128 * 1024 * 1024;
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 type Clients = Vec<(String, AccessClient<Channel>)>;
 
@@ -113,24 +112,25 @@ impl AccessLink {
     /// Sends a record until a leader has committed it or found it invalid. An older leader does
     /// neither, so the record waits for its upgrade.
     pub async fn deliver(&self, record: &SessionRecord) -> Result<(), Status> {
-        let mut pause = PAUSE_MIN;
-        loop {
+        let send = || async {
             let mut answers = self.ask_all(|mut client| {
                 let record = record.clone();
                 async move { client.record_session(record).await }
             });
-            let mut refusal = None;
+            let mut failure = Status::unavailable("no master has accepted the record");
             while let Some((_, answer)) = answers.next().await {
                 match answer {
                     Ok(_) => return Ok(()),
-                    Err(status) if status.code() == Code::InvalidArgument => refusal = Some(status),
+                    Err(status) if status.code() == Code::InvalidArgument => failure = status,
                     Err(_) => {}
                 }
             }
-            refusal.map_or(Ok(()), Err)?;
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
-        }
+            Err(failure)
+        };
+        let is_temporary = |status: &Status| status.code() != Code::InvalidArgument;
+        send.retry(master_link::CALL_PAUSES)
+            .when(is_temporary)
+            .await
     }
 
     /// Calls all masters concurrently, and yields their addresses and answers as they arrive.

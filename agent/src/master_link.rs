@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use backon::ExponentialBuilder;
 use caprock_agent_core::{Input, LinkId};
 use caprock_http::backlog;
 use caprock_model::Confinement;
@@ -32,6 +33,11 @@ use crate::inbox::Inbox;
 const QUEUE_CAPACITY: usize = backlog::capacity(8192);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The pauses between the attempts of a call that no master has answered.
+pub(crate) const CALL_PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_min_delay(Duration::from_millis(100))
+    .with_max_delay(Duration::from_secs(3))
+    .without_max_times();
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use backon::Retryable;
 use bytes::Bytes;
 use caprock_model::secrets::HasSecrets;
 use caprock_pki::MasterList;
@@ -21,8 +22,6 @@ use crate::master_link;
 
 /// How long a launch waits for a master to answer. It outlasts a restart of all masters.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(300);
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum response size, which exceeds all secrets together.
@@ -89,33 +88,37 @@ impl Resolver {
     /// has applied the task's launch.
     async fn ask_until_answered(&self, request: &ResolveRequest) -> Result<ResolveResponse, Error> {
         let deadline = Instant::now() + RESOLVE_TIMEOUT;
-        let mut pause = PAUSE_MIN;
-        loop {
-            let known = self.masters.addresses();
-            let (connector, addresses) = self.connector.clone().with_addresses(&known);
-            let mut failures = Vec::new();
-            for address in addresses {
-                let asked = ask(&address, connector.clone(), request.clone());
-                let answer = tokio::time::timeout(CALL_TIMEOUT, asked).await;
-                match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer"))) {
-                    Ok(response) => return Ok(response),
-                    Err(status) if status.code() == Code::NotFound => {
-                        return Err(Error::Missing(status.message().to_owned()));
-                    }
-                    Err(status) => failures.push(format!("{address}: {}", status.message())),
+        let mut has_warned = false;
+        (|| self.ask_each(request))
+            .retry(master_link::CALL_PAUSES)
+            .when(|error| matches!(error, Error::Unavailable(_)))
+            .adjust(|_, pause| pause.filter(|pause| Instant::now() + *pause <= deadline))
+            .notify(|error, _| {
+                if !std::mem::replace(&mut has_warned, true) {
+                    let executor = &request.executor_id;
+                    tracing::warn!(%executor, %error, "cannot get secrets or tokens yet; retrying");
                 }
+            })
+            .await
+    }
+
+    /// Asks one master after another, and returns the first answer.
+    async fn ask_each(&self, request: &ResolveRequest) -> Result<ResolveResponse, Error> {
+        let known = self.masters.addresses();
+        let (connector, addresses) = self.connector.clone().with_addresses(&known);
+        let mut failures = Vec::new();
+        for address in addresses {
+            let asked = ask(&address, connector.clone(), request.clone());
+            let answer = tokio::time::timeout(CALL_TIMEOUT, asked).await;
+            match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer"))) {
+                Ok(response) => return Ok(response),
+                Err(status) if status.code() == Code::NotFound => {
+                    return Err(Error::Missing(status.message().to_owned()));
+                }
+                Err(status) => failures.push(format!("{address}: {}", status.message())),
             }
-            let failures = failures.join("; ");
-            if Instant::now() + pause > deadline {
-                return Err(Error::Unavailable(failures));
-            }
-            if pause == PAUSE_MIN {
-                let executor = &request.executor_id;
-                tracing::warn!(%executor, %failures, "cannot get secrets or tokens yet; retrying");
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
         }
+        Err(Error::Unavailable(failures.join("; ")))
     }
 }
 

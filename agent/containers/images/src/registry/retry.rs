@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 
 use crate::error::{RegistryError, causes};
 
 /// The number of retries after the first attempt.
-const RETRIES: u32 = 3;
+const RETRIES: usize = 3;
 /// The longest `Retry-After` delay that is honoured. A longer one fails the pull, because the task
 /// holds its resources meanwhile.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
@@ -60,32 +61,28 @@ impl From<RegistryError> for Failure {
 
 /// The remaining retries of one request.
 #[derive(Debug)]
-pub struct Retries {
-    left: u32,
-    delay: Duration,
-}
+pub struct Retries(ExponentialBackoff);
 
 impl Retries {
     pub fn new(delay: Duration) -> Self {
-        Self {
-            left: RETRIES,
-            delay,
-        }
+        let delays = ExponentialBuilder::new().with_min_delay(delay);
+        Self(delays.with_max_times(RETRIES).build())
     }
 
     /// Waits before the next attempt, or returns the error if the request is not retried.
     pub async fn again(&mut self, failure: Failure) -> Result<(), RegistryError> {
-        let (error, delay) = match failure {
-            Failure::Temporary(error) if self.left > 0 => (error, self.delay),
-            Failure::Throttled(error, asked) if self.left > 0 => (error, self.delay.max(asked)),
-            Failure::Temporary(error) | Failure::Throttled(error, _) | Failure::Final(error) => {
+        let (error, delay) = match (failure, self.0.next()) {
+            (Failure::Temporary(error), Some(delay)) => (error, delay),
+            (Failure::Throttled(error, asked), Some(delay)) => (error, delay.max(asked)),
+            (
+                Failure::Temporary(error) | Failure::Throttled(error, _) | Failure::Final(error),
+                _,
+            ) => {
                 return Err(error);
             }
         };
         tracing::debug!(%error, ?delay, "retrying a registry request");
         tokio::time::sleep(delay).await;
-        self.left -= 1;
-        self.delay *= 2;
         Ok(())
     }
 }
