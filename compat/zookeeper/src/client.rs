@@ -1,5 +1,9 @@
 //! A minimal client for ZooKeeper or its emulation. It sends requests sequentially over one
 //! connection at a time.
+//!
+//! `zookeeper-client` 0.11 could replace this file, but `deny.toml` rejects its second version of
+//! `strum`. It also runs a reactor of its own beside tokio's, and resolves names without
+//! `caprock_resolver`. The encoding in [`crate::wire`] would stay, because the server needs it.
 
 use std::io;
 use std::time::Duration;

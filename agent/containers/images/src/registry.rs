@@ -1,5 +1,9 @@
 //! A client for one repository of a registry, using the OCI distribution API.
 //!
+//! `oci-client` 0.18 reads manifests and tokens without a size limit, cannot log in with an
+//! identity token, and hides `Retry-After`. It builds its HTTP client itself, so adapters cannot
+//! add these. The code that resumes transfers and detects stalls would stay too.
+//!
 //! Reading order: [`endpoint`](endpoint), `authorization`, `retry`.
 
 mod authorization;
