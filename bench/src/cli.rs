@@ -5,6 +5,7 @@ mod measurement;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use caprock_process::durations::duration;
 use caprock_tls::Mode;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, Subcommand, ValueEnum};
@@ -265,12 +266,6 @@ impl FailoverFlags {
 
 fn positive() -> RangedU64ValueParser<usize> {
     (1..).into()
-}
-
-fn duration(text: &str) -> anyhow::Result<Duration> {
-    let ms = u64::try_from(caprock_model::parse_duration(text)?.0);
-    let ms = ms.map_err(|_| anyhow::anyhow!("a duration cannot be negative"))?;
-    Ok(Duration::from_millis(ms))
 }
 
 fn without_certificates(text: &str) -> anyhow::Result<Mode> {

@@ -62,7 +62,8 @@ pub use snapshot::{
 };
 pub use team::{Setting, TeamCommand, TeamFlags, TeamMembers, TeamSettings, team_name};
 pub use ui::UiFlags;
-pub use values::duration;
+
+pub use caprock_process::durations::duration;
 
 use crate::output::Format;
 

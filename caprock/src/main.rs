@@ -33,6 +33,8 @@ mod shown_flags;
 mod stop;
 mod systemd;
 mod teams;
+#[cfg(test)]
+mod units_test;
 mod user;
 mod wrong_port;
 

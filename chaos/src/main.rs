@@ -34,8 +34,10 @@ mod world;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Result;
+use caprock_process::durations::{duration_or_minutes, duration_or_seconds};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::nemesis::Kind;
@@ -89,8 +91,9 @@ enum Command {
 #[derive(Debug, Args)]
 struct RunFlags {
     /// How long faults are injected
-    #[arg(long, default_value_t = 5.0)]
-    minutes: f64,
+    #[arg(long, default_value = "5", value_parser = duration_or_minutes)]
+    #[arg(value_name = "DURATION")]
+    minutes: Duration,
     /// Faults to choose from: all short ones, the long ones, or a list
     #[arg(
         long,
@@ -100,8 +103,9 @@ struct RunFlags {
     )]
     nemesis: Vec<String>,
     /// Length of a long fault, which always runs to its end; the default outlasts every timeout
-    #[arg(long, default_value_t = 660)]
-    outage_seconds: u64,
+    #[arg(long, default_value = "660", value_parser = duration_or_seconds)]
+    #[arg(value_name = "DURATION")]
+    outage_seconds: Duration,
     /// New or empty directory for the run's history, logs, data and report
     #[arg(long)]
     dir: PathBuf,
@@ -113,7 +117,7 @@ struct RunFlags {
     #[arg(conflicts_with_all = ["masters", "netns", "upgrade_to"])]
     profile: Profile,
     /// Size of the state in the wide-area profile
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=500))]
+    #[arg(long, default_value = "100", value_parser = state_size, value_name = "SIZE")]
     state_megabytes: u64,
     /// Number of masters: three or five
     #[arg(long, default_value_t = 3)]
@@ -158,11 +162,18 @@ struct RunFlags {
     #[arg(long)]
     netns: bool,
     /// Maximum seconds without an acknowledged write during a fault that leaves a majority
-    #[arg(long, default_value_t = 5.0)]
-    stall_limit: f64,
+    #[arg(long, default_value = "5", value_parser = duration_or_seconds)]
+    #[arg(value_name = "DURATION")]
+    stall_limit: Duration,
     /// Additional flag for each master, such as --master-flag=--election-timeout-max=500ms
     #[arg(long, allow_hyphen_values = true)]
     master_flag: Vec<String>,
+}
+
+fn state_size(text: &str) -> Result<u64> {
+    let megabytes = caprock_model::units::parse_whole_megabytes(text)?;
+    anyhow::ensure!(megabytes <= 500, "the state can have at most 500MB");
+    Ok(megabytes.into())
 }
 
 impl RunFlags {
@@ -218,7 +229,7 @@ impl RunFlags {
         Ok(Settings {
             dir: self.dir.canonicalize()?,
             seed: self.seed.unwrap_or_else(rand::random),
-            seconds: (self.minutes * 60.0) as u64,
+            seconds: self.minutes.as_secs(),
             profile: self.profile,
             state_megabytes: self.state_megabytes,
             masters: match self.profile {
@@ -229,7 +240,7 @@ impl RunFlags {
             rate: self.rate,
             register_rate: self.register_rate,
             nemeses,
-            outage_seconds: self.outage_seconds,
+            outage_seconds: self.outage_seconds.as_secs(),
             tls: self.tls,
             jobs: self.jobs,
             evictions,
@@ -242,7 +253,7 @@ impl RunFlags {
             python: self.python.filter(|_| self.tls != TlsMode::Require),
             own_disks: !self.shared_disk,
             netns: self.netns,
-            stall_limit: self.stall_limit,
+            stall_limit: self.stall_limit.as_secs_f64(),
             master_flags: self.master_flag,
         })
     }

@@ -61,7 +61,7 @@ fn size(text: &str) -> Result<Threshold, ConfigError> {
     if let Ok(amount @ 1..0x10_0000) = text.parse::<u64>() {
         return Err(ConfigError::NoUnit(amount));
     }
-    threshold(text, caprock_runtime::docker::bytes(text).ok(), "5GB")
+    threshold(text, caprock_model::units::parse_bytes(text).ok(), "5GB")
 }
 
 fn count(text: &str) -> Result<Threshold, ConfigError> {

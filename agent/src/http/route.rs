@@ -2,7 +2,6 @@
 //! `Slave::initialize`).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use caprock_auth::policy::{self, Route};
 use caprock_auth::proxied::{self, SANDBOX_OWNER};
@@ -10,7 +9,6 @@ use caprock_http::limits::Limits;
 use caprock_http::path::{self, BadPath};
 use caprock_http::server::{self, AnyBody, any_body};
 use caprock_http::{Reply, query, reply};
-use caprock_model::{DurationError, parse_duration};
 use caprock_process::host;
 use caprock_process::open_files::Rank;
 use caprock_quorum::epochs::Claim;
@@ -140,9 +138,5 @@ async fn health_with_epoch(context: &Context) -> Result<Reply, Refusal> {
 }
 
 fn logging_toggle(context: &Context, query: &BTreeMap<String, String>) -> Reply {
-    let lasting = |text: &str| {
-        let parsed = parse_duration(text)?;
-        Ok::<_, DurationError>(Duration::from_millis(u64::try_from(parsed.0).unwrap_or(0)))
-    };
-    context.logging_level.toggle(query, lasting)
+    context.logging_level.toggle(query)
 }

@@ -14,6 +14,8 @@ use caprock_bench::figures::{Figures, Times};
 use caprock_bench::real::latency::{WARM_UP_TASKS, one_task};
 use caprock_bench::real::{Kind, Testbed};
 use caprock_bench::{Cluster, Options};
+use caprock_model::units::parse_whole_megabytes;
+use caprock_process::durations::duration_or_seconds;
 use caprock_tests::misbehave::Misbehaviour;
 use clap::Args;
 
@@ -27,11 +29,13 @@ pub struct Flags {
     #[command(flatten)]
     tls: TlsFlag,
     /// How long the clients misbehave
-    #[arg(long, default_value_t = 600)]
-    seconds: u64,
+    #[arg(long, default_value = "600", value_parser = duration_or_seconds)]
+    #[arg(value_name = "DURATION")]
+    seconds: Duration,
     /// Memory limit of each master
-    #[arg(long, default_value_t = 1024)]
-    megabytes: u64,
+    #[arg(long, default_value = "1024", value_parser = parse_whole_megabytes)]
+    #[arg(value_name = "SIZE")]
+    megabytes: u32,
     /// Misbehaviours to run, such as ReviveFlood,UnreadState; by default all
     #[arg(long, value_delimiter = ',', value_parser = misbehaviour)]
     only: Vec<Misbehaviour>,
@@ -52,7 +56,7 @@ pub async fn measure(flags: Flags, base: Options) -> Result<Figures> {
     let mut cgroups = Vec::new();
     let mut cluster = Cluster::with_agents(&options).await?;
     for number in 0..cluster.masters.len() {
-        let cgroup = Cgroup::create(number, flags.megabytes << 20);
+        let cgroup = Cgroup::create(number, u64::from(flags.megabytes) << 20);
         let cgroup = cgroup.context("cannot limit a master's memory; this needs root")?;
         // A master derives its default limits from the memory that it has when it starts.
         let master = &mut cluster.masters[number];
@@ -83,7 +87,7 @@ pub async fn measure(flags: Flags, base: Options) -> Result<Figures> {
     for misbehaviour in Misbehaviour::ALL.into_iter().filter(is_chosen) {
         careless.spawn(misbehaviour.run(leader.clone()));
     }
-    let end = Instant::now() + Duration::from_secs(flags.seconds);
+    let end = Instant::now() + flags.seconds;
     let loaded = launch(&mut testbed, |_| Instant::now() < end).await;
     careless.shutdown_background();
 

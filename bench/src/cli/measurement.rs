@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use caprock_process::durations::{duration_or_ms, duration_or_seconds};
 use clap::{Args, Subcommand};
 
 use super::{ClusterFlags, TlsFlag, positive};
@@ -40,8 +41,9 @@ pub enum Measurement {
         #[arg(long, default_value_t = 64, value_parser = positive())]
         in_flight: usize,
         /// How long to measure
-        #[arg(long, default_value_t = 10)]
-        seconds: u64,
+        #[arg(long, default_value = "10", value_parser = duration_or_seconds)]
+        #[arg(value_name = "DURATION")]
+        seconds: Duration,
     },
     /// Measure the latency from ACCEPT to RUNNING with a custom executor, one task at a time
     Latency {
@@ -83,16 +85,18 @@ pub enum Measurement {
         #[arg(long, default_value_t = 6, value_parser = positive())]
         rounds: usize,
         /// Length of each phase
-        #[arg(long, default_value_t = 4)]
-        seconds: u64,
+        #[arg(long, default_value = "4", value_parser = duration_or_seconds)]
+        #[arg(value_name = "DURATION")]
+        seconds: Duration,
     },
     /// Count the elections that busy processes or a slow network cause
     Elections {
         #[command(flatten)]
         cluster: ClusterFlags,
         /// How long to measure
-        #[arg(long, default_value_t = 600)]
-        seconds: u64,
+        #[arg(long, default_value = "600", value_parser = duration_or_seconds)]
+        #[arg(value_name = "DURATION")]
+        seconds: Duration,
         /// Number of busy processes to run beside the cluster
         #[arg(long, default_value_t = 0)]
         busy: usize,
@@ -100,11 +104,13 @@ pub enum Measurement {
         #[arg(long, default_value = "while :; do :; done")]
         busy_command: String,
         /// Time to add to each round trip between masters
-        #[arg(long, default_value_t = 0)]
-        round_trip_ms: u64,
+        #[arg(long, default_value = "0", value_parser = duration_or_ms)]
+        #[arg(value_name = "DURATION")]
+        round_trip_ms: Duration,
         /// Maximum random time to add to each direction between masters
-        #[arg(long, default_value_t = 0)]
-        jitter_ms: u64,
+        #[arg(long, default_value = "0", value_parser = duration_or_ms)]
+        #[arg(value_name = "DURATION")]
+        jitter_ms: Duration,
     },
     /// Measure the job runner's CPU time with a long queue, and its effect on another framework
     Queue {
@@ -143,10 +149,7 @@ impl Measurement {
                 real,
                 in_flight,
                 seconds,
-            } => {
-                let duration = Duration::from_secs(*seconds);
-                throughput::measure(&real.to_options(base), *in_flight, duration).await
-            }
+            } => throughput::measure(&real.to_options(base), *in_flight, *seconds).await,
             Self::Latency { real, tasks } => latency::custom(&real.to_options(base), *tasks).await,
             Self::Commands { real, tasks } => {
                 latency::command(&real.to_options(base), *tasks).await
@@ -158,8 +161,12 @@ impl Measurement {
                 rounds,
                 seconds,
             } => {
-                let phase = Duration::from_secs(*seconds);
-                Box::pin(observers::measure(&real.to_options(base), *rounds, phase)).await
+                Box::pin(observers::measure(
+                    &real.to_options(base),
+                    *rounds,
+                    *seconds,
+                ))
+                .await
             }
             Self::Elections {
                 cluster,
@@ -170,11 +177,11 @@ impl Measurement {
                 jitter_ms,
             } => {
                 let stress = Stress {
-                    duration: Duration::from_secs(*seconds),
+                    duration: *seconds,
                     busy: *busy,
                     busy_command: busy_command.clone(),
-                    round_trip: Duration::from_millis(*round_trip_ms),
-                    jitter: Duration::from_millis(*jitter_ms),
+                    round_trip: *round_trip_ms,
+                    jitter: *jitter_ms,
                 };
                 Box::pin(elections::count(cluster.to_options(base), &stress)).await
             }

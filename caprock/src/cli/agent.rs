@@ -70,7 +70,6 @@ impl AgentFlags {
             advertise: self
                 .address
                 .advertise(given.advertise.as_ref(), given.listen),
-            resources: given.resources.as_deref().map(values::without_units),
             ..given.clone()
         }
     }

@@ -79,11 +79,9 @@ pub enum QuotaCommand {
         role: String,
         /// Resources guaranteed to the role, such as cpus:10;mem:4GB
         #[arg(long, value_name = "RESOURCES", default_value = "")]
-        #[arg(value_parser = super::values::resources)]
         guarantees: String,
         /// Maximum resources that the role may use
         #[arg(long, value_name = "RESOURCES", default_value = "")]
-        #[arg(value_parser = super::values::resources)]
         limits: String,
         /// Apply the quota even if total guarantees exceed the cluster's capacity, the role
         /// already exceeds the limits, or a resource name looks misspelled

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::explain::without_framework;
 use super::{
     DATA_FORMAT, ExecFlags, ExplainFlags, FrameworksFlags, QueryFlags, RunFlags, Target,
-    TasksFlags, duration, values,
+    TasksFlags, duration,
 };
 use crate::output::Format;
 
@@ -314,7 +314,7 @@ pub struct ReserveFlags {
     #[arg(long)]
     pub role: Option<String>,
     /// Resources, such as cpus:2;mem:1GB;ports:[8000-8010]
-    #[arg(long, value_parser = values::resources)]
+    #[arg(long)]
     pub resources: String,
     #[command(flatten)]
     pub labels: ReservationLabels,
@@ -388,7 +388,7 @@ pub struct CreateVolumeFlags {
     #[arg(long)]
     pub role: Option<String>,
     /// Size, such as 512 (MB) or 2GB
-    #[arg(long, value_parser = values::whole_megabytes)]
+    #[arg(long, value_parser = caprock_model::units::parse_whole_megabytes, value_name = "SIZE")]
     pub size: u32,
     /// Path at which tasks see the volume, relative to their sandbox
     #[arg(long, default_value = "data", value_name = "PATH")]

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use caprock_model::units::{parse_cpus, parse_megabytes};
 use clap::Args;
 
-use super::{DATA_FORMAT, Target, duration, values};
+use super::{DATA_FORMAT, Target, duration};
 use crate::output::Format;
 
 #[derive(Debug, Args)]
@@ -51,13 +52,13 @@ pub struct RunFlags {
     #[arg(default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub instances: u32,
     /// CPUs per instance, such as 2, 0.5 or 500m
-    #[arg(long, default_value = "0.1", value_parser = caprock_jobs::spec::parse_cpus)]
+    #[arg(long, default_value = "0.1", value_parser = parse_cpus)]
     pub cpus: f64,
     /// Memory per instance, such as 512 (MB) or 2GB
-    #[arg(long, default_value = "32", value_parser = values::megabytes)]
+    #[arg(long, default_value = "32", value_parser = parse_megabytes, value_name = "SIZE")]
     pub mem: f64,
     /// Disk space per instance, such as 512 (MB) or 2GB
-    #[arg(long, default_value = "0", value_parser = values::megabytes)]
+    #[arg(long, default_value = "0", value_parser = parse_megabytes, value_name = "SIZE")]
     pub disk: f64,
     /// Role to receive offers for; defaults to the team's first role, or else *
     #[arg(long)]

@@ -1,24 +1,15 @@
-//! Parsers of the values that several commands share, so that all accept the same units.
+//! Parsers of the values that several commands share.
 
-use std::convert::Infallible;
 use std::net::Ipv6Addr;
-use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use caprock_client::Masters;
 use caprock_client::masters::without_password;
-use caprock_jobs::spec::{Megabytes, Span, parse_cpus};
+use caprock_jobs::spec::Span;
 
 /// The master that a command contacts if nothing names another one.
 pub const LOCAL_MASTER: &str = "127.0.0.1:5050";
 const MASTER_PORT: u16 = 5050;
-
-/// Parses a duration such as `200ms`, `10secs` or `5mins`, or a short form such as `10s` or `5m`.
-pub fn duration(text: &str) -> anyhow::Result<Duration> {
-    let parsed = caprock_model::parse_duration(text)?;
-    let ms = u64::try_from(parsed.0).map_err(|_| anyhow!("a duration cannot be negative"))?;
-    Ok(Duration::from_millis(ms))
-}
 
 /// Parses the time limit that replaces a job's. In Slurm, `+1h` adds an hour; taking it for a limit
 /// of one hour would stop the tasks that it was meant to extend.
@@ -59,47 +50,6 @@ fn with_port(address: &str) -> String {
     }
 }
 
-/// Parses an amount such as `512` or `2GB` into MB.
-pub fn megabytes(text: &str) -> anyhow::Result<f64> {
-    Ok(text
-        .parse()
-        .or_else(|_| Megabytes::parse(text).map(|it| it.0))?)
-}
-
-/// Parses an amount like [`megabytes`], and rounds it up to a whole, positive number.
-pub fn whole_megabytes(text: &str) -> anyhow::Result<u32> {
-    let amount = megabytes(text)?.ceil();
-    let range = 1.0..=f64::from(u32::MAX);
-    ensure!(
-        range.contains(&amount),
-        "the size must be between 1MB and 4095TB"
-    );
-    Ok(amount as u32)
-}
-
-/// Parses a list of resources with [`without_units`]. The command validates the rest.
-pub fn resources(text: &str) -> Result<String, Infallible> {
-    Ok(without_units(text))
-}
-
-/// Converts `cpus:500m;mem(db):2GB` to Mesos' syntax, which has no units. Anything else, such as
-/// JSON, stays as it is.
-pub fn without_units(text: &str) -> String {
-    let convert = |part: &str| {
-        let (name, value) = part.split_once(':')?;
-        let number = match name.split('(').next()?.trim() {
-            "cpus" => parse_cpus(value).ok()?,
-            "mem" | "disk" => Megabytes::parse(value).ok()?.0,
-            _ => return None,
-        };
-        let has_unit = value.trim().parse::<f64>().is_err();
-        has_unit.then(|| format!("{name}:{number}"))
-    };
-    let parts = text.split(';');
-    let parts = parts.map(|part| convert(part).unwrap_or_else(|| part.to_owned()));
-    parts.collect::<Vec<_>>().join(";")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -129,14 +79,5 @@ mod tests {
             let error = masters(wrong).unwrap_err().to_string();
             assert!(!error.contains("pass"), "{error}");
         }
-    }
-
-    #[test]
-    fn only_amounts_with_units_are_converted() {
-        let text = "cpus:500m; mem(db):2GB;disk:10.0;ports:[1-2];licences:5m";
-        let expected = "cpus:0.5; mem(db):2048;disk:10.0;ports:[1-2];licences:5m";
-        assert_eq!(without_units(text), expected);
-        assert_eq!(whole_megabytes("1.5GB").unwrap(), 1536);
-        assert!(whole_megabytes("0").is_err());
     }
 }

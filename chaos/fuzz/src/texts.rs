@@ -12,11 +12,12 @@ pub fn run(input: &[u8]) {
     // These have no round trip, so only check that they terminate without a panic.
     let _ = attribute::parse(text);
     let _ = Quantities::parse(text);
+    let _ = caprock_model::units::parse_bytes(text);
     let _ = role::validate(text);
     let _ = validate::id(text);
-    if let Ok(duration) = time::parse_duration(text) {
+    if let Ok(duration) = caprock_model::parse_duration(text) {
         let written = time::format_duration(duration);
-        let again = time::parse_duration(&written);
+        let again = caprock_model::parse_duration(&written);
         assert!(
             again.is_ok(),
             "{text} is written as {written}, which is none"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::ensure;
 use caprock_admission::buffers::Budget;
 use caprock_tls::Peer;
 use clap::{Args, FromArgMatches};
@@ -163,29 +163,17 @@ fn counted(bytes: usize) -> usize {
     bytes.saturating_sub(ALLOWANCE_BYTES)
 }
 
-/// Parses a size such as `4096`, `512KB` or `64 MiB`. Units are powers of 1024, as in Mesos.
+/// Parses a positive size. A bare number is in bytes.
 pub fn size(text: &str) -> anyhow::Result<usize> {
-    let bad = || anyhow!("invalid size '{text}': expected a positive size such as 512KB or 64MB");
-    let number = text.trim().trim_end_matches(char::is_alphabetic);
-    let factor: usize = match text.trim()[number.len()..].to_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kb" | "kib" => 1 << 10,
-        "m" | "mb" | "mib" => 1 << 20,
-        "g" | "gb" | "gib" => 1 << 30,
-        _ => return Err(bad()),
-    };
-    let number = number.trim().parse().map_err(|_| bad())?;
-    factor
-        .checked_mul(number)
-        .filter(|bytes| *bytes > 0)
-        .ok_or_else(bad)
+    let bytes = caprock_model::units::parse_bytes(text)?;
+    ensure!(bytes > 0, "the size must be at least 1 byte");
+    Ok(bytes.try_into()?)
 }
 
 fn duration(text: &str) -> anyhow::Result<Duration> {
-    match caprock_model::parse_duration(text)?.0 {
-        ms if ms > 0 => Ok(Duration::from_millis(ms.unsigned_abs())),
-        _ => Err(anyhow!("the duration must be at least 1ms")),
-    }
+    let duration = caprock_process::durations::duration(text)?;
+    ensure!(!duration.is_zero(), "the duration must be at least 1ms");
+    Ok(duration)
 }
 
 #[cfg(test)]

@@ -40,11 +40,7 @@ impl LoggingLevel {
 
     /// Handles `/logging/toggle`, which takes both `level` and `duration` or neither (Mesos:
     /// 3rdparty/libprocess/src/logging.cpp).
-    pub fn toggle<E: std::fmt::Display>(
-        &self,
-        parameters: &BTreeMap<String, String>,
-        parse_duration: impl Fn(&str) -> Result<Duration, E>,
-    ) -> Reply {
+    pub fn toggle(&self, parameters: &BTreeMap<String, String>) -> Reply {
         let (level, duration) = match (parameters.get("level"), parameters.get("duration")) {
             (None, None) => return reply::text(StatusCode::OK, format!("{}\n", self.get())),
             (Some(_), None) => return reply::bad_request("Expecting 'duration=value' in query.\n"),
@@ -54,7 +50,7 @@ impl LoggingLevel {
         let Ok(level) = level.parse::<u32>() else {
             return reply::bad_request(format!("Invalid level '{level}'.\n"));
         };
-        match parse_duration(duration) {
+        match caprock_process::durations::duration(duration) {
             Ok(lasting) => self.set(level, lasting),
             Err(error) => return reply::bad_request(format!("{error}.\n")),
         }
@@ -79,22 +75,16 @@ mod tests {
     #[test]
     fn level_and_duration_are_required_together() {
         let level = LoggingLevel::default();
-        let toggle = |query: &str| {
-            let parse = |text: &str| text.parse().map(Duration::from_secs);
-            level
-                .toggle(&crate::query::parse(query), parse)
-                .status()
-                .as_u16()
-        };
+        let toggle = |query: &str| level.toggle(&crate::query::parse(query)).status().as_u16();
         for bad in [
             "level=1",
-            "duration=1",
-            "level=x&duration=1",
+            "duration=1s",
+            "level=x&duration=1s",
             "level=1&duration=x",
         ] {
             assert_eq!(toggle(bad), 400, "{bad}");
         }
-        assert_eq!(toggle("level=1&duration=3600"), 200);
+        assert_eq!(toggle("level=1&duration=1h30m"), 200);
         assert_eq!(level.get(), 1);
         assert_eq!(toggle(""), 200);
     }

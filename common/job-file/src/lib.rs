@@ -478,7 +478,7 @@ mod tests {
             ("command: x\ncount: ${{ var.n }}", 3, "invalid number"),
             ("command: x\nenv:\n  A: {{ port.http }}", 4, "in quotes"),
             ("command: x\ncpus: .inf", 3, "cpus: "),
-            ("command: x\nmem: .nan", 3, "invalid amount"),
+            ("command: x\nmem: .nan", 3, "is not a size"),
             ("command: x\n\ncpus: 0", 4, "cpus: "),
             ("command: x\ntime_limit: 90", 3, "such as 90s"),
             ("command: x\ncount: many", 3, "write a whole number"),

@@ -10,6 +10,7 @@
 //! | [`memory`] | the memory that the process may use |
 //! | [`parent`] | whether the parent process is exiting |
 //! | [`hangup`] | SIGHUP: reloading files, and closed terminals |
+//! | [`durations`] | the values of flags and parameters that are durations |
 //! | [`source`] | files and inline values that flags name |
 //! | [`doubtful_files`], [`json_keys`] | mistakes in those files, such as repeated keys |
 //! | [`invalid_setting`] | errors that a restart cannot fix |
@@ -26,6 +27,7 @@
 pub mod atomic_file;
 pub mod clock;
 pub mod doubtful_files;
+pub mod durations;
 pub mod hangup;
 pub mod host;
 pub mod hostname;

@@ -57,5 +57,5 @@ fn duration(variable: &str, default: Duration) -> Result<Duration> {
     };
     let parsed = caprock_model::parse_duration(&text);
     let parsed = parsed.with_context(|| format!("invalid {variable}"))?;
-    Ok(Duration::from_millis(u64::try_from(parsed.0).unwrap_or(0)))
+    Ok(Duration::from_millis(parsed.0.unsigned_abs()))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_allocator::{AgentCondition, AgentSupply, Placement, Quota, Sorter};
+use caprock_model::units::parse_amount;
 use caprock_model::{AgentId, FrameworkId, Invalid, Name, Quantities, Resources, Role, Scalar};
 use caprock_proto::mesos::v1::AgentInfo;
 
@@ -127,7 +128,7 @@ fn quota(kind: &str, rest: &str, value: &str) -> Result<Vec<Edit>, Invalid> {
     let name = Name::from(name);
     let amount = match value {
         "none" => None,
-        number => Some(scalar(number)?),
+        amount => Some(scalar(&name, amount)?),
     };
     let guarantee = Edit::Guarantee(of.clone(), name.clone(), amount);
     let limit = Edit::Limit(of, name, amount);
@@ -155,8 +156,7 @@ fn truth(text: &str) -> Result<bool, Invalid> {
         .map_err(|_| Invalid(format!("'{text}' is neither true nor false")))
 }
 
-fn number(text: &str) -> Result<f64, Invalid> {
-    let number: Option<f64> = text.parse().ok();
+fn non_negative(text: &str, number: Option<f64>) -> Result<f64, Invalid> {
     let number = number.filter(|number| number.is_finite() && *number >= 0.0);
     number.ok_or_else(|| {
         Invalid(format!(
@@ -165,12 +165,12 @@ fn number(text: &str) -> Result<f64, Invalid> {
     })
 }
 
-fn scalar(text: &str) -> Result<Scalar, Invalid> {
-    number(text).map(Scalar::from_f64)
+fn scalar(name: &Name, text: &str) -> Result<Scalar, Invalid> {
+    non_negative(text, parse_amount(name.as_str(), text)).map(Scalar::from_f64)
 }
 
 fn weight(text: &str) -> Result<f64, Invalid> {
-    let weight = number(text)?;
+    let weight = non_negative(text, text.parse().ok())?;
     if weight == 0.0 {
         return Err("a weight must be greater than 0".into());
     }

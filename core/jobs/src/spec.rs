@@ -31,7 +31,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::ids::Index;
 use fields::{Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text};
-pub use fields::{Megabytes, Span, parse_cpus};
+pub use fields::{Megabytes, Span};
 pub use file::{Contents, File, FileMode};
 pub use identity::Identity;
 pub use index_set::{COUNT_MAX, IndexSet};

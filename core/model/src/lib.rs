@@ -54,6 +54,7 @@ pub mod task;
 pub mod team;
 pub mod template;
 pub mod time;
+pub mod units;
 pub mod validate;
 
 pub use capabilities::{AgentCapabilities, Capabilities};
@@ -69,5 +70,6 @@ pub use resources::{
     Resources, Scalar,
 };
 pub use role::Role;
-pub use time::{DurationError, DurationMs, Millis, format_duration, parse_duration};
+pub use time::{DurationMs, Millis, format_duration};
+pub use units::parse_duration;
 pub use validate::Invalid;

@@ -1,4 +1,4 @@
-//! Wall-clock time and durations in milliseconds, and Mesos' text form of durations.
+//! Wall-clock time and durations in milliseconds, and how Mesos writes durations.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
@@ -43,11 +43,6 @@ pub struct Millis(pub i64);
 #[serde(transparent)]
 #[schemars(inline)]
 pub struct DurationMs(pub i64);
-
-/// The error for text that is not a valid duration.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is not a duration: expected a number and a unit, such as 200ms, 10secs or 5mins")]
-pub struct DurationError(pub String);
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
 
@@ -186,30 +181,6 @@ const UNITS: [(&str, i64); 6] = [
     ("weeks", 604_800_000),
 ];
 
-/// Parses `200ms`, `10secs`, `1.5hrs` and the short units `us s m h d w`, rounding to the nearest
-/// millisecond.
-pub fn parse_duration(text: &str) -> Result<DurationMs, DurationError> {
-    let error = || DurationError(text.to_owned());
-    let trimmed = text.trim();
-    let unit_at = trimmed
-        .find(|c: char| !(c.is_ascii_digit() || matches!(c, '.' | '-' | '+')))
-        .ok_or_else(error)?;
-    let (number, unit) = trimmed.split_at(unit_at);
-    let number: f64 = number.parse().map_err(|_| error())?;
-    let millis_per_unit = match unit {
-        "ns" => 1e-6,
-        "us" => 1e-3,
-        "ms" => 1.0,
-        "s" | "sec" | "secs" => 1e3,
-        "m" | "min" | "mins" => 60e3,
-        "h" | "hr" | "hrs" => 3600e3,
-        "d" | "day" | "days" => 86400e3,
-        "w" | "week" | "weeks" => 604800e3,
-        _ => return Err(error()),
-    };
-    DurationMs::from_seconds_f64(number * millis_per_unit / 1e3).ok_or_else(error)
-}
-
 /// Writes a duration as Mesos does: in the largest unit that is not above the value, or
 /// in the next smaller one if only that gives a whole number (Mesos: stout/duration.hpp).
 pub fn format_duration(duration: DurationMs) -> String {
@@ -236,6 +207,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::parse_duration;
 
     #[test]
     fn durations_are_formatted_as_in_mesos() {
@@ -255,35 +227,6 @@ mod tests {
         // The duration is neither whole minutes nor whole seconds, so it is a fraction of the
         // larger unit.
         assert_eq!(format_duration(DurationMs(60_006)), "1.0001mins");
-    }
-
-    #[test]
-    fn durations_are_parsed() {
-        for (text, ms) in [
-            ("200ms", 200),
-            ("10secs", 10_000),
-            ("10s", 10_000),
-            ("5mins", 300_000),
-            ("1.5hrs", 5_400_000),
-            ("2weeks", 1_209_600_000),
-            ("3d", 259_200_000),
-            ("0ns", 0),
-            (" 1secs ", 1_000),
-        ] {
-            assert_eq!(parse_duration(text), Ok(DurationMs(ms)), "{text}");
-        }
-        for text in [
-            "",
-            "10",
-            "secs",
-            "10 parsecs",
-            "1.2.3s",
-            "99999weeks",
-            "--1s",
-            "1e3s",
-        ] {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
     }
 
     #[test]

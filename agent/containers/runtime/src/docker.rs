@@ -10,7 +10,6 @@ use caprock_proto::mesos::v1::container_info::DockerInfo;
 
 pub(crate) use apply::Applied;
 use options::Handling;
-pub use values::bytes;
 pub use values::signal;
 use volumes::Mounted;
 

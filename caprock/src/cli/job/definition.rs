@@ -59,13 +59,13 @@ pub struct FieldFlags {
     #[arg(long, value_name = "PATH")]
     pub output_file: Option<String>,
     /// CPUs per task, such as 2, 0.5 or 500m
-    #[arg(long, value_parser = caprock_jobs::spec::parse_cpus)]
+    #[arg(long, value_parser = caprock_model::units::parse_cpus)]
     pub cpus: Option<f64>,
     /// Memory of each task, such as 512 (MB) or 2GB
-    #[arg(long, value_parser = Megabytes::parse)]
+    #[arg(long, value_parser = Megabytes::parse, value_name = "SIZE")]
     pub mem: Option<Megabytes>,
     /// Disk space of each task
-    #[arg(long, value_parser = Megabytes::parse)]
+    #[arg(long, value_parser = Megabytes::parse, value_name = "SIZE")]
     pub disk: Option<Megabytes>,
     /// GPUs of each task
     #[arg(long)]

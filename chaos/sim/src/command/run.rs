@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use caprock_model::marks;
+use caprock_model::units::parse_duration_or;
+use caprock_model::{DurationMs, marks};
 use caprock_sim::jobs::full_queue;
 use caprock_sim::run::{Plan, Summary, replay_command, run_many};
 use caprock_sim::{Cut, Violation};
@@ -28,8 +29,8 @@ pub struct Run {
     #[arg(long)]
     jobs: Option<usize>,
     /// Run for this many minutes instead of a fixed number of seeds
-    #[arg(long)]
-    minutes: Option<f64>,
+    #[arg(long, value_parser = |text: &str| parse_duration_or(text, "m"))]
+    minutes: Option<DurationMs>,
     /// Directory in which to write a file for each failure
     #[arg(long, value_name = "DIR")]
     failures: Option<PathBuf>,
@@ -55,7 +56,7 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
     let limit = args
         .minutes
-        .map(|minutes| Duration::from_secs_f64(minutes * 60.0));
+        .map(|limit| Duration::from_secs_f64(limit.seconds_f64()));
     let is_finished = || limit.is_some_and(|limit| started.elapsed() >= limit);
     let done = AtomicU64::new(0);
     let reported = Mutex::new(Instant::now());

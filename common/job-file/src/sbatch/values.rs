@@ -1,7 +1,7 @@
 //! The values of `sbatch`'s options.
 
 use anyhow::{Context, anyhow, bail, ensure};
-use caprock_jobs::spec::{IndexSet, Span};
+use caprock_jobs::spec::{IndexSet, Megabytes, Span};
 
 /// More would not fit into a job.
 const ALTERNATIVES_MAX: usize = 4096;
@@ -20,20 +20,9 @@ pub fn positive(text: &str) -> anyhow::Result<u32> {
     Ok(number)
 }
 
-/// Parses a size with an optional binary unit into megabytes.
+/// Parses a size. As in Slurm, a bare number is in MB, and the result is rounded up to whole MB.
 pub fn megabytes(text: &str) -> anyhow::Result<f64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let factor = match &*text[digits.len()..].to_ascii_uppercase() {
-        "K" | "KB" | "KIB" => Some(1.0 / 1024.0),
-        "" | "M" | "MB" | "MIB" => Some(1.0),
-        "G" | "GB" | "GIB" => Some(1024.0),
-        "T" | "TB" | "TIB" => Some(1024.0 * 1024.0),
-        _ => None,
-    };
-    let is_number = digits.chars().all(|c| c.is_ascii_digit() || c == '.');
-    let size = digits.parse::<f64>().ok().filter(|_| is_number).zip(factor);
-    let size = size.map(|(amount, factor)| (amount * factor).ceil());
-    size.with_context(|| format!("'{text}' is not a size: write one such as 500M or 4G"))
+    Ok(Megabytes::parse(text)?.0.ceil())
 }
 
 /// Parses `INDEXES` or `INDEXES%LIMIT`.

@@ -6,7 +6,7 @@ mod duration;
 mod forms;
 mod shapes;
 
-pub use amounts::{Megabytes, parse_cpus};
+pub use amounts::Megabytes;
 pub use duration::Span;
 pub use forms::Either;
 pub(crate) use forms::{

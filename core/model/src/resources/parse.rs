@@ -6,6 +6,7 @@ use caprock_proto::mesos::v1::{self, Value, offer, value};
 
 use super::{Amount, Items, Ranges, Reservation, Resource, ResourceError, Resources, Scalar};
 use crate::role;
+use crate::units::parse_amount;
 
 impl Resources {
     /// Parses the value of `--resources`. Resources without a role get `default_role`.
@@ -65,7 +66,14 @@ fn parse_token(token: &str, default_role: &str) -> Result<Resource, ResourceErro
         return Err(ResourceError("Empty resource name".to_owned()));
     }
     role::validate(reserved_to)?;
-    let amount = amount_of(name, &parse_value(right)?)?;
+    let value = match parse_amount(name, right) {
+        Some(value) => Value {
+            scalar: Some(value::Scalar { value }),
+            ..Value::default()
+        },
+        None => parse_value(right)?,
+    };
+    let amount = amount_of(name, &value)?;
     let resource = Resource::plain(name, amount);
     if reserved_to == role::ANY {
         return Ok(resource);
@@ -210,6 +218,16 @@ mod tests {
         assert_eq!(reserved, parse("cpus(ops):4;mem(eng):64"));
         assert!(error("[{\"name\":1}]").starts_with("Some JSON resources"));
         assert!(error("[").starts_with("Some JSON resources"));
+    }
+
+    #[test]
+    fn cpus_memory_and_disk_space_may_have_units() {
+        let with_units = parse("cpus:500m; mem(db):2GB;disk:10.0;ports:[1-2]");
+        assert_eq!(
+            with_units,
+            parse("cpus:0.5;mem(db):2048;disk:10;ports:[1-2]")
+        );
+        assert!(error("licences:5m").starts_with("Bad type"));
     }
 
     /// Fuzzing found that larger amounts lose precision in a protobuf round trip.

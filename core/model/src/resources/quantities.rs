@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
 use super::{Name, ResourceError, Scalar};
+use crate::units::parse_amount;
 
 /// A sorted map from name to a positive amount. Missing names are zero, and subtraction saturates
 /// at zero.
@@ -23,7 +24,7 @@ impl Quantities {
         for token in text.split(';').filter(|token| !token.trim().is_empty()) {
             let error = |why| ResourceError(format!("Failed to parse '{token}': {why}"));
             let (name, value) = token.split_once(':').ok_or_else(|| error("missing ':'"))?;
-            let value: f64 = value.trim().parse().map_err(|_| error("not a number"))?;
+            let value = parse_amount(name.trim(), value).ok_or_else(|| error("not a number"))?;
             if !value.is_finite() || value < 0.0 {
                 return Err(error("negative or not finite"));
             }

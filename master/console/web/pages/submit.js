@@ -72,7 +72,7 @@ function jobOf({
     image: image.trim() || undefined,
     count: Number(count),
     cpus: Number(cpus),
-    mem: Number(mem),
+    mem: Number(mem) || mem.trim(),
     ports: Number(ports),
     env: env.split(/\r?\n/).filter((line) => line.trim()),
     schedule: schedule.trim() || undefined,
@@ -164,7 +164,7 @@ function fieldsForm(target, choices) {
       null,
       field("Count", numeric("count", 1)),
       field("CPUs per task", numeric("cpus", 0.1, "any")),
-      field("Memory per task, MiB", numeric("mem", 128)),
+      field("Memory per task", input("mem", { required: true, value: 128 }), "In MiB, or as 2GB."),
       field("Ports per task", numeric("ports", 0), "Available as $PORT0, $PORT1."),
     ),
     h(

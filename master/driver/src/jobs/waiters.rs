@@ -10,6 +10,7 @@ use caprock_http::tally::Tally;
 use caprock_http::{Reply, query};
 use caprock_master_api::headers::WAIT;
 use caprock_master_state::audit::Requester;
+use caprock_process::durations::duration_or_seconds;
 use http::StatusCode;
 use http::request::Parts;
 use tokio::sync::watch;
@@ -54,7 +55,10 @@ impl Waiters {
     ) -> Result<Reply, Box<Reply>> {
         let parameters = query::parse(parts.uri.query().unwrap_or_default());
         // The read itself rejects an invalid value.
-        let Some(seconds) = parameters.get(WAIT).and_then(|it| it.parse().ok()) else {
+        let Some(wait) = parameters
+            .get(WAIT)
+            .and_then(|it| duration_or_seconds(it).ok())
+        else {
             return read().await;
         };
         let client = principal
@@ -68,7 +72,7 @@ impl Waiters {
         } else {
             EXCESS_WAIT
         };
-        let deadline = Instant::now() + Duration::from_secs(seconds).min(limit);
+        let deadline = Instant::now() + wait.min(limit);
         loop {
             let started = Instant::now();
             let answer = read().await?;

@@ -1,13 +1,12 @@
 //! Endpoints that every member answers for itself.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use caprock_http::{Reply, reply};
 use caprock_master_access::{Caller, leadership};
 use caprock_master_monitoring::metrics::{self, MetricSources};
 use caprock_master_state::machine::Leading;
-use caprock_model::{DurationError, parse_duration};
+use caprock_model::parse_duration;
 use caprock_process::version;
 use caprock_raft_store::Leadership;
 use http::StatusCode;
@@ -55,11 +54,7 @@ pub(super) async fn metrics_snapshot(
 }
 
 pub(super) fn logging_toggle(api: &OperatorApi, parameters: &Parameters) -> Reply {
-    let lasting = |text: &str| {
-        let parsed = parse_duration(text)?;
-        Ok::<_, DurationError>(Duration::from_millis(u64::try_from(parsed.0).unwrap_or(0)))
-    };
-    api.logging_level.toggle(parameters, lasting)
+    api.logging_level.toggle(parameters)
 }
 
 /// Rejects a request for a file. A master serves no files, so every path is unknown.

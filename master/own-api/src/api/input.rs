@@ -125,7 +125,7 @@ impl<S, T: DeserializeOwned + JsonSchema> Input<S> for Query<T> {
         let others: &[&str] = if request.route.waits { &[WAIT] } else { &[] };
         let parameters = Parameters::strict(&pairs, others);
         let parsed = T::deserialize(parameters)?;
-        parameters.check::<u64>(WAIT)?;
+        parameters.check_duration(WAIT)?;
         Ok(Self(parsed))
     }
 

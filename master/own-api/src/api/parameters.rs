@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use caprock_http::{Reply, query, reply};
+use caprock_process::durations::duration_or_seconds;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{self, DeserializeOwned, Deserializer, IntoDeserializer, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
@@ -92,10 +93,11 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    /// Checks the value of a parameter that is not a field, if it is present.
-    pub fn check<T: DeserializeOwned>(self, name: &str) -> Result<(), Invalid> {
+    /// Checks a parameter that is not a field, and is a duration or a number of seconds.
+    pub fn check_duration(self, name: &str) -> Result<(), Invalid> {
+        let parse = |text: &str| duration_or_seconds(text).map_err(|why| Invalid(why.0));
         let values = self.by_name().remove(name);
-        values.map_or(Ok(()), |values| T::deserialize(values).map(drop))
+        values.map_or(Ok(()), |values| values.convert(parse).map(drop))
     }
 
     fn by_name(self) -> BTreeMap<&'a str, Values<'a>> {

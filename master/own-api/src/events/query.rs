@@ -117,7 +117,7 @@ impl Query {
     pub fn new(given: Parameters, now: Millis) -> Result<Self, InvalidQuery> {
         let time = |name, value| {
             parse((name, "a duration, such as 12h"), value, |it| {
-                let age = parse_duration(it).ok().filter(|age| age.0 >= 0)?;
+                let age = parse_duration(it).ok()?;
                 Some((now - age).0)
             })
         };

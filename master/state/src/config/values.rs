@@ -91,10 +91,9 @@ pub(super) fn domain(json: &str) -> anyhow::Result<DomainInfo> {
     Ok(DomainInfo::from_json(json.as_bytes())?)
 }
 
-/// Parses a duration such as `200ms`, `10secs`, `5mins`, `10s` or `5m` into milliseconds.
+/// Parses a duration into milliseconds.
 pub fn milliseconds(text: &str) -> anyhow::Result<u64> {
-    let parsed = caprock_model::parse_duration(text)?;
-    u64::try_from(parsed.0).map_err(|_| anyhow!("a duration cannot be negative"))
+    Ok(caprock_model::parse_duration(text)?.0.unsigned_abs())
 }
 
 #[cfg(test)]

@@ -11,31 +11,9 @@ pub fn is_on(text: &str) -> Result<bool, ValueError> {
     }
 }
 
-/// Parses a size such as `64m`, `64MB`, `64 MiB` or `1.5g`. All units are powers of 1024.
+/// Parses a size such as `64m`. As in Docker, a bare number is in bytes.
 pub fn bytes(text: &str) -> Result<u64, ValueError> {
-    let text = text.trim();
-    let failed = || ValueError::Size(text.into());
-    let lower = text.to_ascii_lowercase();
-    let digits =
-        lower.trim_end_matches(|letter: char| letter.is_ascii_alphabetic() || letter == ' ');
-    let unit = lower[digits.len()..].trim();
-    let unit = unit
-        .strip_suffix("ib")
-        .or(unit.strip_suffix('b'))
-        .unwrap_or(unit);
-    let power = ["", "k", "m", "g", "t", "p"]
-        .iter()
-        .position(|one| *one == unit);
-    let number: f64 = digits.parse().map_err(|_| failed())?;
-    let factor = power
-        .and_then(|power| i32::try_from(power).ok())
-        .ok_or_else(failed)?;
-    let bytes = number * 1024_f64.powi(factor);
-    if !(0.0..9e18).contains(&bytes) {
-        return Err(failed());
-    }
-    // The value is in range, and a fraction of a byte is dropped.
-    Ok(bytes as u64)
+    caprock_model::units::parse_bytes(text).map_err(|_| ValueError::Size(text.trim().into()))
 }
 
 /// Parses `name=value` and trims both parts.

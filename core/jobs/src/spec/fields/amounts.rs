@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use caprock_model::Invalid;
+use caprock_model::units::{parse_cpus, parse_megabytes};
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::{Serialize, Serializer};
 
@@ -52,19 +53,6 @@ where
     })
 }
 
-/// Parses a number of CPUs: `2`, `0.5`, or millicores as in Kubernetes (`500m`).
-///
-/// # Errors
-/// The text has none of these forms.
-pub fn parse_cpus(text: &str) -> Result<f64, Invalid> {
-    let cpus = match text.trim().strip_suffix('m') {
-        Some(millicores) => millicores.trim().parse().map(|milli: f64| milli / 1000.0),
-        None => text.trim().parse(),
-    };
-    let invalid = |_| format!("invalid number of CPUs '{text}': write it such as 2, 0.5 or 500m");
-    Ok(cpus.map_err(invalid)?)
-}
-
 /// Deserializes a number of CPUs; see [`parse_cpus`].
 pub(crate) fn cpus<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
     deserializer.deserialize_any(Scalar {
@@ -78,27 +66,12 @@ pub(crate) fn cpus<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D:
 pub struct Megabytes(pub f64);
 
 impl Megabytes {
-    /// Parses `512` (MB), `512MB`, `512Mi`, `2G` and `1.5 GiB`. All units are powers of 1024.
+    /// Parses a size with [`parse_megabytes`].
     ///
     /// # Errors
-    /// The text has none of these forms.
+    /// The text is not a size.
     pub fn parse(text: &str) -> Result<Self, Invalid> {
-        let lower = text.trim().to_ascii_lowercase();
-        let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
-        let factor = match unit {
-            "k" | "kb" | "ki" | "kib" => Some(1.0 / 1024.0),
-            "m" | "mb" | "mi" | "mib" | "" => Some(1.0),
-            "g" | "gb" | "gi" | "gib" => Some(1024.0),
-            "t" | "tb" | "ti" | "tib" => Some(1024.0 * 1024.0),
-            _ => None,
-        };
-        match (number.trim().parse::<f64>(), factor) {
-            (Ok(number), Some(factor)) if number >= 0.0 => Ok(Self(number * factor)),
-            _ => Err(Invalid(format!(
-                "invalid amount '{text}': write a number of MB, or a number with a unit, such as \
-                 512Mi or 2GB"
-            ))),
-        }
+        parse_megabytes(text).map(Self)
     }
 }
 
@@ -132,17 +105,6 @@ mod tests {
         assert_eq!(read::<i32>("-3"), Some(-3));
         for text in ["-1", "1.5", "\"many\"", "true", "4294967296"] {
             assert!(read::<u32>(text).is_none(), "{text}");
-        }
-    }
-
-    #[test]
-    fn cpus_accept_millicores() {
-        assert_eq!(
-            ["500m", "0.5", "2"].map(parse_cpus),
-            [Ok(0.5), Ok(0.5), Ok(2.0)]
-        );
-        for text in ["0,5", "500M", "500MHz", "m", ""] {
-            assert!(parse_cpus(text).is_err(), "{text}");
         }
     }
 

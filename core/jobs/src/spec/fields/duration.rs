@@ -16,71 +16,13 @@ impl Span {
         Self(DurationMs::from_secs(seconds))
     }
 
-    /// Parses `90s`, `1.5h`, `1h30m`, `2 hours`, `01:30:00` and Slurm's `1-12:00:00`.
+    /// Parses a duration with [`parse_duration`].
     ///
     /// # Errors
     /// The text is not a duration, is ambiguous, or is negative.
     pub fn parse(text: &str) -> Result<Self, Invalid> {
-        let text = text.trim();
-        if text.starts_with('-') {
-            return Err(Invalid(format!("duration '{text}' is negative")));
-        }
-        if text.matches(':').count() == 1 {
-            return Err(Invalid(format!(
-                "duration '{text}' could mean hours or minutes: write it with units, such as \
-                 1h30m, or as HH:MM:SS"
-            )));
-        }
-        let parsed = match text.contains(':') {
-            true => clock_time(text),
-            false => sum_of_terms(text),
-        };
-        parsed.map(Self).ok_or_else(|| {
-            Invalid(format!(
-                "invalid duration '{text}': write a number with a unit, such as 90s, 10m, 1h30m \
-                 or 2d, or HH:MM:SS"
-            ))
-        })
+        parse_duration(text).map(Self)
     }
-}
-
-/// Parses `[DAYS-]HH:MM:SS`.
-fn clock_time(text: &str) -> Option<DurationMs> {
-    let (days, time) = text.split_once('-').unwrap_or(("0", text));
-    let parts = std::iter::once(days).chain(time.split(':'));
-    let parts = parts.map(|part| part.parse::<u32>().ok().map(f64::from));
-    let [days, hours, minutes, seconds] = parts.collect::<Option<Vec<f64>>>()?[..] else {
-        return None;
-    };
-    let total = ((days * 24.0 + hours) * 60.0 + minutes) * 60.0 + seconds;
-    DurationMs::from_seconds_f64(total).filter(|_| minutes < 60.0 && seconds < 60.0)
-}
-
-/// Parses one or more terms of a number and a unit.
-fn sum_of_terms(mut rest: &str) -> Option<DurationMs> {
-    let mut total = None;
-    while !rest.is_empty() {
-        let (number, tail) = rest.split_at(rest.find(char::is_alphabetic)?);
-        let end = tail.find(|c: char| !c.is_alphabetic());
-        let (unit, tail) = tail.split_at(end.unwrap_or(tail.len()));
-        // A capital M means months in systemd and minutes in ISO 8601.
-        if unit == "M" || number.contains('-') {
-            return None;
-        }
-        let unit = unit.to_lowercase();
-        let unit = match unit.trim_end_matches('s') {
-            "millisecond" => "ms",
-            "second" => "s",
-            "minute" => "m",
-            "hour" => "h",
-            _ => &unit,
-        };
-        let term = parse_duration(&format!("{}{unit}", number.trim())).ok()?;
-        total = Some(total.unwrap_or(DurationMs::ZERO) + term);
-        rest = tail.trim_start();
-    }
-    // The sum must stay within the range in which it can be parsed again.
-    total.filter(|total| DurationMs::from_seconds_f64(total.seconds_f64()).is_some())
 }
 
 impl Serialize for Span {
