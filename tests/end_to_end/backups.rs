@@ -1,10 +1,8 @@
-//! What survives a backup and a change of keys: job IDs, secrets, and the CLIs of older releases.
+//! What survives a backup and a change of keys: job IDs and secrets.
 
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use caprock_proto::caprock::admin::SaveSnapshotRequest;
-use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::{Value, json};
@@ -233,28 +231,6 @@ async fn recovery_names_its_risks_and_holds_jobs_on_request() -> Result<()> {
     succeeds(&cluster, "restore resolve job --yes").await;
     succeeds(&cluster, "job wait ship").await;
     Ok(())
-}
-
-#[tokio::test]
-async fn snapshot_for_an_older_cli_restores_everything() -> Result<()> {
-    let mut cluster = Cluster::start(1, 1).await?;
-    set_secret(&cluster).await?;
-    let (plain, covered) = (path(&cluster, "plain"), path(&cluster, "covered"));
-    succeeds(&cluster, &format!("snapshot save {plain}")).await;
-    // This is the request of releases 0.1.0 to 0.3.0.
-    let mut client = AdminClient::connect(format!("http://{}", cluster.addresses())).await?;
-    let pieces = client.save_snapshot(SaveSnapshotRequest::default()).await?;
-    let (mut pieces, mut bytes) = (pieces.into_inner(), Vec::new());
-    while let Some(piece) = pieces.message().await? {
-        bytes.extend(piece.bytes);
-    }
-    let magic = b"caprock-snapshot";
-    let files = bytes.windows(magic.len()).filter(|it| it == magic);
-    assert_eq!(files.count(), 2, "one file encloses the other");
-    fs::write(&covered, bytes)?;
-    fs::copy(format!("{plain}.key"), format!("{covered}.key"))?;
-    restore(&mut cluster, &covered).await?;
-    secret_reaches_a_task(&cluster).await
 }
 
 #[tokio::test]

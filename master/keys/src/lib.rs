@@ -3,7 +3,7 @@
 //!
 //! Reading order: [`keyring`] (the keys that masters share outside the log); [`pki`] (the cluster's
 //! certificates); [`secrets`] (secrets, and the keys that sign tokens); [`bearer`] (verifies a
-//! request's token); [`backups`] and [`snapshot_file`]; [`offline`] and [`rehearsal`] (restores and
+//! request's token); [`backups`] and `snapshot_file`; [`offline`] and [`rehearsal`] (restores and
 //! stopped members, for the CLI). [`chores`] starts the background tasks.
 //! [`joining`] adds a master that has a token to the quorum.
 
@@ -16,4 +16,4 @@ pub mod offline;
 pub mod pki;
 pub mod rehearsal;
 pub mod secrets;
-pub mod snapshot_file;
+mod snapshot_file;

@@ -1,8 +1,5 @@
 //! Reads the records of a snapshot file without rebuilding the registry, so that a client can
-//! verify a snapshot from masters that are newer than itself. `cover` serves the clients of earlier
-//! releases, which cannot do that.
-
-mod cover;
+//! verify a snapshot from masters that are newer than itself.
 
 use anyhow::{Context, bail, ensure};
 use bytes::{Bytes, BytesMut};
@@ -10,8 +7,6 @@ use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::SnapshotChunk;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 use caprock_registry::{Digest, FORMAT, Hasher, REVISION, RestoreError, Unsupported};
-
-pub use cover::with_cover;
 
 /// The result of a successful verification.
 #[derive(Debug)]

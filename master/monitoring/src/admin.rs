@@ -7,7 +7,6 @@ use std::time::Duration;
 use caprock_master_access::admission::{Admission, Kind, Permit};
 use caprock_master_keys::joining::Comparisons;
 use caprock_master_keys::secrets::{self, SecretStore};
-use caprock_master_keys::snapshot_file;
 use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::member::MemberInfo;
@@ -192,19 +191,11 @@ impl Admin for AdminService {
         request: Request<SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
         let _permit = self.turn_to_read().await?;
-        let request = request.into_inner();
-        let stale = request.stale;
+        let stale = request.into_inner().stale;
         let version = CAPROCK_VERSION.to_owned();
         let store = &self.store;
         let pieces = store.save_snapshot(stale, clock::wall().0, version).await;
         let pieces = pieces.map_err(|error| Status::unavailable(error.to_string()))?;
-        // While members of a release without covers remain, the snapshot has only records that it
-        // knows, and it must stay able to restore them.
-        let is_mixed = !Feature::Covers.is_in(store.common_revision());
-        let pieces = match request.accepts_unknown_records || is_mixed {
-            true => pieces,
-            false => snapshot_file::with_cover(Arc::clone(&self.secrets), pieces),
-        };
         let pieces = pieces.map(|piece| match piece {
             Ok(bytes) => Ok(SnapshotPiece { bytes }),
             Err(error) => Err(Status::internal(format!("{error:#}"))),

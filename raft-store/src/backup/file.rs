@@ -131,29 +131,6 @@ impl SnapshotFile {
         Self::parse(path, &Bytes::from(bytes))
     }
 
-    /// Encloses the bytes of this file in a cover: a file whose own chunks are a summary for
-    /// releases that cannot verify the actual ones. The cover has the highest possible epoch, so
-    /// that those releases refuse to restore the summary.
-    pub fn enclose(&self, bytes: Bytes, summary: &[Bytes]) -> Vec<Bytes> {
-        let description = pb::SnapshotFile {
-            saved_at_ms: self.info.saved_at_ms,
-            version: self.info.version.clone(),
-            meta: Some(pb::SnapshotMeta {
-                chunk_count: summary.len() as u64,
-                epoch: u64::MAX,
-                ..self.meta.clone()
-            }),
-            enclosed: bytes,
-        };
-        let mut encoder = Encoder::default();
-        let begin = encoder.begin(&description);
-        let parts = begin.chunks(CHUNK_BYTES_MAX);
-        let mut pieces: Vec<Bytes> = parts.map(|part| begin.slice_ref(part)).collect();
-        pieces.extend(summary.iter().map(|chunk| encoder.chunk(chunk)));
-        pieces.push(encoder.end());
-        pieces
-    }
-
     /// Verifies the bytes of a file. The path is for error messages.
     pub fn parse(path: &Path, bytes: &Bytes) -> Result<Self, FileError> {
         match Self::parse_outermost(path, bytes)? {
@@ -314,15 +291,22 @@ mod tests {
     }
 
     #[test]
-    fn cover_shows_its_summary_only_to_older_releases() {
+    fn cover_is_read_as_the_file_that_it_encloses() {
         let inner = encoded(|_| ());
         let file = parse(inner.clone()).unwrap();
-        let cover = file.enclose(inner.into(), &["summary".into()]).concat();
-        let read = parse(cover.clone()).unwrap();
+        let mut encoder = Encoder::default();
+        let begin = encoder.begin(&pb::SnapshotFile {
+            meta: Some(pb::SnapshotMeta {
+                chunk_count: 1,
+                epoch: u64::MAX,
+                ..file.meta.clone()
+            }),
+            enclosed: inner.into(),
+            ..pb::SnapshotFile::default()
+        });
+        let summary = encoder.chunk(&Bytes::from_static(b"summary"));
+        let read = parse([begin, summary, encoder.end()].concat()).unwrap();
         assert_eq!((read.info, read.chunks), (file.info, file.chunks));
-        let (old, _) = SnapshotFile::parse_outermost(Path::new("s"), &cover.into()).unwrap();
-        assert_eq!(old.chunks, ["summary"]);
-        assert_eq!((old.info.index.0, old.info.epoch), (9, u64::MAX));
     }
 
     #[test]

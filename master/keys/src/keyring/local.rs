@@ -186,21 +186,6 @@ impl Keyring {
         self.unused_since.lock().clear();
     }
 
-    /// Returns data that takes the place of a CA's sealed key in the cover of a snapshot. It opens
-    /// with the given key of secrets, or is empty if this master lacks that key.
-    pub(crate) fn stand_in_for_ca(&self, id: &[u8]) -> Result<Bytes, IdentityError> {
-        let key = self.find(&Wanted::Secrets(Bytes::copy_from_slice(id)));
-        let sealed = key.map(|key| key.seal(b"")).transpose()?;
-        Ok(sealed.unwrap_or_default().into())
-    }
-
-    /// Returns whether this is a result of `stand_in_for_ca`.
-    pub(crate) fn is_stand_in(&self, sealed: &[u8]) -> bool {
-        let stored = self.stored(Purpose::Secrets);
-        let mut keys = stored.iter().chain(&self.given);
-        keys.any(|key| key.open(sealed).is_ok_and(|plain| plain.is_empty()))
-    }
-
     fn file(&self, purpose: Purpose) -> &KeyFile {
         match purpose {
             Purpose::Ca => &self.ca,

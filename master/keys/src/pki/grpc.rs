@@ -309,8 +309,7 @@ impl identities_server::Identities for CertificateService {
     ) -> Result<Response<SnapshotKeyResponse>, Status> {
         let principal = operator(&request)?;
         let (peer, request) = (peer(&request)?, request.get_ref());
-        let sealed_key = &request.sealed_key;
-        let wants_ca = !sealed_key.is_empty() && !self.pki.keys.keyring.is_stand_in(sealed_key);
+        let wants_ca = !request.sealed_key.is_empty();
         // A cluster without TLS has no CA, but may have secrets.
         if !peer.is_encrypted && (wants_ca || !peer.is_local) {
             return Err(Status::permission_denied(
@@ -320,13 +319,7 @@ impl identities_server::Identities for CertificateService {
         let keystore = &self.pki.keystore;
         let key = wants_ca.then(|| keystore.key_for_backup(&request.sealed_key));
         let key = key.transpose().map_err(refused)?.flatten();
-        let mut ids: std::collections::BTreeSet<_> =
-            request.secret_key_ids.iter().cloned().collect();
-        if ids.is_empty() {
-            // The CLI of 0.3.0 cannot see the secrets of a snapshot that has a cover.
-            ids = self.pki.published.registry().secret_key_ids();
-        }
-        let secret_keys = secrets::keys_for_backup(&self.secrets, &ids).await;
+        let secret_keys = secrets::keys_for_backup(&self.secrets, &request.secret_key_ids).await;
         if key.is_some() || !secret_keys.is_empty() {
             tracing::info!(principal, "exported the keys for a snapshot");
         }
