@@ -17,8 +17,8 @@ pub struct ClusterKey {
     pub audience: String,
 }
 
-/// Gets the key if a login needs it. There is none while a master could not verify its tokens.
-pub type KeySource = BoxFuture<'static, Result<Option<ClusterKey>, Refusal>>;
+/// Gets the key if a login needs it.
+pub type KeySource = BoxFuture<'static, Result<ClusterKey, Refusal>>;
 
 #[derive(Serialize, Deserialize)]
 struct Claims {

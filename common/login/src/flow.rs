@@ -225,10 +225,7 @@ impl Flow {
             return own;
         };
         let caller = provider.caller(&completed)?;
-        match key.await? {
-            Some(key) => Ok((key.sign(provider, &caller, completed)?, caller)),
-            None => own,
-        }
+        Ok((key.await?.sign(provider, &caller, completed)?, caller))
     }
 
     /// Asks the userinfo endpoint about the address of an ID token that is otherwise complete. Many

@@ -25,7 +25,7 @@ use caprock_raft_store::{
     LAST_UNCOMMITTED, Leader, Leadership, MemberError, MemberStatus, Part, Remedy, Role,
     TransferError,
 };
-use caprock_registry::{Feature, REVISION};
+use caprock_registry::REVISION;
 use caprock_resolver::Trouble;
 use caprock_tls::{Peer, Tls};
 use futures::{Stream, StreamExt};
@@ -294,10 +294,6 @@ impl Admin for AdminService {
         let PromoteMemberRequest {
             member_id, force, ..
         } = request.into_inner();
-        if !force {
-            let equipped = Box::pin(self.secrets.keys.equip_older_learner(member_id)).await;
-            equipped.map_err(|error| Status::failed_precondition(error.to_string()))?;
-        }
         if let Err(error) = self.store.promote(member_id, force).await {
             return Err(member_error(&self.with_mismatch(error).await));
         }

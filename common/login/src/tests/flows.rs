@@ -123,7 +123,7 @@ impl Provider {
             key: self.cluster_key.clone(),
             audience: AUDIENCE.to_owned(),
         };
-        let key = Box::pin(async { Ok(Some(key)) });
+        let key = Box::pin(async { Ok(key) });
         self.logins.step(step, key).await
     }
 

@@ -13,7 +13,6 @@ use caprock_proto::caprock::registry::{
     ClaimJoinToken, IdentityRole, JoinTokenRecord, QuorumPlace,
 };
 use caprock_raft_store::{Enrollment, MemberError, MemberStatus};
-use caprock_registry::Feature;
 use caprock_tls::{Identity, Peer, Role};
 use tonic::Status;
 
@@ -37,13 +36,6 @@ pub(crate) fn check_new_token(
             "this token changes the members, and the masters' --acls deny {action} to {}",
             principal.unwrap_or("an anonymous user")
         )));
-    }
-    if !Feature::Spares.is_in(pki.store.common_revision()) {
-        return Err(Status::invalid_argument(
-            "the cluster is pinned or has older masters, which could not read this token: finish \
-             the upgrade that `caprock quorum status` shows, or add the master with `caprock \
-             token create --role master` and `caprock quorum add`",
-        ));
     }
     if request.role() != IdentityRole::Master || request.uses != 1 || !request.name.is_empty() {
         return Err(Status::invalid_argument(

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_pki::IdentityError;
-use caprock_registry::Feature;
 use caprock_tls::Tls;
 
 pub(crate) use keep::keep;
@@ -74,10 +73,5 @@ impl Keys {
             Some(key) if key.needs_restart() => Err(KeyError::LeaderLacks(key)),
             _ => Ok(()),
         }
-    }
-
-    /// Returns whether a member is too old to report its keys.
-    pub(crate) fn has_older_members(&self) -> bool {
-        !Feature::KeyReports.is_in(self.store.common_revision())
     }
 }

@@ -109,30 +109,6 @@ impl Keys {
         }
     }
 
-    /// Makes a learner fetch the keys of the secrets, if it may be too old to report its keys.
-    /// Other failures than a refusal are left to the checks of the promotion.
-    pub async fn equip_older_learner(&self, id: MemberId) -> Result<(), KeyError> {
-        let learner = self.others().find(|it| it.id == id && !it.voter);
-        let Some(learner) = learner.filter(|_| self.has_older_members()) else {
-            return Ok(());
-        };
-        // Until it has the log, a learner does not know whom to ask, or who may ask it.
-        if !self.store.storing_members().contains(&id) {
-            return Ok(());
-        }
-        let mut in_use = self.needs.in_use();
-        in_use.retain(|it| it.purpose() == Purpose::Secrets);
-        for key in in_use.iter().filter_map(|it| self.keyring.find(it)) {
-            let request = request(Purpose::Secrets, &key);
-            if let Err(status) = hold(self.tls.clone(), learner.clone(), request).await
-                && status.code() == Code::NotFound
-            {
-                return Err(KeyError::Refused(describe(id, &status)));
-            }
-        }
-        Ok(())
-    }
-
     fn others(&self) -> impl Iterator<Item = MemberStatus> + use<> {
         let (members, me) = (self.store.status().members, self.config.id);
         members.into_iter().filter(move |member| member.id != me)

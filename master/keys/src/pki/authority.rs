@@ -93,11 +93,7 @@ impl Keystore {
             }
         };
         self.put_authority(pki, principal, previous, before.as_deref())
-            .await?;
-        if pki.keys.has_older_members() {
-            self.await_key_replication(pki).await;
-        }
-        Ok(())
+            .await
     }
 
     async fn put_authority(

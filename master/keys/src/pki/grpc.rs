@@ -23,7 +23,6 @@ use caprock_proto::caprock::registry::{
     AuthorityRecord, CreateJoinToken, JoinTokenRecord, RevokeCertificates, RevokeJoinToken,
 };
 use caprock_raft_store::Purpose;
-use caprock_registry::Feature;
 use caprock_tls::{Identity, Peer, Role};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
@@ -357,12 +356,6 @@ impl identities_server::Identities for CertificateService {
         if !name.is_empty() {
             let valid = Identity::of_any_cluster(Role::Operator, &name);
             valid.map_err(|error| Status::invalid_argument(error.to_string()))?;
-            if !Feature::CertifiedNames.is_in(self.pki.store.common_revision()) {
-                return Err(Status::invalid_argument(
-                    "a master runs an older version that ignores names in join tokens: upgrade \
-                     all masters first",
-                ));
-            }
         }
         let token = self.new_token(place.is_some()).await?;
         let lifetime = i64::try_from(lifetime_ms).map_or(TOKEN_LIFETIME_MAX, DurationMs);

@@ -12,7 +12,7 @@ use caprock_proto::caprock::identity::{Issued, TrustBundle};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{CertificateRecord, IssueCertificate};
 use caprock_raft_store::{Leadership, ProposeError};
-use caprock_registry::{Feature, Outcome};
+use caprock_registry::Outcome;
 use caprock_tls::{Identity, Role};
 use tonic::Status;
 
@@ -94,12 +94,6 @@ pub(crate) fn bundle(pki: &Pki) -> TrustBundle {
 /// # Errors
 /// Fails if the command is rejected, or this member is not the leader.
 pub(crate) async fn propose(pki: &Pki, principal: &str, command: Command) -> Result<(), Status> {
-    if !Feature::Identity.is_in(pki.store.common_revision()) {
-        return Err(Status::failed_precondition(
-            "a master runs an older version without certificate support: upgrade all masters \
-             first; `caprock quorum status` shows their versions",
-        ));
-    }
     // The registry compares this time with the expiry of tokens and certificates.
     let mut entry = caprock_registry::entry(clock::wall(), command);
     principal.clone_into(&mut entry.principal);

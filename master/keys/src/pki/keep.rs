@@ -11,7 +11,6 @@ use caprock_pki::{LocalCertificate, Masters, Request, sha256};
 use caprock_process::threads;
 use caprock_proto::caprock::identity::RenewRequest;
 use caprock_proto::caprock::registry::IdentityRole;
-use caprock_registry::Feature;
 use caprock_tls::{Identity, Role};
 use rustls::pki_types::CertificateDer;
 
@@ -28,8 +27,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// Interval between warnings, and between renewals while clocks disagree.
 const BACKOFF: Duration = Duration::from_secs(60);
-/// How long a rotation waits for other masters to fetch the new key.
-const KEY_REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOCK_SKEW: &str = "the leader's certificates are not valid by this machine's clock: \
                           synchronize the clocks of all masters";
 
@@ -85,8 +82,7 @@ impl Keystore {
         let registry = pki.published.registry_to_keep();
         let leads = pki.store.leads();
         let Some(record) = registry.pki().authorities().last().cloned() else {
-            let ready = leads && Feature::Identity.is_in(pki.store.common_revision());
-            if ready && registry.cluster_id().is_some() {
+            if leads && registry.cluster_id().is_some() {
                 let made = self.make_authority(pki).await;
                 made.map_err(|status| failure(&status))?;
             }
@@ -96,9 +92,6 @@ impl Keystore {
         let signing = CertificateDer::from(record.certificate.to_vec());
         let mut renewed = Ok(());
         if self.needs_renewal(pki, registry.pki(), &signing) {
-            // An older leader takes the renewal as proof that this master has the unlock key. A
-            // master that cannot get it must still renew, and `keyring::keep` reports that.
-            drop(self.signing(pki).await);
             renewed = self.renew(pki, &signing).await;
         }
         // This follows the renewal, because it revokes the certificate from before a recovery.
@@ -109,28 +102,6 @@ impl Keystore {
             sealed.and(retired).map_err(|status| failure(&status))?;
         }
         Ok(())
-    }
-
-    /// Waits until a majority of the members has a certificate from the newest CA, and has
-    /// therefore fetched its unlock key. Masters up to 0.5.0 cannot be asked to fetch it earlier.
-    pub(super) async fn await_key_replication(&self, pki: &Pki) {
-        let members = pki.store.status().members;
-        let is_replicated = |logged: &caprock_registry::PkiState| {
-            let newest = logged.authorities().last();
-            let signer = newest.map(|ca| sha256(&ca.certificate)).unwrap_or_default();
-            let has_key = |id: u64| {
-                let name = id.to_string();
-                let mut certificates = logged.certificates_of(IdentityRole::Master, &name);
-                id == self.member || certificates.any(|it| it.authority == signer[..])
-            };
-            2 * members.iter().filter(|it| has_key(it.id)).count() > members.len()
-        };
-        let mut logged = pki.published.pki();
-        let replicated = logged.wait_for(|logged| is_replicated(logged));
-        let waited = tokio::time::timeout(KEY_REPLICATION_TIMEOUT, replicated);
-        if waited.await.is_err() {
-            tracing::warn!("a majority of the masters does not have the new CA's key yet");
-        }
     }
 
     /// Signs a certificate locally if peers would reject the current one. This needs no leader,

@@ -9,7 +9,6 @@ use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_pki::authority::NAMES_MAX;
 use caprock_pki::names::{host_of, names_of, normalized};
-use caprock_registry::Feature;
 use caprock_tls::Role;
 
 use super::Pki;
@@ -60,24 +59,21 @@ pub(crate) async fn granted(pki: &Pki, role: Role, wanted: &[String], from: IpAd
 /// could impersonate a master on another machine.
 async fn of_agent(pki: &Pki, wanted: &[String], from: IpAddr) -> Vec<String> {
     let mut names = BTreeSet::from([from.to_string()]);
-    // Older masters accept a certificate as proof for any agent whose host name it contains.
-    if Feature::CertifiedNames.is_in(pki.store.common_revision()) {
-        let mut reserved = member_hosts(&pki.store).await;
-        if from.is_loopback() || reserved.contains(&from.to_string()) {
-            reserved.clear();
-        } else {
-            reserved.extend(pki.keystore.names());
-        }
-        reserved.extend(
-            pki.config
-                .tls_extra_names
-                .iter()
-                .filter_map(|it| extra_name(it)),
-        );
-        let wanted = wanted.iter().take(AGENT_NAMES_MAX);
-        let wanted = wanted.filter_map(|name| normalized(name));
-        names.extend(wanted.filter(|name| !reserved.contains(name)));
+    let mut reserved = member_hosts(&pki.store).await;
+    if from.is_loopback() || reserved.contains(&from.to_string()) {
+        reserved.clear();
+    } else {
+        reserved.extend(pki.keystore.names());
     }
+    reserved.extend(
+        pki.config
+            .tls_extra_names
+            .iter()
+            .filter_map(|it| extra_name(it)),
+    );
+    let wanted = wanted.iter().take(AGENT_NAMES_MAX);
+    let wanted = wanted.filter_map(|name| normalized(name));
+    names.extend(wanted.filter(|name| !reserved.contains(name)));
     names.into_iter().collect()
 }
 

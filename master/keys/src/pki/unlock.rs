@@ -32,12 +32,12 @@ impl Keystore {
                 (key.clone(), !is_first)
             }
             // The key is sent over TLS only, so a master without a certificate can share it only
-            // afterwards. Older masters also fetch it only once the CA is in their log.
+            // afterwards.
             None => {
                 let own = self.state.lock().own.clone();
                 let has_tls = own.is_some_and(|own| own.is_valid(SystemTime::now()));
                 let key = pki.keys.generate(Purpose::Ca)?;
-                (key, has_tls && !pki.keys.has_older_members())
+                (key, has_tls)
             }
         };
         if can_replicate {

@@ -15,7 +15,6 @@ use caprock_master_state::secret_names::is_environment;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, PutSecret};
-use caprock_registry::Feature;
 use caprock_tls::Mode;
 use futures::future::BoxFuture;
 use http::StatusCode;
@@ -92,10 +91,6 @@ async fn put(
     spec: &Spec,
     value: &str,
 ) -> Result<String, Box<Reply>> {
-    if !Feature::Slurm.is_in(secrets.store.common_revision()) {
-        let text = "a master runs an older release: try again when all masters are upgraded";
-        return Err(refuse(StatusCode::CONFLICT, spec, &text));
-    }
     let failed = |error: SecretError| refuse(super::status_of(&error), spec, &error);
     let _writing = secrets.keys.keyring.writing.lock().await;
     let key = cipher::current_key(secrets).await.map_err(failed)?;

@@ -19,7 +19,6 @@ use caprock_master_state::secret_names::{ALGORITHMS, secret_name};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::PutSecret;
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_registry::Feature;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -144,18 +143,15 @@ pub(crate) fn login_audience(secrets: &SecretStore) -> String {
     )
 }
 
-/// Returns the key that signs the tokens of people, unless a master could not verify them.
-pub async fn login_key(secrets: Arc<SecretStore>) -> Result<Option<ClusterKey>, Refusal> {
-    if secrets.store.leads() && !Feature::Login.is_in(secrets.store.common_revision()) {
-        return Ok(None);
-    }
+/// Returns the key that signs the tokens of people.
+pub async fn login_key(secrets: Arc<SecretStore>) -> Result<ClusterKey, Refusal> {
     let keys = load_or_create(&secrets, Algorithm::Es256).await;
     let key = keys.map_err(|it| unavailable(&it))?.signing(now()).cloned();
     let no_leader = || Refusal::Unavailable("the leader has to create a signing key".to_owned());
-    Ok(Some(ClusterKey {
+    Ok(ClusterKey {
         key: key.ok_or_else(no_leader)?,
         audience: login_audience(&secrets),
-    }))
+    })
 }
 
 /// Returns the keys that verify the tokens for Caprock's own API.
