@@ -326,6 +326,7 @@ pub fn explain(error: anyhow::Error) -> anyhow::Error {
                 address,
                 status: 403,
                 text,
+                ..
             },
             problem,
         )) if text.trim().is_empty() => anyhow::anyhow!(
@@ -393,6 +394,7 @@ mod tests {
             let error = ClientError::Status {
                 address: "m:1".to_owned(),
                 status: 403,
+                code: caprock_model::ErrorCode::Forbidden,
                 text: text.to_owned(),
             };
             let message = format!("{:#}", explain(error.into()));

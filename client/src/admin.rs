@@ -308,11 +308,7 @@ fn refused(address: &str, status: &tonic::Status) -> ClientError {
         tonic::Code::DeadlineExceeded => 504,
         _ => 500,
     };
-    ClientError::Status {
-        address: address.to_owned(),
-        status: http,
-        text: status.message().to_owned(),
-    }
+    ClientError::of_response(address.to_owned(), http, None, status.message().to_owned())
 }
 
 #[cfg(test)]

@@ -28,6 +28,8 @@ pub enum ClientError {
     Status {
         address: String,
         status: u16,
+        /// The code that the server has sent, or else the general code of the status.
+        code: ErrorCode,
         text: String,
     },
     /// The response cannot be parsed.
@@ -72,7 +74,7 @@ impl ClientError {
 
     /// Creates the error of one master that knows no leader.
     pub(crate) fn leaderless(address: String) -> Self {
-        Self::of_response(address, 503, Some(ErrorCode::NoLeader), String::new())
+        Self::of_response(address, 503, None, texts::NO_LEADER.to_owned())
     }
 
     /// Creates the error of a response, with the code from its header.
@@ -82,19 +84,18 @@ impl ClientError {
         code: Option<ErrorCode>,
         text: String,
     ) -> Self {
-        let text = texts::with_code(code, text);
         Self::Status {
             address,
             status,
+            code: code.unwrap_or_else(|| texts::code_of(status, &text)),
             text,
         }
     }
 
-    /// Returns the code of an error response: `NoLeader`, `TlsRequired`, `ServiceNotFound`, or else
-    /// the general code of its status.
+    /// Returns the code of an error response.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            Self::Status { status, text, .. } => Some(texts::code_of(*status, text)),
+            Self::Status { code, .. } => Some(*code),
             _ => None,
         }
     }
@@ -149,12 +150,15 @@ mod tests {
     }
 
     #[test]
-    fn code_decides_whatever_the_text_is_and_older_masters_need_none() {
+    fn code_decides_whatever_the_text_is_and_mesos_needs_none() {
         assert!(response(503, "no_leader", "an election is running").is_leaderless());
         assert!(response(503, "", "No leader elected").is_leaderless());
         assert!(!response(503, "of_a_later_release", "busy").is_leaderless());
         let plaintext = response(400, "tls_required", "encrypt it");
         assert_eq!(plaintext.access_problem(), Some(AccessProblem::TlsRequired));
+        let missing = response(404, "job_not_found", "no job 7");
+        assert_eq!(missing.code(), Some(ErrorCode::JobNotFound));
+        assert_eq!(missing.to_string(), "m:1 answered 404: no job 7");
     }
 
     #[test]

@@ -277,10 +277,7 @@ async fn errors_are_json_only_for_clients_that_ask() -> Result<()> {
         answer.text()
     );
     cluster.kill_leader().await;
-    assert_eq!(
-        ann.code("GET /jobs", &[], &Value::Null).await?,
-        "unavailable"
-    );
+    assert_eq!(ann.code("GET /jobs", &[], &Value::Null).await?, "no_leader");
     Ok(())
 }
 

@@ -92,6 +92,7 @@ mod tests {
         ClientError::Status {
             address,
             status,
+            code: caprock_model::ErrorCode::of_status(status),
             text,
         }
         .into()

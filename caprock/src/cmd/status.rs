@@ -98,6 +98,7 @@ mod tests {
         let verdict = without_answer(ClientError::Status {
             address: "m:1".to_owned(),
             status: 400,
+            code: caprock_model::ErrorCode::TlsRequired,
             text: "This port accepts only TLS: use https:// instead of http://.\n".to_owned(),
         });
         let detail = &verdict.checks[0].detail;

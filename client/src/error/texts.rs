@@ -1,16 +1,9 @@
 //! The only place where the client reads the text of an error.
-//!
-//! Mesos and masters up to 0.6.0 send no code, so their fixed texts stand for one. The variants of
-//! `ClientError` are released and have no field for a code, so they keep it in the same form.
 
 use caprock_model::ErrorCode;
 
-/// The status, the code, and the start of the text.
-const RELEASED: [(u16, ErrorCode, &str); 3] = [
-    (400, ErrorCode::TlsRequired, "This port accepts only TLS"),
-    (404, ErrorCode::ServiceNotFound, "No service named"),
-    (503, ErrorCode::NoLeader, "No leader elected"),
-];
+/// Mesos' text for a missing leader. Mesos sends no code.
+pub(super) const NO_LEADER: &str = "No leader elected";
 
 /// The start of `last` in `ClientError::Unreachable` if masters respond but have no leader.
 pub(super) const LEADERLESS_CLUSTER: &str = "the cluster has no leader";
@@ -19,19 +12,12 @@ pub(super) fn is_leaderless_cluster(last: &str) -> bool {
     last.starts_with(LEADERLESS_CLUSTER)
 }
 
+/// Returns the code of a response that names none.
 pub(super) fn code_of(status: u16, text: &str) -> ErrorCode {
-    let known = RELEASED
-        .iter()
-        .find(|(own, _, start)| *own == status && text.starts_with(start));
-    known.map_or(ErrorCode::of_status(status), |(_, code, _)| *code)
-}
-
-/// Returns a text in which [`code_of`] finds the code, however the server has worded it.
-pub(super) fn with_code(code: Option<ErrorCode>, text: String) -> String {
-    match RELEASED.iter().find(|(_, own, _)| Some(*own) == code) {
-        Some((_, _, start)) if text.is_empty() => (*start).to_owned(),
-        Some((_, _, start)) if !text.starts_with(start) => format!("{start}: {text}"),
-        _ => text,
+    if status == 503 && text.starts_with(NO_LEADER) {
+        ErrorCode::NoLeader
+    } else {
+        ErrorCode::of_status(status)
     }
 }
 

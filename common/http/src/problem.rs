@@ -62,7 +62,7 @@ pub(crate) async fn convert(response: Response<AnyBody>) -> Response<AnyBody> {
     let code = code.and_then(|name| ErrorCode::named(name.to_str().ok()?));
     let problem = Problem {
         status: status.as_u16(),
-        code: code.map_or(ErrorCode::of_status(status.as_u16()), ErrorCode::in_json),
+        code: code.unwrap_or(ErrorCode::of_status(status.as_u16())),
         detail: if detail.is_empty() {
             title.clone()
         } else {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn specific_code_in_the_header_leaves_the_released_one_in_json() {
+    async fn header_and_json_have_the_same_code() {
         let marked = mark(
             ErrorCode::NoLeader,
             reply::empty(StatusCode::SERVICE_UNAVAILABLE),
@@ -122,7 +122,7 @@ mod tests {
         assert!(
             text_of(converted.into_body())
                 .await
-                .contains(r#""code":"unavailable""#)
+                .contains(r#""code":"no_leader""#)
         );
     }
 

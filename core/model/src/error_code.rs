@@ -24,13 +24,8 @@ pub enum ErrorCode {
     Internal,
     AgentUnreachable,
     Unavailable,
-    // Only the header has the following codes. In JSON, these errors were released with the code
-    // of their status.
-    #[schemars(skip)]
     NoLeader,
-    #[schemars(skip)]
     TlsRequired,
-    #[schemars(skip)]
     ServiceNotFound,
 }
 
@@ -46,17 +41,6 @@ impl ErrorCode {
     pub fn name(self) -> String {
         let name = serde_json::json!(self);
         name.as_str().expect("a code is a string").to_owned()
-    }
-
-    /// Returns the code that an error in JSON has instead of this one.
-    #[must_use]
-    pub fn in_json(self) -> Self {
-        match self {
-            Self::NoLeader => Self::Unavailable,
-            Self::TlsRequired => Self::InvalidRequest,
-            Self::ServiceNotFound => Self::NotFound,
-            code => code,
-        }
     }
 
     /// Returns the code of an error that has no specific one.

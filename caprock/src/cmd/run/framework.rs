@@ -280,6 +280,7 @@ impl Framework {
         ClientError::Status {
             address: self.flags.target.masters.first().to_owned(),
             status: 400,
+            code: caprock_model::ErrorCode::InvalidRequest,
             text: error.message,
         }
     }
