@@ -316,25 +316,11 @@ pub fn hide_password(mut error: clap::Error) -> clap::Error {
 
 /// Prefixes an authentication or TLS error with advice for the user.
 pub fn explain(error: anyhow::Error) -> anyhow::Error {
-    let cause = error.chain().find_map(|cause| {
-        let cause = cause.downcast_ref::<ClientError>()?;
-        Some((cause, cause.access_problem()?))
-    });
-    match cause {
-        Some((
-            ClientError::Status {
-                address,
-                status: 403,
-                text,
-                ..
-            },
-            problem,
-        )) if text.trim().is_empty() => anyhow::anyhow!(
-            "{}: {address} answered 403 without a reason, as older releases do; ask an \
-             administrator to check its --acls",
-            advice(problem)
-        ),
-        Some((_, problem)) => error.context(advice(problem)),
+    let problem = error
+        .chain()
+        .find_map(|cause| cause.downcast_ref::<ClientError>()?.access_problem());
+    match problem {
+        Some(problem) => error.context(advice(problem)),
         None => error,
     }
 }
@@ -389,17 +375,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusal_keeps_its_reason_or_says_that_it_has_none() {
-        for (text, end) in [("needs 'run_tasks'", "needs 'run_tasks'"), ("", "--acls")] {
-            let error = ClientError::Status {
-                address: "m:1".to_owned(),
-                status: 403,
-                code: caprock_model::ErrorCode::Forbidden,
-                text: text.to_owned(),
-            };
-            let message = format!("{:#}", explain(error.into()));
-            assert!(message.ends_with(end), "{message}");
-        }
+    fn refusal_keeps_its_reason() {
+        let error = ClientError::Status {
+            address: "m:1".to_owned(),
+            status: 403,
+            code: caprock_model::ErrorCode::Forbidden,
+            text: "needs 'run_tasks'".to_owned(),
+        };
+        let message = format!("{:#}", explain(error.into()));
+        assert!(message.ends_with("needs 'run_tasks'"), "{message}");
     }
 
     #[test]

@@ -24,6 +24,7 @@ mod json_lines;
 mod learned;
 mod logging;
 mod memory;
+mod older_master;
 mod operator;
 mod output;
 mod permanent;
@@ -109,10 +110,13 @@ fn main() -> ExitCode {
             status
         }
         Ok(status) => status,
-        Err(error) => match wrong_port::after_failure(Some(&error)) {
-            Some(advice) => failure(&error.context(advice)),
-            None => failure(&connection::explain(error)),
-        },
+        Err(error) => {
+            let advice = wrong_port::after_failure(Some(&error));
+            match advice.or_else(|| older_master::after_failure(&error)) {
+                Some(advice) => failure(&error.context(advice)),
+                None => failure(&connection::explain(error)),
+            }
+        }
     }
 }
 

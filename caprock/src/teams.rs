@@ -5,15 +5,11 @@ use anyhow::{Context, bail, ensure};
 use caprock_auth::names;
 use caprock_client::{AccessProblem, ClientError, Operator};
 use caprock_master_api::responses::teams::ShownPolicy;
-use caprock_model::role;
 use caprock_model::team::{self, DEFAULT};
+use caprock_model::{ErrorCode, role};
 use serde::{Deserialize, Serialize};
 
 use crate::connection::Connection;
-
-/// The error for a cluster that has no route for teams.
-pub const UNSUPPORTED: &str =
-    "a master or gateway runs a release without teams: upgrade all of them first";
 
 /// One team, as `GET /teams` describes it.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
@@ -49,17 +45,24 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// Returns the caller's teams, or `None` if the cluster runs a release without teams.
-    pub async fn fetch(operator: &Operator) -> anyhow::Result<Option<Self>> {
+    /// Returns the caller's teams.
+    pub async fn fetch(operator: &Operator) -> anyhow::Result<Self> {
         Self::get(operator, "/teams").await
     }
 
-    async fn get(operator: &Operator, path: &str) -> anyhow::Result<Option<Self>> {
-        match operator.get_path(path).await {
-            Ok(body) => serde_json::from_slice(&body).context("cannot parse the list of teams"),
-            Err(ClientError::Status { status: 404, .. }) => Ok(None),
-            Err(error) => Err(error.into()),
+    /// Returns the caller's teams with one of them selected, or `None` if no team has this name.
+    async fn selecting(operator: &Operator, name: &str) -> anyhow::Result<Option<Self>> {
+        let listing = Self::get(operator, &format!("/teams?team={name}")).await;
+        let error = listing.as_ref().err().and_then(|it| it.downcast_ref());
+        if error.and_then(ClientError::code) == Some(ErrorCode::TeamNotFound) {
+            return Ok(None);
         }
+        listing.map(Some)
+    }
+
+    async fn get(operator: &Operator, path: &str) -> anyhow::Result<Self> {
+        let body = operator.get_path(path).await?;
+        serde_json::from_slice(&body).context("cannot parse the list of teams")
     }
 
     pub fn team(&self, name: &str) -> Option<&Team> {
@@ -67,11 +70,9 @@ impl Listing {
     }
 }
 
-/// Returns whether the leader supports teams and reports that none has this name.
+/// Returns whether the leader reports that no team has this name.
 pub async fn is_unknown(operator: &Operator, name: &str) -> bool {
-    let path = format!("/teams?team={name}");
-    matches!(Listing::get(operator, &path).await, Ok(None))
-        && matches!(Listing::fetch(operator).await, Ok(Some(_)))
+    matches!(Listing::selecting(operator, name).await, Ok(None))
 }
 
 /// Returns the name of the team that the user has selected, which may be `default`.
@@ -100,33 +101,28 @@ impl Selection {
             problem == Some(AccessProblem::Unauthenticated)
         };
         match Listing::fetch(operator).await {
-            Ok(listing) => Ok(listing.map_or_else(Self::default, |it| Self::of(it, false))),
+            Ok(listing) => Ok(Self::of(listing, false)),
             // A cluster may accept anonymous jobs and frameworks, but no anonymous reads.
             Err(error) if needs_login(&error) => Ok(Self::default()),
             Err(error) => Err(error),
         }
     }
 
-    /// Checks the team that the user has selected, and makes no request if there is none. An older
-    /// master ignores a selection, and would act on the objects of the default team.
+    /// Checks the team that the user has selected, and makes no request if there is none.
     pub async fn if_named(operator: &Operator) -> anyhow::Result<Self> {
         let Some(name) = named() else {
             return Ok(Self::default());
         };
-        if let Some(listing) = Listing::get(operator, &format!("/teams?team={name}")).await? {
-            if name != DEFAULT && listing.team(name).is_none() {
-                eprintln!("warning: {}", not_a_member(name));
-            }
-            return Ok(Self::of(listing, true));
-        }
-        match Listing::fetch(operator).await? {
-            Some(_) => bail!(
+        let Some(listing) = Listing::selecting(operator, name).await? else {
+            bail!(
                 "there is no team '{name}', which --team, CAPROCK_TEAM or the context selects: \
                  see 'caprock team list'"
-            ),
-            None if name == DEFAULT => Ok(Self::default()),
-            None => bail!("cannot use the team '{name}': {UNSUPPORTED}"),
+            );
+        };
+        if name != DEFAULT && listing.team(name).is_none() {
+            eprintln!("warning: {}", not_a_member(name));
         }
+        Ok(Self::of(listing, true))
     }
 
     fn of(listing: Listing, is_named: bool) -> Self {

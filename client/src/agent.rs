@@ -16,8 +16,8 @@ use crate::sandbox::LogChunk;
 use crate::session::Session;
 use crate::{ClientError, Failover, Masters, sandbox};
 
-/// The header that marks errors of the proxy itself. A 404 without it comes from a master or an
-/// agent that predates the proxy.
+/// The header that marks errors of the proxy itself. A 404 without it comes from a Mesos master,
+/// which has no proxy.
 const PROXY_ERROR: &str = "caprock-proxy-error";
 /// This is longer than the proxy's own timeout, so that the client receives the proxy's error.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ pub struct Download {
 
 impl Agent {
     /// Creates a client for the agent with this ID. The agent's own `host:port`, `direct`, is used
-    /// only if the masters or the agent are too old for the proxy.
+    /// only with Mesos masters, which have no proxy.
     pub fn new(http: Http, masters: Masters, id: &str, direct: Option<&str>) -> Self {
         Self {
             failover: Failover::new(masters, http),
@@ -148,12 +148,12 @@ impl Agent {
                 return result;
             }
         }
-        let (agent, request, is_too_old) = (&*self, &request, &AtomicBool::new(false));
+        let (agent, request, lacks_proxy) = (&*self, &request, &AtomicBool::new(false));
         let attempt = |master: String| async move {
             let id = utf8_percent_encode(&agent.id, sandbox::PATH).to_string();
             let route = format!("{master}/agents/{id}");
             if agent.route.as_ref() != Some(&route) && !agent.probe(&master, &route).await? {
-                is_too_old.store(true, Ordering::Relaxed);
+                lacks_proxy.store(true, Ordering::Relaxed);
                 let last = format!("the address of agent {} is unknown", agent.id);
                 return Err(ClientError::Unreachable {
                     tried: master,
@@ -176,7 +176,7 @@ impl Agent {
         }
         self.route = None;
         let (route, result) = match (found, self.direct.clone()) {
-            (Err(_), Some(direct)) if is_too_old.load(Ordering::Relaxed) => {
+            (Err(_), Some(direct)) if lacks_proxy.load(Ordering::Relaxed) => {
                 (direct.clone(), request(direct).await)
             }
             (found, _) => found.map_err(Failures::most_specific)?,
@@ -185,7 +185,7 @@ impl Agent {
         result
     }
 
-    /// Returns whether both the master and the agent support the proxy.
+    /// Returns whether the master has the proxy.
     async fn probe(&self, master: &str, route: &str) -> Result<bool, ClientError> {
         let sent = self.failover.http.get(route, "/health");
         let (_, response) = in_time(master, ANSWER_TIMEOUT, sent).await?;

@@ -71,6 +71,7 @@ mod metrics_page;
 mod migration;
 mod missed_events;
 mod mpi;
+mod older_masters;
 mod open_files;
 mod outages;
 mod output;

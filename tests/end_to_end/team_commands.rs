@@ -1,11 +1,7 @@
 //! The CLI in a cluster with teams: the selection of a team, and what users with passwords may do.
 
 use anyhow::{Result, ensure};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpListener;
-use tokio::sync::mpsc;
 
-use crate::command;
 use crate::secure_cluster::SecureCluster;
 
 async fn cluster_with_admins(admins: &[&str], agents: &[&str]) -> Result<SecureCluster> {
@@ -347,51 +343,4 @@ async fn unbound_token_cannot_take_the_name_of_a_member() -> Result<()> {
                   caprock token create --role operator > any.token && \
                   caprock login --identity ben --join-token-file any.token --name ben";
     cluster.fails(script, "has rights in this cluster").await
-}
-
-/// Answers 404, as a master without teams does for `/teams`, and reports each request line.
-async fn serve_without_teams(
-    listener: TcpListener,
-    requests: mpsc::UnboundedSender<String>,
-) -> Result<()> {
-    loop {
-        let (mut stream, _) = listener.accept().await?;
-        let mut lines = BufReader::new(&mut stream).lines();
-        requests.send(lines.next_line().await?.unwrap_or_default())?;
-        while lines.next_line().await?.is_some_and(|it| !it.is_empty()) {}
-        let answer = "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
-        stream.write_all(answer.as_bytes()).await?;
-    }
-}
-
-#[tokio::test]
-async fn older_master_gets_no_request_that_was_meant_for_a_team() -> Result<()> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let masters = format!("--masters={}", listener.local_addr()?);
-    let (sender, mut requests) = mpsc::unbounded_channel();
-    let server = tokio::spawn(serve_without_teams(listener, sender));
-    for line in [
-        "job cancel web --team=shop",
-        "job submit --command=true --team=shop",
-        "job logs web --team=shop",
-        "secret delete pw --team=shop",
-        "service list --team=shop",
-        "task kill web --yes --team=shop",
-        "framework teardown web --yes --team=shop",
-        "run --name=a --command=true --team=shop",
-        "team create shop",
-    ] {
-        let mut arguments: Vec<&str> = line.split(' ').collect();
-        arguments.extend([masters.as_str(), "--identity=none"]);
-        let error = command::failure(&arguments).await?;
-        ensure!(error.contains("a release without teams"), "{line}: {error}");
-        // After a failure, the CLI checks whether the address is that of an agent.
-        let harmless = ["GET /teams", "GET /redirect", "GET /api/v1/executor"];
-        while let Ok(request) = requests.try_recv() {
-            let is_harmless = harmless.iter().any(|it| request.starts_with(it));
-            ensure!(is_harmless, "{line}: {request}");
-        }
-    }
-    server.abort();
-    Ok(())
 }

@@ -118,12 +118,8 @@ pub struct Problems(pub BTreeMap<String, AgentProblems>);
 
 impl Problems {
     pub async fn fetch(operator: &Operator) -> anyhow::Result<Self> {
-        let rows: Vec<AgentProblems> = match operator.get_path("/agent-problems").await {
-            Ok(body) => serde_json::from_slice(&body)?,
-            // Masters up to 0.3.0 do not have this endpoint.
-            Err(error) if super::run::output::is_not_found(&error) => Vec::new(),
-            Err(error) => return Err(error.into()),
-        };
+        let body = operator.get_path("/agent-problems").await?;
+        let rows: Vec<AgentProblems> = serde_json::from_slice(&body)?;
         let by_id = rows.into_iter().map(|row| (row.agent_id.clone(), row));
         Ok(Self(by_id.collect()))
     }
@@ -139,14 +135,12 @@ impl Problems {
     }
 }
 
-/// An entry of `/agent-versions`. Masters up to 0.3.0 send only the kind and the version.
+/// An entry of `/agent-versions`.
 #[derive(Deserialize)]
 pub struct Software {
     pub kind: String,
     pub version: Option<String>,
-    #[serde(default)]
     pub hostname: String,
-    /// Masters up to 0.6.0 send neither the address nor the state.
     pub address: Option<String>,
     pub state: Option<String>,
     pub reachable: Option<bool>,
@@ -158,12 +152,8 @@ pub struct Software {
 
 /// Returns what each agent runs, by ID. Unreachable agents are included.
 pub async fn software(operator: &Operator) -> anyhow::Result<BTreeMap<String, Software>> {
-    match operator.get_path("/agent-versions").await {
-        Ok(body) => Ok(serde_json::from_slice(&body)?),
-        // Masters before 0.3.0 have neither this endpoint nor Mesos agents.
-        Err(error) if super::run::output::is_not_found(&error) => Ok(BTreeMap::new()),
-        Err(error) => Err(error.into()),
-    }
+    let body = operator.get_path("/agent-versions").await?;
+    Ok(serde_json::from_slice(&body)?)
 }
 
 /// Returns the unreachable agents, which the Mesos API omits, with only their IDs and host names.
@@ -243,7 +233,7 @@ impl StateName {
 }
 
 /// Derives the state of an agent from what the Mesos API shows.
-pub fn state_of(agent: &response::get_agents::Agent, problems: &Problems) -> AgentState {
+fn state_of(agent: &response::get_agents::Agent, problems: &Problems) -> AgentState {
     match &agent.drain_info {
         Some(drain) if drain.state() == DrainState::Drained => AgentState::Drained,
         Some(_) => AgentState::Draining,

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
-use caprock_client::{ClientError, Operator};
+use caprock_client::Operator;
 use caprock_master_api::responses::allocation::{
     Allocation, Amounts, Holder, KeptResources, RoleQuota,
 };
@@ -16,13 +16,9 @@ use crate::cli::Target;
 use crate::output::{self, Format, Row, number};
 use crate::teams::Selection;
 
-/// Returns `None` if the masters run a release without this route.
-pub async fn fetch(operator: &Operator, path: &str) -> anyhow::Result<Option<Allocation>> {
-    match operator.get_path(path).await {
-        Ok(body) => serde_json::from_slice(&body).context("cannot parse the allocation"),
-        Err(ClientError::Status { status: 404, .. }) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+pub async fn fetch(operator: &Operator, path: &str) -> anyhow::Result<Allocation> {
+    let body = operator.get_path(path).await?;
+    serde_json::from_slice(&body).context("cannot parse the allocation")
 }
 
 #[derive(Serialize)]
@@ -92,7 +88,6 @@ pub async fn show(target: &Target, format: Format) -> anyhow::Result<ExitCode> {
     let operator = lookup::operator(target);
     let path = Selection::if_named(&operator).await?.add_to("/allocation");
     let allocation = fetch(&operator, &path).await?;
-    let allocation = allocation.context("--now needs a newer release on the masters")?;
     if format == Format::Json {
         return output::print_one(&allocation).map(|()| ExitCode::SUCCESS);
     }

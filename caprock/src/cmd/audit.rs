@@ -85,7 +85,7 @@ async fn read_first(
 
 /// Returns the team of which the caller is an admin. The context chooses among several.
 async fn administered_team(operator: &Operator) -> Option<String> {
-    let mut own = Listing::fetch(operator).await.ok()??.teams;
+    let mut own = Listing::fetch(operator).await.ok()?.teams;
     own.retain(|team| team.name != DEFAULT && team.permissions.as_deref() == Some("admin"));
     if own.len() > 1 {
         own.retain(|team| teams::named() == Some(team.name.as_str()));

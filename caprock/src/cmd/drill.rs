@@ -103,10 +103,7 @@ async fn prepare(flags: &DrillFlags) -> anyhow::Result<Drill<'static>> {
         (None, None) => Faults::Transfers,
     };
     let mut drill = Drill::prepare(settings, faults, flags.rounds.map(usize::from)).await?;
-    if Listing::fetch(&operator)
-        .await?
-        .is_some_and(|it| !it.sees_all_tasks)
-    {
+    if !Listing::fetch(&operator).await?.sees_all_tasks {
         drill.plan +=
             "\nNote:    only your own work is watched, without 'view_tasks' for all users";
     }

@@ -201,15 +201,11 @@ async fn read(target: &Target, path: &str) -> anyhow::Result<Page> {
         timeout: Duration::ZERO,
         ..retries.clone()
     };
-    let failure = match failover.ask(&once, current_page_of).await {
-        Ok(result) => return result,
-        Err(failures) => failures.most_specific(),
-    };
+    if let Ok(result) = failover.ask(&once, current_page_of).await {
+        return result;
+    }
     if let Some(page) = pages.try_iter().max_by_key(|it| it.index) {
         return Ok(page);
-    }
-    if let ClientError::Status { status: 404, .. } = failure {
-        return Err(failure).context("events need masters and gateways of 0.3.0 or later");
     }
     let any = failover.ask(retries, page_of).await;
     any.map_err(Failures::most_specific)
@@ -237,11 +233,9 @@ fn parse(address: &str, body: &[u8]) -> anyhow::Result<Page> {
     serde_json::from_slice(body).with_context(|| format!("cannot parse the events of {address}"))
 }
 
-/// Returns whether the request may succeed at another master. During an upgrade, older masters
-/// respond with 404.
+/// Returns whether the request may succeed at another master.
 fn is_passing(error: &ClientError) -> bool {
-    let is_older = matches!(error, ClientError::Status { status: 404, .. });
-    is_older || error.is_retryable() && error.access_problem().is_none()
+    error.is_retryable() && error.access_problem().is_none()
 }
 
 /// Prints new events, and continues at another master whenever a stream ends or its master is lost.

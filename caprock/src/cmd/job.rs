@@ -39,6 +39,7 @@ use tokio::sync::OnceCell;
 use super::outage;
 use crate::cli::job::{ActionTarget, Condition, Wait};
 use crate::cli::{JobCommand, JobFlags, Target};
+use crate::older_master::Rejection;
 use crate::teams::Selection;
 
 /// The timeout of commands that wait, which is long enough for a failover.
@@ -322,18 +323,12 @@ impl Client {
         };
         let separator = if whole.contains('?') { '&' } else { '?' };
         let path = format!("{whole}{separator}runs={runs}");
-        let answer = match Box::pin(self.operator.get_tagged(&path, tag.clone())).await {
-            // An older leader does not know the parameter.
-            Err(ClientError::Status { status: 400, .. }) => {
-                Box::pin(self.operator.get_tagged(&whole, tag)).await
-            }
-            other => other,
-        };
+        let answer = Box::pin(self.operator.get_tagged(&path, tag)).await;
         let (body, tag) = answer.map_err(plain)?;
         Ok((body.into(), tag))
     }
 
-    /// Returns a job with its entity tag. A leader that sends none cannot wait for a change.
+    /// Returns a job with its entity tag.
     async fn tagged_detail(&self, job: &str) -> anyhow::Result<(Detail, Option<HeaderValue>)> {
         let (body, tag) = self.excerpt(job, AWAITED_RUNS, None).await?;
         Ok((read(&body)?, tag))
@@ -356,7 +351,7 @@ fn plain(error: ClientError) -> anyhow::Error {
             status: 400..500,
             text,
             ..
-        } if !text.is_empty() => anyhow!(text),
+        } if !text.is_empty() => Rejection(text).into(),
         other => other.into(),
     }
 }

@@ -116,9 +116,7 @@ fn with_certificate(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
 /// Names the user's team, and warns if neither the ACLs nor a team give the user any rights.
 fn report_rights(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
     let operator = super::lookup::operator(&flags.target);
-    let Some(listing) = block_on(Listing::fetch(&operator))?? else {
-        return Ok(());
-    };
+    let listing = block_on(Listing::fetch(&operator))??;
     if listing.teams.is_empty() && !listing.sees_all_tasks {
         eprintln!(
             "warning: '{name}' has no rights in this cluster, and later commands use this login. \

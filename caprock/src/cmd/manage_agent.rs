@@ -97,8 +97,7 @@ async fn gone(flags: &OneAgent, yes: bool) -> anyhow::Result<ExitCode> {
     agents.extend(unreachable(&operator).await?);
     let (id, name) = match lookup::find(Intent::Change, "agent", &flags.agent, &agents) {
         Ok(agent) => (agent.id(), agent.name()),
-        // Older masters do not list unreachable agents but still know their IDs, so treat the
-        // argument as an ID.
+        // An agent that is already gone is not listed, but the leader still knows its ID.
         Err(NoMatch::Unknown { .. }) => (flags.agent.as_str(), flags.agent.as_str()),
         Err(ambiguous) => return Err(ambiguous.into()),
     };

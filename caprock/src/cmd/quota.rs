@@ -79,7 +79,7 @@ pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
 /// Returns whether the cluster has teams, and the role is neither theirs nor in use.
 async fn is_unknown_role(operator: &Operator, role: &str) -> anyhow::Result<bool> {
     let teams = match Listing::fetch(operator).await {
-        Ok(Some(listing)) if listing.sees_all_roles => listing.teams,
+        Ok(listing) if listing.sees_all_roles => listing.teams,
         Err(error) if error.downcast_ref().is_some_and(ClientError::is_retryable) => {
             return Err(error);
         }

@@ -29,15 +29,13 @@ struct SecretRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     team: Option<String>,
     version: u64,
-    /// The value of `If-Match` for a change. Older masters do not report it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    revision: Option<String>,
+    /// The value of `If-Match` for a change.
+    revision: String,
     updated_at: i64,
     principal: String,
-    /// Whether the masters have its key. Older masters do not report that.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    readable: Option<bool>,
-    /// The services that still have an earlier value. Older masters do not report them.
+    /// Whether the masters have its key.
+    readable: bool,
+    /// The services that still have an earlier value, if the job runner has answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     outdated_services: Option<Vec<String>>,
 }
@@ -98,7 +96,7 @@ pub fn run(flags: &SecretFlags) -> anyhow::Result<ExitCode> {
         SecretCommand::List(query) => {
             let rows: Vec<SecretRow> = block_on(Client::new(&query.target).get("/secrets"))??;
             output::print(query.output, &rows, "secrets")?;
-            let lost = rows.iter().filter(|row| row.readable == Some(false));
+            let lost = rows.iter().filter(|row| !row.readable);
             let lost: Vec<String> = lost.map(|row| qualify(&row.name, row.team())).collect();
             if !lost.is_empty() {
                 eprintln!(

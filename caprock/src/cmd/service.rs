@@ -68,7 +68,7 @@ fn check_team(query: &QueryFlags) -> anyhow::Result<Selection> {
 }
 
 /// Fetches one service. The team is part of its name, because checking the selection first would
-/// need a leader. An older master knows no such name, so it cannot answer for the wrong team.
+/// need a leader.
 fn service(name: &str, parameter: &str, query: &QueryFlags) -> anyhow::Result<Service> {
     ensure!(
         !name.trim_matches(['/', '.']).is_empty(),
@@ -99,13 +99,7 @@ fn get<T: DeserializeOwned>(path: &str, query: &QueryFlags) -> anyhow::Result<T>
 async fn fetch_current<T: DeserializeOwned>(target: &Target, path: &str) -> anyhow::Result<T> {
     let separator = if path.contains('?') { '&' } else { '?' };
     let current_path = format!("{path}{separator}current");
-    let answer = fetch(super::lookup::operator(target), &current_path).await;
-    let error = answer.as_ref().err().and_then(|it| it.downcast_ref());
-    // An older master rejects the parameter. Any other mistake in the request is reported again.
-    if matches!(error, Some(ClientError::Status { status: 400, .. })) {
-        return fetch(super::lookup::operator(target), path).await;
-    }
-    answer
+    fetch(super::lookup::operator(target), &current_path).await
 }
 
 async fn fetch<T: DeserializeOwned>(operator: Operator, path: &str) -> anyhow::Result<T> {

@@ -1,7 +1,5 @@
 //! `caprock status`: shows the masters' verdict on the cluster's health, and exits with it.
 
-mod older_masters;
-
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -13,7 +11,7 @@ use caprock_resolver::Trouble;
 use super::lookup;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, Row};
-use crate::{block_on, connection};
+use crate::{block_on, connection, older_master};
 
 impl Row for Check {
     const TITLES: &'static [&'static str] = &["CHECK", "STATUS", "DETAIL"];
@@ -28,7 +26,11 @@ pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let target = &flags.target;
     let verdict = match block_on(fetch(target))? {
         Ok(body) => serde_json::from_slice(&body)?,
-        Err(ClientError::Status { status: 404, .. }) => older_masters::verdict(target)?,
+        // The server has no verdict, which says nothing about the cluster.
+        Err(error @ ClientError::Status { status: 404, .. }) => {
+            let cause = block_on(older_master::refuse(&target.masters))?.err();
+            Verdict::of(vec![unknown("quorum", cause.unwrap_or(error.into()))])
+        }
         Err(error) => without_answer(error),
     };
     match flags.output {

@@ -63,10 +63,9 @@ async fn act(command: &TeamCommand) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fetches the teams. Fails if the cluster has no teams, and warns if they restrict nobody.
+/// Fetches the teams, and warns if they restrict nobody.
 async fn listing(query: &QueryFlags) -> anyhow::Result<Listing> {
     let listing = Listing::fetch(&lookup::operator(&query.target)).await?;
-    let listing = listing.context(teams::UNSUPPORTED)?;
     if !listing.enforced {
         eprintln!(
             "warning: teams only separate names and roles, because everyone may do everything in \
@@ -84,7 +83,7 @@ async fn warn_of_new_process_ids(query: &QueryFlags, team: &str, before: &Listin
         Some(parts.iter().any(|it| it == "processes"))
     };
     // The update has succeeded, so an error here must not fail the command.
-    if let Ok(Some(after)) = Listing::fetch(&lookup::operator(&query.target)).await
+    if let Ok(after) = Listing::fetch(&lookup::operator(&query.target)).await
         && has_namespace(before) != has_namespace(&after)
     {
         eprintln!(
@@ -252,7 +251,7 @@ struct TeamRow {
     #[serde(flatten)]
     team: Team,
     #[serde(flatten)]
-    share: Option<Share>,
+    share: Share,
 }
 
 /// What a team has, and its quotas.
@@ -272,22 +271,20 @@ impl Share {
     }
 }
 
-/// Returns the teams that the caller may see. Older masters do not report their shares.
+/// Returns the teams that the caller may see.
 async fn rows(query: &QueryFlags) -> anyhow::Result<Vec<TeamRow>> {
     let Listing { current, teams, .. } = listing(query).await?;
     let current = teams::named().unwrap_or(&current);
     let operator = lookup::operator(&query.target);
     let allocation = allocation::fetch(&operator, "/allocation?limit=0").await?;
-    let mut shares = allocation.map(|allocation| {
-        let shares = allocation.teams.into_iter().map(|team| {
-            let (allocated, quotas) = (team.allocated, team.quotas);
-            (team.name, Share { allocated, quotas })
-        });
-        shares.collect::<BTreeMap<_, _>>()
+    let shares = allocation.teams.into_iter().map(|team| {
+        let (allocated, quotas) = (team.allocated, team.quotas);
+        (team.name, Share { allocated, quotas })
     });
+    let mut shares = BTreeMap::from_iter(shares);
     let row = |team: Team| TeamRow {
         current: team.name == current,
-        share: (shares.as_mut()).map(|all| all.remove(&team.name).unwrap_or_default()),
+        share: shares.remove(&team.name).unwrap_or_default(),
         team,
     };
     Ok(teams.into_iter().map(row).collect())
@@ -307,7 +304,7 @@ impl Row for TeamRow {
     const OPTIONAL_COLUMNS: usize = 2;
 
     fn cells(&self) -> Vec<String> {
-        let (team, share) = (&self.team, self.share.as_ref());
+        let (team, share) = (&self.team, &self.share);
         vec![
             if self.current { "*" } else { "" }.to_owned(),
             team.name.clone(),
@@ -315,8 +312,8 @@ impl Row for TeamRow {
             users(team),
             team.members.len().to_string(),
             team.permissions.as_deref().unwrap_or("-").to_owned(),
-            share.map(|it| describe(it.allocated)).unwrap_or_default(),
-            share.map(|it| it.quotas(&team.name)).unwrap_or_default(),
+            describe(share.allocated),
+            share.quotas(&team.name),
         ]
     }
 }
@@ -358,17 +355,15 @@ async fn show(name: &str, query: &QueryFlags) -> anyhow::Result<()> {
     if query.output == Format::Json {
         return output::print_one(&row);
     }
-    let team = &row.team;
+    let (team, share) = (&row.team, &row.share);
+    let or_none = |text: String| if text.is_empty() { "none".into() } else { text };
     let mut facts = vec![
         Fact::new("team", name),
         Fact::new("roles", &roles(team)),
         Fact::new("users", &users(team)),
+        Fact::new("allocated", &or_none(describe(share.allocated))),
+        Fact::new("quota", &or_none(share.quotas(name))),
     ];
-    if let Some(share) = &row.share {
-        let or_none = |text: String| if text.is_empty() { "none".into() } else { text };
-        facts.push(Fact::new("allocated", &or_none(describe(share.allocated))));
-        facts.push(Fact::new("quota", &or_none(share.quotas(name))));
-    }
     let policy = &team.policy;
     let limit = |limit: Option<Span>| limit.map(|it| output::duration(it.0)).unwrap_or_default();
     let submits = if policy.jobs_submit_jobs { "yes" } else { "" };

@@ -15,7 +15,7 @@ use crate::cli::{CreateTokenFlags, QueryFlags, TokenCommand, TokenFlags};
 use crate::cmd::quorum::members;
 use crate::operator::Password;
 use crate::output::{self, Format, Row};
-use crate::{bearer, block_on, operator};
+use crate::{bearer, block_on, older_master, operator};
 
 /// A member that has answered the leader within this time is running.
 const UP_WITHIN_MS: u64 = 2_000;
@@ -154,23 +154,14 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
         replaces: flags.replace.clone().unwrap_or_default(),
     };
     let target = &flags.target;
+    // An older leader would ignore the place.
+    block_on(older_master::refuse(&target.masters))??;
     let create =
         |mut client: IdentitiesClient<_>, ask| async move { client.create_token(ask).await };
     let answer = operator::ask_with(target, &request, Password::ForAnyServer, create)?;
-    let record = answer.record.unwrap_or_default();
-    if record.place.is_none() {
-        let unwanted = RevokeTokenRequest { id: record.id };
-        operator::ask(target, &unwanted, |mut client, request| async move {
-            client.revoke_token(request).await
-        })?;
-        anyhow::bail!(
-            "the leader runs an older version without such tokens: upgrade all masters first, or \
-             use `caprock token create --role master`"
-        );
-    }
     let created = Created {
         token: answer.token,
-        row: Some(record.into()),
+        row: answer.record.map(TokenRow::from),
     };
     let hint = "The token is shown only here. Give the new master the ACLs, credentials and login \
                 settings of the others, and run one of these on it, with any running MASTER:\n  \
@@ -188,14 +179,13 @@ fn create(flags: &CreateTokenFlags, role: caprock_tls::Role) -> anyhow::Result<E
         name: flags.name.clone().unwrap_or_default(),
         ..CreateTokenRequest::default()
     };
+    // An older leader would ignore the name.
+    if flags.name.is_some() {
+        block_on(older_master::refuse(&flags.target.masters))??;
+    }
     let answer = operator::ask(&flags.target, &request, |mut client, request| async move {
         client.create_token(request).await
     })?;
-    let bound = answer.record.as_ref().map(|record| record.name.as_str());
-    anyhow::ensure!(
-        bound.unwrap_or_default() == request.name,
-        "the leader runs an older version that ignores --name: upgrade all masters first"
-    );
     let created = Created {
         token: answer.token,
         row: answer.record.map(TokenRow::from),

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use caprock_client::ClientError;
 use caprock_http::cors::Cors;
 use caprock_http::server;
 use caprock_tls::{Mode, Tls};
@@ -39,14 +38,7 @@ async fn serve(flags: &UiFlags) -> anyhow::Result<()> {
     // Check the address and the login first, because they are easier to fix here than in the
     // browser. This needs no leader.
     let operator = lookup::operator(&flags.target);
-    if let Err(error) = operator.get_path("/console/members").await {
-        return Err(match error {
-            ClientError::Status { status: 404, .. } => {
-                anyhow::anyhow!("the masters have no web console: upgrade them to 0.3.0 or later")
-            }
-            other => other.into(),
-        });
-    }
+    operator.get_path("/console/members").await?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, flags.port.unwrap_or(0)));
     let listener = server::bind(address)
         .with_context(|| format!("cannot listen on {address}; choose another --port"))?;

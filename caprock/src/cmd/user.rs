@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
-use caprock_client::ClientError;
+use anyhow::Context;
 use caprock_master_api::responses::revoked_users::{ChangedUser, RevokedUser, RevokedUsers};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -44,13 +43,7 @@ fn send<T: DeserializeOwned>(query: &QueryFlags, method: Method, path: &str) -> 
         Method::GET => block_on(operator.get_path(path))?,
         _ => block_on(operator.send_json(method, path, String::new()))?,
     };
-    let body = match answer {
-        Err(ClientError::Status { status: 404, .. }) => {
-            bail!("a master or gateway runs a release that cannot revoke users: upgrade all first")
-        }
-        answer => answer?,
-    };
-    serde_json::from_slice(&body).context("cannot parse the leader's answer")
+    serde_json::from_slice(&answer?).context("cannot parse the leader's answer")
 }
 
 fn change(flags: &UserFlags, method: Method, result: &str) -> anyhow::Result<()> {

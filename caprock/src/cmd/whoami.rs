@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail};
-use caprock_client::{ClientError, Operator};
+use caprock_client::Operator;
 use caprock_login::api::LoginStatus;
 use serde::Serialize;
 
@@ -29,12 +29,7 @@ struct Identity {
 
 /// Asks a master what the credentials of this command prove.
 pub async fn status(operator: &Operator) -> anyhow::Result<LoginStatus> {
-    let body = match operator.get_path("/login").await {
-        Err(ClientError::Status { status: 404, .. }) => {
-            bail!("a master or gateway runs a release that cannot name its caller: upgrade it")
-        }
-        answer => answer?,
-    };
+    let body = operator.get_path("/login").await?;
     serde_json::from_slice(&body).context("the master's description of the login is invalid")
 }
 
@@ -48,9 +43,7 @@ async fn identity(operator: &Operator) -> anyhow::Result<Identity> {
         };
         bail!("the masters do not accept your token: {refusal}{remedy}");
     }
-    let listing = Listing::fetch(operator)
-        .await?
-        .context(teams::UNSUPPORTED)?;
+    let listing = Listing::fetch(operator).await?;
     let own = listing.teams.into_iter();
     Ok(Identity {
         principal: status.principal,

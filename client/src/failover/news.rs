@@ -10,8 +10,8 @@ use super::{Failover, Request};
 use crate::ClientError;
 use crate::http::{in_time, next_piece};
 
-/// The shortest time between two watches, and the longest wait for the start of one. An older
-/// master ends a watch immediately.
+/// The shortest time between two watches, and the longest wait for the start of one. A server
+/// without watches, such as a Mesos master, answers immediately.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A master ends a watch after 30 seconds, so one that lasts longer is at a silent master.
 const WATCH_MAX: Duration = Duration::from_secs(35);

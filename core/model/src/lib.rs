@@ -44,6 +44,7 @@ pub mod operation;
 pub mod outage;
 pub mod owner;
 pub mod random;
+pub mod release;
 pub mod resources;
 pub mod role;
 pub mod scheduler_view;

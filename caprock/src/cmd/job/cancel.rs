@@ -46,6 +46,8 @@ pub fn run(
     let has_filters = jobs.is_empty();
     let jobs = &match has_filters {
         true => {
+            // An older master would ignore the filters, and select every job.
+            block_on(crate::older_master::refuse(&client.masters))??;
             let mut jobs = block_on(list::select(&client, false, submitter, filter))??;
             jobs.retain(|job| !job.state.is_finished());
             if !filter.states.is_empty() && filter.name.is_none() {

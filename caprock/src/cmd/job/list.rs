@@ -6,7 +6,7 @@ use caprock_jobs::view::{JobKind, State, Summary};
 use caprock_model::{Millis, team};
 use serde::Serialize;
 
-use super::{Client, encoded, name_of};
+use super::{Client, encoded};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::cli::job::ListFilter;
@@ -140,15 +140,7 @@ pub async fn select(
     let conditions = conditions.chain(states.iter().map(|it| format!("state={it}")));
     let query = Vec::from_iter(conditions.chain(all.then(|| "all".to_owned())));
     let path = format!("/jobs?{}", query.join("&"));
-    let mut jobs: Vec<Summary> = client.get(path.trim_end_matches('?')).await?;
-    // Older masters ignore these conditions.
-    jobs.retain(|job| {
-        user.as_ref().is_none_or(|user| *user == job.user)
-            && name.as_ref().is_none_or(|name| *name == name_of(job))
-            && (submitter.is_none() || job.principal.is_some())
-            && (states.is_empty() || states.iter().any(|it| it == word(job.state)))
-    });
-    Ok(jobs)
+    client.get(path.trim_end_matches('?')).await
 }
 
 /// Returns the state, with the word that `caprock status` and the console have for a service in

@@ -226,7 +226,7 @@ fn previous_attempts<'a>(runs: impl Iterator<Item = &'a Task>) -> Vec<Task> {
 /// Returns the name of the sidecar that has ended a task.
 fn failed_sidecar(task: &Task) -> Option<&str> {
     task.end.failed_sidecar.as_deref().or_else(|| {
-        // Masters and agents up to 0.6.0 name it only in the message.
+        // The records of tasks that ended under 0.6.0 or earlier name it only in the message.
         let (id, _) = task.message.strip_prefix("Sidecar ")?.split_once(' ')?;
         let is_own = JobTaskId::main_of(id) == task.id.as_deref();
         JobTaskId::parse(id)?.sidecar.filter(|_| is_own)

@@ -38,7 +38,6 @@ async fn present_user(client: &Client, name: &str) -> anyhow::Result<Option<Stri
         Err(error) if is_denied(&error) => return Ok(None),
         other => other?,
     };
-    // An older leader ignores the filter.
     let job = jobs.into_iter().find(|job| {
         let is_updatable = job.kind != JobKind::Batch && job.state != State::Cancelling;
         is_updatable && job.name == name && job.team.is_none()

@@ -41,7 +41,7 @@ impl Row for TaskRow {
         let health = match (task.ready, task.healthy) {
             (Some(true), _) => " (ready)",
             (Some(false), _) => " (not ready)",
-            // An older leader reports only the result of the health check.
+            // Only the instances of services have a readiness.
             (None, Some(true)) => " (healthy)",
             (None, Some(false)) => " (unhealthy)",
             (None, None) => "",

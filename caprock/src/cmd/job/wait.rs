@@ -19,7 +19,7 @@ use crate::cmd::outage::{OUTAGE_MAX, Outage, UnknownResult};
 use crate::output::{self, Format, first_paragraph};
 
 /// Up to this many jobs are awaited with blocking queries, each of which needs a connection. More
-/// are polled, as they are at an older leader.
+/// are polled.
 const BLOCKING_MAX: usize = 16;
 /// The time between two reads is at least this fraction of the time waited so far, so that short
 /// jobs return quickly.

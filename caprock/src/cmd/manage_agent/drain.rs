@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use caprock_client::{ClientError, Operator};
+use caprock_client::Operator;
 use caprock_jobs::view::drains::{Drain, Drains, Reason};
 use caprock_proto::google::protobuf;
 use caprock_proto::mesos::v1::DrainState;
@@ -25,14 +25,12 @@ const TIMED_OUT: u8 = 124;
 pub(super) async fn run(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
     let (query, word) = (&flags.agent.query, &flags.agent.agent);
     let operator = lookup::operator(&query.target);
+    // An older leader would ignore the field.
+    if flags.force_after.is_some() {
+        crate::older_master::refuse(&query.target.masters).await?;
+    }
     let cluster = State::fetch(&operator).await?;
     let agent = reachable(Intent::Change, &operator, word, &cluster.agents).await?;
-    // An older leader would ignore the field.
-    if flags.force_after.is_some() && fetch(&operator).await?.is_none() {
-        bail!(
-            "the leader runs an older release that does not know --force-after: upgrade it first"
-        );
-    }
     confirm(&operator, agent, tasks_on(&cluster, agent).count(), flags).await?;
     let to_proto = |it: Duration| protobuf::Duration {
         seconds: i64::try_from(it.as_secs()).unwrap_or(i64::MAX),
@@ -93,24 +91,24 @@ async fn confirm(
     confirm_effects(yes, &action, operator, &[(kind, agent.id())]).await
 }
 
-/// Returns the drains in progress, or `None` if the leader's release does not report them.
-async fn fetch(operator: &Operator) -> anyhow::Result<Option<Drains>> {
-    match operator.get_path("/drains").await {
-        Err(ClientError::Status { status: 404, .. }) => Ok(None),
-        answer => Ok(Some(serde_json::from_slice(&answer?)?)),
-    }
+async fn fetch(operator: &Operator) -> anyhow::Result<Drains> {
+    Ok(serde_json::from_slice(
+        &operator.get_path("/drains").await?,
+    )?)
 }
 
 /// Returns the agent's drain, if it is in progress. The drain does not depend on this request, so
 /// a failure is only a warning.
 pub(super) async fn progress(operator: &Operator, agent: &AgentState) -> Option<Drain> {
-    let all = fetch(operator).await.unwrap_or_else(|error| {
+    let all = fetch(operator).await.inspect_err(|error| {
         let error = error.to_string();
         let error = output::visible(&error);
         eprintln!("warning: cannot find out what the drain is waiting for: {error}");
-        None
     });
-    all?.drains.into_iter().find(|it| it.agent_id == agent.id())
+    all.ok()?
+        .drains
+        .into_iter()
+        .find(|it| it.agent_id == agent.id())
 }
 
 /// Describes a drain for `caprock agent status`.

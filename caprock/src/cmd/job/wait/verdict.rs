@@ -94,10 +94,6 @@ fn of_job(detail: &Detail) -> anyhow::Result<Option<Verdict<'_>>> {
         (Some(RolloutState::Blocked | RolloutState::Progressing), _) | (None, JobKind::Batch) => {
             return Ok(None);
         }
-        (None, JobKind::Service) => anyhow::bail!(
-            "cannot wait for service {id} ({name}): the leader runs an older release that does \
-             not report rollouts"
-        ),
         (None, _) => anyhow::bail!(
             "job {id} ({name}) is a schedule and never finishes: wait for one of its runs"
         ),
