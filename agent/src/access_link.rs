@@ -32,7 +32,7 @@ const RESPONSE_MAX_BYTES: usize = 128 * 1024 * 1024;
 type Clients = Vec<(String, AccessClient<Channel>)>;
 
 /// The teams as one master knew them.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct KnownTeams {
     pub teams: Arc<Teams>,
     pub recency: Recency,
@@ -90,8 +90,6 @@ impl AccessLink {
         while let Ok(Some((address, answer))) = timeout_at(deadline, answers.next()).await {
             let known = match answer {
                 Ok(response) => KnownTeams::from(response),
-                // No team can be created while an older master is a member.
-                Err(status) if status.code() == Code::Unimplemented => KnownTeams::default(),
                 Err(status) => {
                     failures.push(format!("{address}: {}", status.message()));
                     continue;
@@ -109,8 +107,7 @@ impl AccessLink {
         newest.ok_or_else(|| Unanswered(failures.join("; ")))
     }
 
-    /// Sends a record until a leader has committed it or found it invalid. An older leader does
-    /// neither, so the record waits for its upgrade.
+    /// Sends a record until a leader has committed it or found it invalid.
     pub async fn deliver(&self, record: &SessionRecord) -> Result<(), Status> {
         let send = || async {
             let mut answers = self.ask_all(|mut client| {

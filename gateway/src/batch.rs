@@ -34,7 +34,7 @@ pub struct Batchable;
 /// Why a call has no response.
 #[derive(Debug, Clone)]
 pub enum Failure {
-    /// The master does not accept batches. The call was not processed.
+    /// The master does not accept batches from this sender. The call was not processed.
     Unsupported,
     /// The connection could not be opened. The call was not processed.
     Unreachable,
@@ -209,11 +209,8 @@ fn failure_to_open(status: &Status) -> Failure {
             tracing::debug!(%error, "cannot connect to the leader");
             Failure::Unreachable
         }
-        // Older masters do not know the method. If this sender is denied, the response to a single
-        // request reports the reason to the client.
-        None if status.source().is_none()
-            && matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-        {
+        // The response to a single request reports the reason of the denial to the client.
+        None if status.source().is_none() && status.code() == Code::PermissionDenied => {
             Failure::Unsupported
         }
         _ => Failure::Broken(status.to_string()),

@@ -369,7 +369,7 @@ impl Session {
             }
             _ => {}
         }
-        self.send(record) && !matches!(kind, EventKind::Error | EventKind::Removed)
+        self.send(record) && kind != EventKind::Error
     }
 
     /// Handles the first event of a resumed subscription.
@@ -380,22 +380,18 @@ impl Session {
         resumed: &Option<End>,
         code: Option<&str>,
     ) -> bool {
-        let is_removed = match code {
-            Some(code) => code == FRAMEWORK_REMOVED,
-            // Older leaders report the removal only in the event.
-            None => kind == EventKind::Removed,
-        };
+        let is_removed = code == Some(FRAMEWORK_REMOVED);
         match kind {
             EventKind::Resumed => true,
             // The removal is expected: the stream was closed cleanly, or the scheduler sent
             // TEARDOWN.
-            EventKind::Error | EventKind::Removed
+            EventKind::Error
                 if is_removed
                     && (*resumed == Some(End::Closed) || self.shared.is_tearing_down()) =>
             {
                 false
             }
-            EventKind::Error | EventKind::Removed => {
+            EventKind::Error => {
                 self.send(record);
                 false
             }

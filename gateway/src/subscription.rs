@@ -20,10 +20,6 @@ use tokio::time::Instant;
 /// received the RESCIND.
 const CROSSING: Duration = Duration::from_secs(10);
 
-/// The error message for a removed framework. It is matched only for older leaders, which send no
-/// reason header.
-const REMOVED: &str = "Framework has been removed";
-
 /// An offer that the scheduler has, and the ID of the leader's stream that delivered it.
 #[derive(Debug, Clone)]
 struct HeldOffer {
@@ -92,8 +88,6 @@ pub enum EventKind {
     Resumed,
     /// An error: the stream ends after this event.
     Error,
-    /// The framework was removed: the stream ends after this event.
-    Removed,
     Heartbeat,
     /// State for the gateway's record of the scheduler's tasks. It is not forwarded.
     Baseline,
@@ -225,13 +219,7 @@ impl Subscription {
                 self.forget_inverse_offers(rescinds.map(|rescind| &rescind.inverse_offer_id));
                 EventKind::Ordinary
             }
-            event::Type::Error => {
-                let message = event.error.as_ref().map(|error| error.message.as_str());
-                match message {
-                    Some(REMOVED) => EventKind::Removed,
-                    _ => EventKind::Error,
-                }
-            }
+            event::Type::Error => EventKind::Error,
             event::Type::Heartbeat => EventKind::Heartbeat,
             _ if is_baseline(&event) => EventKind::Baseline,
             _ => EventKind::Ordinary,

@@ -178,7 +178,7 @@ async fn slow_call_delays_neither_its_batch_nor_the_next_one() {
 
 #[tokio::test]
 async fn interrupted_batch_repeats_only_unanswered_calls_with_their_keys() {
-    for error in [None, Some(Status::unimplemented("after a response"))] {
+    for error in [None, Some(Status::permission_denied("after a response"))] {
         let mut rig = Rig::start(None);
         let (answered, lost) = (rig.write("answered"), rig.write("lost"));
         let first = rig.batch().await;
@@ -245,15 +245,13 @@ async fn large_calls_reads_and_malformed_calls_are_sent_alone() {
 }
 
 #[tokio::test]
-async fn older_leader_receives_single_requests_after_one_rejected_batch() {
-    for rejection in [Status::unimplemented(""), Status::permission_denied("")] {
-        let mut rig = Rig::start(Some(rejection));
-        for _ in 0..2 {
-            for call in [rig.write("a"), rig.write("b")] {
-                assert_eq!(call.await.unwrap(), ALONE);
-            }
+async fn denied_gateway_sends_single_requests_after_one_rejected_batch() {
+    let mut rig = Rig::start(Some(Status::permission_denied("")));
+    for _ in 0..2 {
+        for call in [rig.write("a"), rig.write("b")] {
+            assert_eq!(call.await.unwrap(), ALONE);
         }
-        assert_eq!(rig.batch().await.calls.len(), 2);
-        assert!(rig.batches.try_recv().is_err());
     }
+    assert_eq!(rig.batch().await.calls.len(), 2);
+    assert!(rig.batches.try_recv().is_err());
 }

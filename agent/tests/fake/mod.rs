@@ -8,6 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use caprock_model::Confinement;
+use caprock_proto::caprock::access::access_server::{Access, AccessServer};
+use caprock_proto::caprock::access::{
+    RecordSessionResponse, SessionRecord, TeamsRequest, TeamsResponse,
+};
 use caprock_proto::caprock::session::agent_session_server::{AgentSession, AgentSessionServer};
 use caprock_proto::caprock::session::{
     Acknowledge, Attach, Attached, FromAgent, FromMaster, Launch, Order, Standing, StatusUpdate,
@@ -100,6 +104,22 @@ impl AgentSession for Service {
     }
 }
 
+struct NoTeams;
+
+#[tonic::async_trait]
+impl Access for NoTeams {
+    async fn teams(&self, _: Request<TeamsRequest>) -> Result<Response<TeamsResponse>, Status> {
+        Ok(Response::new(TeamsResponse::default()))
+    }
+
+    async fn record_session(
+        &self,
+        _: Request<SessionRecord>,
+    ) -> Result<Response<RecordSessionResponse>, Status> {
+        Err(Status::unavailable("this master has no audit trail"))
+    }
+}
+
 impl FakeMaster {
     pub async fn start() -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -113,6 +133,7 @@ impl FakeMaster {
         tokio::spawn(
             tonic::transport::Server::builder()
                 .add_service(AgentSessionServer::new(service))
+                .add_service(AccessServer::new(NoTeams))
                 .serve_with_incoming(TcpListenerStream::new(listener)),
         );
         Self {

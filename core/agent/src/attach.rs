@@ -77,9 +77,6 @@ impl Agent {
             return;
         };
         let found = self.links.get(&link).cloned().unwrap_or_default();
-        if self.now < found.attach_at {
-            return self.wake(found.attach_at, TimerKey::Attach);
-        }
         let pause = self.config.registration_backoff_factor;
         let again_at = self.after(pause);
         self.attachment = Some(Attachment {

@@ -5,7 +5,6 @@ use caprock_model::log_line::LogLine;
 use caprock_proto::caprock::session::{FromMaster, HasUpdates, Hello, Ping, Pong, Standing};
 use caprock_proto::caprock::session::{from_agent, from_master};
 
-use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::FrameworkInfo;
 
 use crate::agent::Agent;
@@ -19,8 +18,6 @@ pub(crate) struct Link {
     pub leadership: Option<Leadership>,
     /// Whether the master supports digests.
     pub takes_digest: bool,
-    /// When the leader wants this agent to attach. The leader staggers these times across agents.
-    pub attach_at: Millis,
     /// The framework of the last launch, which the leader need not send again.
     pub last_framework: Option<FrameworkInfo>,
     /// Whether `HasUpdates` was sent since the agent was last attached.
@@ -144,10 +141,8 @@ impl Agent {
         }
         let leads = standing.is_leader && self.admit(link, sender);
         self.set_leadership(link, leads.then_some(leadership));
-        let attach_at = self.after(DurationMs(i64::from(standing.attach_after_ms)));
         if let Some(found) = self.links.get_mut(&link) {
             found.takes_digest = standing.takes_digest;
-            found.attach_at = attach_at;
             let follows = !standing.is_leader && !standing.cluster_id.is_empty();
             found.follower_epoch = follows.then_some(leadership.epoch);
             // The follower may have been the leader in the meantime, which discards all notices.
@@ -183,11 +178,6 @@ impl Agent {
         }
         self.note_leader_contact(link);
         if self.attachment.is_none() && !ping.attached {
-            // The leader is waiting for this agent, so attach now even if the clock was set back.
-            let now = self.now;
-            if let Some(found) = self.links.get_mut(&link) {
-                found.attach_at = found.attach_at.min(now);
-            }
             return self.try_attach();
         }
         let attached_here = self

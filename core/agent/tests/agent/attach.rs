@@ -174,7 +174,7 @@ fn member_list_from_the_leader_is_followed_and_checkpointed() {
 #[test]
 fn member_list_from_a_non_leader_is_ignored() {
     let mut rig = AgentRig::attached();
-    next_leader(&mut rig, 0);
+    next_leader(&mut rig);
     // The list comes from a deposed leader, and then on a link that never identified a leader.
     assert!(followed(&rig.master(LINK, 1, members(&["old:1"]))).is_empty());
     rig.step(Input::LinkUp(LinkId(2)));
@@ -200,13 +200,11 @@ fn agent_connects_to_a_leader_named_by_a_follower() {
     }
 }
 
-/// Builds the standing of a leader that accepts digests and wants the agent to attach after this
-/// delay.
-fn leads(attach_after_ms: u32) -> from_master::Message {
+/// Builds the standing of a leader that accepts digests.
+fn leads() -> from_master::Message {
     from_master::Message::Standing(Standing {
         is_leader: true,
         takes_digest: true,
-        attach_after_ms,
         ..Standing::default()
     })
 }
@@ -226,11 +224,11 @@ fn attach_fully(rig: &mut AgentRig, link: LinkId) -> Effects {
 }
 
 /// Connects a new leader with a higher term, and returns its link and the agent's effects.
-fn next_leader(rig: &mut AgentRig, attach_after_ms: u32) -> (LinkId, Effects) {
+fn next_leader(rig: &mut AgentRig) -> (LinkId, Effects) {
     let other = LinkId(1);
     rig.step(Input::LinkUp(other));
     rig.term += 1;
-    let effects = rig.master(other, rig.term, leads(attach_after_ms));
+    let effects = rig.master(other, rig.term, leads());
     (other, effects)
 }
 
@@ -238,7 +236,7 @@ fn next_leader(rig: &mut AgentRig, attach_after_ms: u32) -> (LinkId, Effects) {
 fn new_agent_sends_a_full_report() {
     let mut rig = AgentRig::new();
     rig.step(Input::LinkUp(LINK));
-    let effects = rig.master(LINK, 1, leads(0));
+    let effects = rig.master(LINK, 1, leads());
     assert_eq!(attaches(&effects).len(), 1);
     assert!(confirms(&effects).is_empty());
     rig.answer_attach(LINK);
@@ -249,7 +247,7 @@ fn new_agent_sends_a_full_report() {
 fn digest_suffices_unless_the_leader_requests_a_full_report() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
-    let (link, effects) = next_leader(&mut rig, 0);
+    let (link, effects) = next_leader(&mut rig);
     assert!(attaches(&effects).is_empty());
     let digest = confirms(&effects).remove(0).digest;
     // An unanswered digest is resent.
@@ -263,7 +261,7 @@ fn digest_suffices_unless_the_leader_requests_a_full_report() {
     let metrics = rig.agent.view().metrics;
     // One of the two full reports was the initial registration.
     assert_eq!(metrics["agent/attached_in_full"], 2.0);
-    let (link, _) = next_leader(&mut rig, 0);
+    let (link, _) = next_leader(&mut rig);
     rig.answer_attach(link);
     let metrics = rig.agent.view().metrics;
     assert_eq!(metrics["agent/attached_by_digest"], 1.0);
@@ -271,26 +269,4 @@ fn digest_suffices_unless_the_leader_requests_a_full_report() {
         attaches(&attach_fully(&mut rig, link)).is_empty(),
         "too late"
     );
-}
-
-#[test]
-fn agent_waits_for_the_attach_delay() {
-    let mut rig = AgentRig::attached();
-    let (_, effects) = next_leader(&mut rig, 700);
-    assert!(to_masters(&effects).is_empty());
-    assert!(to_masters(&rig.advance(699)).is_empty());
-    assert_eq!(confirms(&rig.advance(1)).len(), 1);
-}
-
-#[test]
-fn ping_from_a_waiting_leader_skips_the_attach_delay() {
-    let mut rig = AgentRig::attached();
-    next_leader(&mut rig, 60_000);
-    let ping = caprock_proto::caprock::session::Ping {
-        sequence: 0,
-        attached: false,
-    };
-    let ping = from_master::Message::Ping(ping);
-    let effects = rig.master(LinkId(1), rig.term, ping);
-    assert_eq!(confirms(&effects).len(), 1);
 }

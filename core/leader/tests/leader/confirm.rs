@@ -228,7 +228,6 @@ fn greetings(harness: &Harness, session: AgentSessionId) -> usize {
         from_master::Message::Standing(Standing {
             is_leader,
             takes_digest,
-            attach_after_ms: 0,
             ..
         }) => *is_leader && *takes_digest,
         _ => false,

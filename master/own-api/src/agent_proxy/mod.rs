@@ -375,8 +375,7 @@ impl Proxied<'_> {
         self.pass_on(self.exchange(body, timeout).await?)
     }
 
-    /// Converts an agent's response for the client. Mesos agents and older ones refuse without
-    /// giving a reason.
+    /// Converts an agent's response for the client. Mesos agents refuse without giving a reason.
     fn pass_on(&self, response: Response<Incoming>) -> Result<Reply, Refusal> {
         if response.status() == StatusCode::FORBIDDEN && response.body().is_end_stream() {
             let text = format!(

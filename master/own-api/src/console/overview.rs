@@ -1,10 +1,6 @@
-//! `/console/overview`: counts and capacity. The facts about problems are for the consoles of older
-//! members, which do not read `/status`.
+//! `/console/overview`: counts and capacity.
 
-use caprock_auth::acl::Action;
-use caprock_health::RECENT_MS;
 use caprock_master_access::reads::Snapshot;
-use caprock_process::clock;
 use serde_json::{Value, json};
 
 use super::{Amounts, Reader, frameworks, tally, tasks};
@@ -14,7 +10,6 @@ const SAMPLED_AGENTS_MAX: usize = 32;
 
 pub(super) fn show(reader: &Reader, jobs: Value) -> Value {
     let snapshot = &reader.snapshot();
-    let now_ms = clock::wall().0;
     let (mut total, mut allocated) = (Amounts::default(), Amounts::default());
     for agent in snapshot.reachable_agents() {
         total.add(Amounts::of(&agent.total));
@@ -35,12 +30,6 @@ pub(super) fn show(reader: &Reader, jobs: Value) -> Value {
         "total": total,
         "allocated": allocated,
         "sample": sample(snapshot),
-        "recent_task_failures": tasks::failures_since(reader, snapshot, now_ms - RECENT_MS),
-        "missing_agents": snapshot.view.mass_loss,
-        "overdue_certificates": reader
-            .allows_all(Action::ManageCertificates)
-            .then(|| reader.console.health_sources.certificates().overdue),
-        "backup": backup(reader),
     });
     overview["jobs"] = jobs;
     overview
@@ -58,13 +47,4 @@ fn sample(snapshot: &Snapshot) -> Value {
         json!({"id": it.id.as_str(), "allocated": allocated})
     });
     json!({ "busy_agents": busy.len(), "agents": chosen.collect::<Value>() })
-}
-
-fn backup(reader: &Reader) -> Value {
-    let sources = &reader.console.health_sources;
-    let known = |ms: i64| (ms > 0).then_some(ms);
-    json!({
-        "last_ms": known(sources.backups.last_success_ms()),
-        "interval_ms": known(sources.config.backups.interval_ms()),
-    })
 }

@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Console: this member's frameworks, and its delays to the others")
             .without_slot().to(pages::figures),
         page("/console/overview", &[ViewFrameworks, ViewTasks],
-            "Console: counts, capacity and problems").to(pages::overview),
+            "Console: counts and capacity").to(pages::overview),
         page("/console/agents", &[ViewFrameworks, ViewTasks, ViewRoles],
             "Console: a page of agents").to(pages::agents),
         page("/console/frameworks", &[ViewFrameworks],

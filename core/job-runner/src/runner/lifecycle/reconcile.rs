@@ -103,7 +103,7 @@ pub(crate) fn may_have_to_stop(job: &Job) -> bool {
 }
 
 impl Outbox {
-    /// Kills the sidecars whose main task has finished, which agents up to 0.3.0 leave running.
+    /// Kills the sidecars whose main task has finished, which a Mesos agent leaves running.
     fn kill_stray_sidecars(&mut self, tasks: &[KnownTask]) {
         let live = tasks.iter().filter(|task| !is_terminal(task.state));
         let ids: BTreeSet<&str> = live
