@@ -16,7 +16,7 @@ ROWS = [
 
 
 def measure(load: str, binary: str, scale: float) -> dict[Row, float]:
-    command = [load, "overload", "--json", f"--seconds={max(1, round(SECONDS * scale))}"]
+    command = [load, "overload", "-ojson", f"--seconds={max(1, round(SECONDS * scale))}"]
     environment = os.environ | {"CAPROCK": binary}
     result = subprocess.run(command, env=environment, capture_output=True, text=True)
     if result.returncode:

@@ -144,7 +144,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
             Some("seed" | "rounds" | "max-gap" | "html" | "junit" | "output") if is_dev => argument,
             Some("masters") if is_count(&argument) => argument,
             Some(name) => {
-                let variable = variable(released_name(&verb, name).unwrap_or(name));
+                let variable = variable(name);
                 // An empty variable, such as `CAPROCK_HOSTNAME=` in a unit file, means unset.
                 let is_empty = std::env::var_os(&variable).is_some_and(|value| value.is_empty());
                 match is_empty && !NEVER_EMPTY.contains(&name) {
@@ -237,13 +237,6 @@ fn with_mesos_spelling(command: clap::Command) -> clap::Command {
             _ => argument,
         })
         .mut_subcommands(with_mesos_spelling)
-}
-
-/// Returns the other name of a renamed flag, if the variable with that name is set.
-fn released_name(verb: &str, flag: &str) -> Option<&'static str> {
-    let mut renamed = aliases::RENAMED_FLAGS.into_iter();
-    let (.., released) = renamed.find(|(of, new, _)| *of == verb && *new == flag)?;
-    std::env::var_os(variable(released)).map(|_| released)
 }
 
 fn variable(flag: &str) -> String {

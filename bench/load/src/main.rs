@@ -2,14 +2,13 @@
 //! `CAPROCK` names, or else the one beside it.
 //!
 //! It adds [`overload`] and [`containers`], which need the harness of the end-to-end tests and so
-//! are not in the `caprock` binary, and the earlier spellings in [`failover`].
+//! are not in the `caprock` binary.
 
 mod containers;
-mod failover;
 mod overload;
 
 use anyhow::Result;
-use caprock_bench::cli::{Format, FormatFlag, Measurement, TlsFlag};
+use caprock_bench::cli::{FormatFlag, Measurement, TlsFlag};
 use caprock_bench::figures::Figures;
 use caprock_bench::{Options, Runner, block_on};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -22,19 +21,12 @@ struct Cli {
     command: Command,
     #[command(flatten)]
     format: FormatFlag,
-    /// Print JSON, like -o json
-    #[arg(long, global = true, display_order = 101)]
-    json: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
     #[command(flatten)]
     Bench(Measurement),
-    /// Measure the recovery from kill -9 of the leader, as `caprock bench failover --faults kill`
-    Failover(failover::Kills),
-    /// Measure the effect of SIGTERM to the leader, as `caprock bench failover --faults stop`
-    Transfer(failover::Transfers),
     /// Compare container startup from a cached image with `crun run` and `podman run`; needs root
     /// and the packages crun, podman, runc, skopeo, umoci and busybox-static
     Containers {
@@ -65,12 +57,7 @@ fn main() -> Result<()> {
     if let Command::Executor = cli.command {
         return block_on(Box::pin(caprock_bench::real::executor::run()));
     }
-    let format = if cli.json {
-        Format::Json
-    } else {
-        cli.format.output
-    };
-    let runner = Runner::new(&caprock_tests::process::binary(), format)?;
+    let runner = Runner::new(&caprock_tests::process::binary(), cli.format.output)?;
     print!(
         "{}",
         runner.figures(|base| Box::pin(measure(cli.command, base)))?
@@ -85,8 +72,6 @@ async fn measure(command: Command, base: Options) -> Result<Figures> {
     };
     match command {
         Command::Bench(measurement) => Box::pin(measurement.run(base)).await,
-        Command::Failover(flags) => failover::measure(flags.options(base)).await,
-        Command::Transfer(flags) => failover::measure(flags.options(base)).await,
         Command::Containers { tls, rounds } => {
             Box::pin(containers::measure(&tls.to_options(base), rounds)).await
         }
@@ -100,11 +85,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_command_lines_are_accepted() {
+    fn each_measurement_accepts_its_flags() {
         Cli::command().debug_assert();
         for line in [
-            "--json throughput --masters 1 --agents 2 --in-flight 8 --seconds 1 --tls require",
-            "observers --masters 1 --agents 2 --rounds 1 --seconds 1 --json",
+            "-o json throughput --masters 1 --agents 2 --in-flight 8 --seconds 1 --tls require",
+            "observers --masters 1 --agents 2 --rounds 1 --seconds 1 -o json",
             "latency --masters 1 --agents 2 --tasks 1",
             "commands --masters 1 --agents 2 --tasks 1",
             "reoffer --masters 1 --agents 2 --tasks 1",
@@ -118,8 +103,7 @@ mod tests {
             "all",
         ] {
             let words = ["caprock-load"].into_iter().chain(line.split(' '));
-            let cli = Cli::try_parse_from(words).expect(line);
-            assert_eq!(cli.json, line.contains("--json"));
+            Cli::try_parse_from(words).expect(line);
         }
     }
 }

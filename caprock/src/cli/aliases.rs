@@ -25,6 +25,7 @@ pub const ALIASES: [(&str, [&str; 2]); 16] = [
 ];
 
 /// The flags that have another released name: the command, the flag, and that name.
+#[cfg(test)]
 pub const RENAMED_FLAGS: [(&str, &str, &str); 4] = [
     ("run", "count", "instances"),
     ("run", "fetch", "uri"),

@@ -1,14 +1,10 @@
-//! Rules for the whole tree of commands: released spellings, one grammar, and uniform flags.
+//! Rules for the whole tree of commands: other spellings, one grammar, and uniform flags.
 
 use std::ffi::OsString;
 
 use clap::{Arg, Command, Parser};
 
 use super::{Cli, aliases, command, help};
-
-/// The commands of release 0.4.0, from its `--help`. Each is followed by its arguments, indented,
-/// as `<OPERAND>` or `[-s] --long[=DEFAULT]`. A flag that takes a value has `=`.
-const RELEASED: &str = include_str!("commands-0.4.0.txt");
 
 fn built() -> Command {
     let mut root = command();
@@ -44,56 +40,6 @@ fn accepts(flag: &Arg, value: &str) -> bool {
     let operand = Arg::new("value").value_parser(flag.get_value_parser().clone());
     let command = Command::new("test").arg(operand);
     command.try_get_matches_from(["test", value]).is_ok()
-}
-
-fn is_unchanged(command: &Command, released: &str) -> bool {
-    let (before, long) = released.split_once("--").unwrap();
-    let (long, default) = long
-        .split_once('=')
-        .map_or((long, None), |(a, b)| (a, Some(b)));
-    flag(command, long).is_some_and(|flag| {
-        let short = before.trim().chars().nth(1);
-        let defaults = flag.get_default_values().join(",".as_ref());
-        (short.is_none() || flag.get_short() == short)
-            && flag.get_action().takes_values() == default.is_some()
-            && default.is_none_or(|it| it.is_empty() || defaults == it)
-    })
-}
-
-#[test]
-fn every_released_command_and_flag_is_still_accepted() {
-    let root = built();
-    let (mut name, mut command, mut operands) = ("", &root, 0);
-    let mut broken = Vec::new();
-    for line in RELEASED.lines() {
-        let is_kept = match line.strip_prefix("  ") {
-            None => {
-                let words = expand(line);
-                let found = words[1..]
-                    .iter()
-                    .try_fold(&root, |it, word| it.find_subcommand(word));
-                (name, command, operands) = (line, found.expect(line), 0);
-                !command.is_subcommand_required_set()
-            }
-            Some(operand) if operand.starts_with('<') => {
-                operands += 1;
-                command.get_positionals().count() >= operands
-            }
-            // The default depends on the team now, and is the same without one.
-            Some("--role=*" | "--role=jobs") => is_unchanged(command, "--role="),
-            // The released default was shorter than the timeouts of clients.
-            Some("--framework-reconnect-grace=30secs") => {
-                is_unchanged(command, "--framework-reconnect-grace=10mins")
-            }
-            // A restore needed --listen or --quorum, and with either the default is still 1.
-            Some("--id=1") if name == "snapshot restore" => is_unchanged(command, "--id="),
-            Some(flag) => is_unchanged(command, flag),
-        };
-        if !is_kept {
-            broken.push(format!("{name}: {line}"));
-        }
-    }
-    assert!(broken.is_empty(), "{broken:#?}");
 }
 
 #[test]
