@@ -1,7 +1,6 @@
 //! `caprock job submit`: from files, or one job from flags.
 
 use std::collections::BTreeSet;
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use anyhow::bail;
@@ -20,11 +19,7 @@ use crate::output::{self, Format};
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let waiting = flags.wait.checked()?;
     let mut specs = definition::read(&flags.definition)?;
-    // Scripts written for 0.2.0 may parse both streams of `-o json` together.
-    let warns = matches!(flags.query.output, Format::Table)
-        || std::io::stderr().is_terminal()
-        || specs.iter().any(|spec| spec.slurm.is_some());
-    for spec in specs.iter().filter(|_| warns) {
+    for spec in &specs {
         if let Some(warning) = spec.schedule.as_deref().and_then(schedule_warning) {
             eprintln!(
                 "warning: job '{}': {}",
@@ -36,7 +31,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     if flags.dry_run {
         // A dry run needs no cluster, so it knows only a team that the user has selected.
         owner::fill_in_users(&mut specs, crate::teams::named());
-        for spec in specs.iter().filter(|_| warns) {
+        for spec in &specs {
             if spec.slurm.is_some() && spec.env.contains_key(PARTITION_VARIABLE) {
                 eprintln!("note: --partition applies only if an agent has that attribute");
             }
@@ -70,7 +65,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         warning,
         ..
     } = block_on(sent)??;
-    if let Some(warning) = warning.filter(|_| warns) {
+    if let Some(warning) = warning {
         eprintln!("warning: {}", output::visible(&warning));
     }
     match flags.query.output {
@@ -86,7 +81,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
             }
         }
     }
-    for change in count_changes.iter().filter(|_| warns) {
+    for change in &count_changes {
         let text = plan::count_note(change.previous_count, change.count, &flags.definition);
         eprintln!(
             "job {} ({}): {text}",
