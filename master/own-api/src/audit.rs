@@ -21,7 +21,7 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::{Answer, Json, LooseQuery, Operation, Output, State};
+use crate::api::{Answer, Json, Operation, Output, Query, State};
 
 /// Returns whether a record is about something that a team has owned, such as a secret or a job.
 pub(crate) fn is_about_work_of(record: &AuditRecord, team: &str) -> bool {
@@ -91,7 +91,7 @@ impl Output for Records {
 pub(crate) async fn list(
     State(published): State<Arc<Published>>,
     caller: Caller,
-    LooseQuery(query): LooseQuery<Filter>,
+    Query(query): Query<Filter>,
 ) -> Answer<Records> {
     let own = query.team.as_deref().and_then(team::stored);
     let is_admin = own.is_some() && caller.permissions(own) == Some(Permissions::Admin);
@@ -232,7 +232,7 @@ mod tests {
         let mut registry = Registry::new(Limits::default());
         registry.apply(1, &entry).unwrap();
         let evictions = |query| {
-            let selection = Selection::new(LooseQuery::parse(query).unwrap().0);
+            let selection = Selection::new(Query::parse(query, &[]).unwrap().0);
             selection.ok().unwrap().evictions(&registry)
         };
         assert_eq!(evictions("team=default").unwrap(), "secret=7");

@@ -20,7 +20,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::api::{self, Answer, FromRef, Head, Input, LooseQuery, Operation, Output, Path};
+use crate::api::{self, Answer, FromRef, Head, Input, Operation, Output, Path, Query};
 use crate::jobs::routes::ProxyRoutes;
 
 const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
@@ -38,7 +38,6 @@ pub(super) struct ServiceName {
 
 /// The query for one service, or for all.
 #[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Options<const IS_ONE: bool> {
     /// Includes instances that are not healthy.
     #[serde(default)]
@@ -90,7 +89,7 @@ impl<const IS_ONE: bool> Output for Shown<IS_ONE> {
 
 pub(super) async fn list(
     reader: Reader,
-    options: Answer<LooseQuery<Options<false>>>,
+    options: Answer<Query<Options<false>>>,
 ) -> Answer<Shown<false>> {
     reader.answer("", options).await
 }
@@ -98,7 +97,7 @@ pub(super) async fn list(
 pub(super) async fn show(
     reader: Reader,
     Path(ServiceName { name }): Path<ServiceName>,
-    options: Answer<LooseQuery<Options<true>>>,
+    options: Answer<Query<Options<true>>>,
 ) -> Answer<Shown<true>> {
     reader.answer(&name, options).await
 }
@@ -140,7 +139,7 @@ impl Reader {
     async fn answer<const IS_ONE: bool>(
         self,
         name: &str,
-        options: Answer<LooseQuery<Options<IS_ONE>>>,
+        options: Answer<Query<Options<IS_ONE>>>,
     ) -> Answer<Shown<IS_ONE>> {
         // A member that has not caught up may not know the selected team either.
         let unavailable = |text| reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
@@ -155,7 +154,7 @@ impl Reader {
             return Err(refusal.into());
         }
         let selection = self.caller.selection()?;
-        let LooseQuery(Options {
+        let Query(Options {
             all, format, port, ..
         }) = options?;
         let task = self.head.extensions.get::<TaskCaller>();

@@ -103,10 +103,7 @@ pub(crate) struct Path<T>(pub T);
 
 impl<S, T: DeserializeOwned + JsonSchema> Input<S> for Path<T> {
     fn extract(_: &S, request: &Arc<Request>) -> Answer<Self> {
-        Ok(Self(T::deserialize(Parameters::strict(
-            &request.path,
-            &[],
-        ))?))
+        Ok(Self(T::deserialize(Parameters::new(&request.path, &[]))?))
     }
 
     fn describe(operation: Operation<'_>) -> Operation<'_> {
@@ -121,44 +118,29 @@ pub(crate) struct Query<T>(pub T);
 
 impl<S, T: DeserializeOwned + JsonSchema> Input<S> for Query<T> {
     fn extract(_: &S, request: &Arc<Request>) -> Answer<Self> {
-        let pairs = Vec::from_iter(query::pairs(request.parts.uri.query().unwrap_or_default()));
         let others: &[&str] = if request.route.waits { &[WAIT] } else { &[] };
-        let parameters = Parameters::strict(&pairs, others);
-        let parsed = T::deserialize(parameters)?;
-        parameters.check_duration(WAIT)?;
-        Ok(Self(parsed))
+        Self::parse(request.parts.uri.query().unwrap_or_default(), others)
     }
 
     fn describe(operation: Operation<'_>) -> Operation<'_> {
         operation.parameters::<T>("query")
+    }
+}
+
+impl<T: DeserializeOwned> Query<T> {
+    /// Parses a query that may also have the `others`, which are not fields of `T`.
+    pub fn parse(text: &str, others: &[&str]) -> Answer<Self> {
+        let pairs = Vec::from_iter(query::pairs(text));
+        let parameters = Parameters::new(&pairs, others);
+        let parsed = T::deserialize(parameters)?;
+        parameters.check_duration(WAIT)?;
+        Ok(Self(parsed))
     }
 }
 
 /// The [`Query`] of a route that has no parameters of its own.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(crate) struct NoQuery {}
-
-/// The query of a released route that uses the last value of a repeated parameter. It ignores
-/// unknown parameters, unless `T` has `deny_unknown_fields`. New routes use [`Query`].
-#[derive(Debug)]
-pub(crate) struct LooseQuery<T>(pub T);
-
-impl<S, T: DeserializeOwned + JsonSchema> Input<S> for LooseQuery<T> {
-    fn extract(_: &S, request: &Arc<Request>) -> Answer<Self> {
-        Self::parse(request.parts.uri.query().unwrap_or_default())
-    }
-
-    fn describe(operation: Operation<'_>) -> Operation<'_> {
-        operation.parameters::<T>("query")
-    }
-}
-
-impl<T: DeserializeOwned> LooseQuery<T> {
-    pub fn parse(text: &str) -> Answer<Self> {
-        let pairs = Vec::from_iter(query::pairs(text));
-        Ok(Self(T::deserialize(Parameters::loose(&pairs))?))
-    }
-}
 
 /// A JSON body. The handler parses it, so that it can reject an unauthorized caller first.
 #[derive(Debug)]

@@ -33,9 +33,7 @@ pub(crate) use axum::extract::{FromRef, State};
 pub(crate) use caprock_master_state::idempotency::Retry;
 pub use condition::refuse_conditions;
 pub(crate) use condition::{Condition, MayCreate, Tagged};
-pub(crate) use input::{
-    Body, Head, Input, LooseQuery, NoQuery, OptionalBody, Path, Query, Request,
-};
+pub(crate) use input::{Body, Head, Input, NoQuery, OptionalBody, Path, Query, Request};
 pub(crate) use operation::{Document, Operation};
 pub(crate) use output::{Accepted, Done, Json, Output, Text};
 pub(crate) use parameters::value as parse_parameter;

@@ -28,10 +28,6 @@ impl de::Error for Invalid {
         Self(message.to_string())
     }
 
-    fn unknown_field(name: &str, fields: &'static [&'static str]) -> Self {
-        unknown(name, fields.to_vec())
-    }
-
     fn invalid_value(found: Unexpected<'_>, expected: &dyn de::Expected) -> Self {
         Self(match found {
             Unexpected::Unsigned(0) => "number would be zero for non-zero type".to_owned(),
@@ -73,24 +69,11 @@ pub(super) struct Parameters<'a> {
     pairs: &'a [(String, String)],
     /// The parameters of this route that are not fields of the struct.
     others: &'a [&'a str],
-    is_strict: bool,
 }
 
 impl<'a> Parameters<'a> {
-    pub fn strict(pairs: &'a [(String, String)], others: &'a [&'a str]) -> Self {
-        Self {
-            pairs,
-            others,
-            is_strict: true,
-        }
-    }
-
-    pub fn loose(pairs: &'a [(String, String)]) -> Self {
-        Self {
-            pairs,
-            others: &[],
-            is_strict: false,
-        }
+    pub fn new(pairs: &'a [(String, String)], others: &'a [&'a str]) -> Self {
+        Self { pairs, others }
     }
 
     /// Checks a parameter that is not a field, and is a duration or a number of seconds.
@@ -106,7 +89,6 @@ impl<'a> Parameters<'a> {
             let values = all.entry(name).or_insert_with(|| Values {
                 name,
                 texts: Vec::new(),
-                is_strict: self.is_strict,
             });
             values.texts.push(text);
         }
@@ -117,18 +99,18 @@ impl<'a> Parameters<'a> {
         let is_field = |name: &str| fields.contains(&name);
         let is_other = |name: &str| [TEAM, LOCAL].contains(&name) || self.others.contains(&name);
         let mut names = self.pairs.iter().map(|(name, _)| name.as_str());
-        if self.is_strict
-            && let Some(name) = names.find(|name| !is_field(name) && !is_other(name))
-        {
+        if let Some(name) = names.find(|name| !is_field(name) && !is_other(name)) {
             return Err(unknown(name, [fields, self.others].concat()));
         }
         let mut all = self.by_name();
         // A client may add its selection to a path that already names the same team.
-        let differ = |teams: &Values<'_>| teams.texts.iter().any(|it| *it != teams.texts[0]);
-        if self.is_strict && all.get(TEAM).is_some_and(differ) {
-            return Err(repeated(TEAM));
+        if let Some(teams) = all.get_mut(TEAM) {
+            teams.texts.dedup();
+            if teams.texts.len() > 1 {
+                return Err(repeated(TEAM));
+            }
         }
-        all.retain(|name, _| is_field(name) || !is_other(name));
+        all.retain(|name, _| is_field(name));
         Ok(all)
     }
 }
@@ -159,7 +141,6 @@ impl<'de> Deserializer<'de> for Parameters<'_> {
 struct Values<'a> {
     name: &'a str,
     texts: Vec<&'a str>,
-    is_strict: bool,
 }
 
 impl<'a> Values<'a> {
@@ -167,14 +148,13 @@ impl<'a> Values<'a> {
         Self {
             name,
             texts: vec![text],
-            is_strict: true,
         }
     }
 
     /// Converts the only value, and names the parameter in an error.
     fn convert<T>(&self, convert: impl FnOnce(&str) -> Result<T, Invalid>) -> Result<T, Invalid> {
         let (name, text) = (self.name, self.texts.last().copied().unwrap_or_default());
-        if self.is_strict && self.texts.len() > 1 {
+        if self.texts.len() > 1 {
             return Err(repeated(name));
         }
         convert(text).map_err(|Invalid(why)| {
@@ -270,9 +250,9 @@ mod tests {
         stream: Stream,
     }
 
-    fn strict(text: &str) -> Result<Filter, String> {
+    fn parse(text: &str) -> Result<Filter, String> {
         let pairs = Vec::from_iter(query::pairs(text));
-        Filter::deserialize(Parameters::strict(&pairs, &["wait"])).map_err(|it| it.0)
+        Filter::deserialize(Parameters::new(&pairs, &["wait"])).map_err(|it| it.0)
     }
 
     #[test]
@@ -284,9 +264,9 @@ mod tests {
             stream: Stream::Stderr,
         };
         let text = "label=a%3Db,c&all&after=7&team=x&local&wait=1&label=d+e&stream=stderr";
-        assert_eq!(strict(text), Ok(expected));
+        assert_eq!(parse(text), Ok(expected));
         for (text, all) in [("all=True", true), ("all=1", true), ("all=0", false)] {
-            assert_eq!(strict(text).map(|it| it.all), Ok(all), "{text}");
+            assert_eq!(parse(text).map(|it| it.all), Ok(all), "{text}");
         }
     }
 
@@ -303,24 +283,26 @@ mod tests {
             ("after=x", &format!("{invalid} 'after': invalid digit")),
             ("stream=x", &format!("{invalid} 'stream': unknown variant")),
         ] {
-            let error = strict(text).unwrap_err();
+            let error = parse(text).unwrap_err();
             assert!(error.starts_with(expected), "{error}");
         }
     }
 
     #[test]
     fn team_may_be_repeated_only_with_the_same_value() {
-        assert_eq!(strict("team=shop&team=shop"), Ok(Filter::default()));
-        let error = strict("team=shop&team=lab").unwrap_err();
+        assert_eq!(parse("team=shop&team=shop"), Ok(Filter::default()));
+        let error = parse("team=shop&team=lab").unwrap_err();
         assert_eq!(error, "The parameter 'team' is repeated: give it once");
-        let pairs = Vec::from_iter(query::pairs("team=shop&team=lab"));
-        assert!(Filter::deserialize(Parameters::loose(&pairs)).is_ok());
     }
 
     #[test]
-    fn loose_query_uses_the_last_value_and_ignores_unknown_parameters() {
-        let pairs = Vec::from_iter(query::pairs("after=1&after=2&other&other"));
-        let filter = Filter::deserialize(Parameters::loose(&pairs)).unwrap();
-        assert_eq!(filter.after, Some(JobId(2)));
+    fn repeated_team_is_one_value_of_a_field() {
+        #[derive(Deserialize)]
+        struct Selected {
+            team: String,
+        }
+        let pairs = Vec::from_iter(query::pairs("team=shop&team=shop"));
+        let selected = Selected::deserialize(Parameters::new(&pairs, &[])).unwrap();
+        assert_eq!(selected.team, "shop");
     }
 }

@@ -19,7 +19,7 @@ use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::api::{self, FromRef, Input, Json, LooseQuery, OptionalBody};
+use crate::api::{self, FromRef, Input, Json, OptionalBody, Query};
 
 /// The body of `POST /simulate`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -50,7 +50,7 @@ pub(crate) struct Subject {
 
 pub(crate) async fn explain_allocation(
     reader: Reader,
-    LooseQuery(subject): LooseQuery<Subject>,
+    Query(subject): Query<Subject>,
 ) -> Built<Json<Answer>> {
     reader
         .build(move |cluster, visible| question(cluster, &subject, visible))

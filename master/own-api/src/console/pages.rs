@@ -13,7 +13,7 @@ use super::figures::Figures;
 use super::job_file::File;
 use super::members::{Transfer, Transferred};
 use super::{Built, Console, Reader, Timed, respond};
-use crate::api::{Body, Head, Json, LooseQuery, State};
+use crate::api::{Body, Head, Json, Query, State};
 
 type Page<T = Value> = Built<Json<Timed<T>>>;
 
@@ -30,10 +30,7 @@ pub(crate) async fn status(reader: Reader) -> Page<Verdict> {
     Ok(respond(super::status::show(reader).await?))
 }
 
-pub(crate) async fn allocation(
-    reader: Reader,
-    LooseQuery(extent): LooseQuery<Extent>,
-) -> Page<Allocation> {
+pub(crate) async fn allocation(reader: Reader, Query(extent): Query<Extent>) -> Page<Allocation> {
     Ok(respond(super::allocation::show(reader, extent).await?))
 }
 

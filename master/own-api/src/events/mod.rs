@@ -20,7 +20,7 @@ use caprock_raft_store::Leadership;
 use http::{HeaderMap, StatusCode};
 use tokio::sync::Semaphore;
 
-use crate::api::{Answer, Json, LooseQuery, Operation, Output, State};
+use crate::api::{self, Answer, Json, Operation, Output, State};
 use query::{Parameters, Query};
 use visibility::Reader;
 
@@ -67,7 +67,7 @@ impl Output for Events {
 pub(crate) async fn list(
     State(timeline): State<Arc<Timeline>>,
     caller: Caller,
-    LooseQuery(parameters): LooseQuery<Parameters>,
+    api::Query(parameters): api::Query<Parameters>,
 ) -> Answer<Events> {
     let query = Query::new(parameters, clock::wall());
     let query = query.map_err(|error| reply::bad_request(error.to_string()))?;

@@ -19,7 +19,6 @@ const LIMIT_MAX: usize = 10_000;
 const LAUNCHES_KIND: &str = "task";
 
 #[derive(Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct Parameters {
     /// Returns the oldest events after this index instead of the newest.
     after: Option<u64>,
@@ -266,7 +265,7 @@ mod tests {
     use caprock_registry::{AUDIT_RECORDS_MAX, Limits};
 
     use super::*;
-    use crate::api::LooseQuery;
+    use crate::api;
     use caprock_master_state::events::Notice;
 
     fn add(registry: &mut Registry, records: Vec<AuditRecord>) {
@@ -282,7 +281,7 @@ mod tests {
     }
 
     fn page(registry: &Registry, query: &str) -> Page {
-        let query = Query::new(LooseQuery::parse(query).unwrap().0, Millis(0)).unwrap();
+        let query = Query::new(api::Query::parse(query, &[]).unwrap().0, Millis(0)).unwrap();
         query.page(registry, &Reader::new(&Rights::default()))
     }
 
@@ -365,12 +364,15 @@ mod tests {
     #[test]
     fn invalid_parameters_are_named() {
         for query in ["limit=0", "kind=tasks", "since=-1h"] {
-            let LooseQuery(given) = LooseQuery::parse(query).unwrap();
+            let api::Query(given) = api::Query::parse(query, &[]).unwrap();
             let error = Query::new(given, Millis(0)).unwrap_err().to_string();
             assert!(error.contains(query.split('=').next().unwrap()), "{error}");
         }
         for query in ["snice=1h", "after=x", "follow=None"] {
-            assert!(LooseQuery::<Parameters>::parse(query).is_err(), "{query}");
+            assert!(
+                api::Query::<Parameters>::parse(query, &[]).is_err(),
+                "{query}"
+            );
         }
     }
 }

@@ -11,10 +11,9 @@ use serde::Deserialize;
 
 use super::JobContext;
 use super::http::not_ready;
-use crate::api::{Answer, Json, LooseQuery, State};
+use crate::api::{self, Answer, Json, State};
 
 #[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct Period {
     /// The first day, as YYYY-MM-DD in UTC.
     from: Option<String>,
@@ -29,7 +28,7 @@ pub(crate) async fn report(
     State(master): State<Arc<JobContext>>,
     caller: Caller,
     selection: Selection,
-    LooseQuery(Period { from, to, by }): LooseQuery<Period>,
+    api::Query(Period { from, to, by }): api::Query<Period>,
 ) -> Answer<Json<Report>> {
     let query = Query::parse(
         Day::of(clock::wall()),
