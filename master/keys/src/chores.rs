@@ -1,4 +1,4 @@
-//! Starts the tasks that maintain keys, certificates, secrets and backups.
+//! Starts the tasks that maintain keys, certificates and secrets.
 
 use std::sync::Arc;
 
@@ -6,21 +6,13 @@ use caprock_master_state::chores::restarting;
 use caprock_process::supervise;
 use tokio::task::JoinSet;
 
-use crate::backups::{self, BackupTask};
 use crate::pki::{self, Pki};
 use crate::secrets::environments::InUse;
 use crate::secrets::{self, SecretStore};
 use crate::{joining, keyring};
 
 /// Adds the tasks to `chores`.
-pub fn start(
-    chores: &mut JoinSet<()>,
-    pki: &Arc<Pki>,
-    secrets: &Arc<SecretStore>,
-    in_use: InUse,
-    backup_task: &Arc<BackupTask>,
-) {
-    chores.spawn(restarting("scheduled snapshots", backup_task, backups::run));
+pub fn start(chores: &mut JoinSet<()>, pki: &Arc<Pki>, secrets: &Arc<SecretStore>, in_use: InUse) {
     chores.spawn(restarting("keys", &pki.keys, keyring::keep));
     chores.spawn(restarting("certificates", pki, pki::keep));
     let probation = Arc::clone(&pki.keystore.probation);

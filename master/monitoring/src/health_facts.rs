@@ -11,10 +11,10 @@ use caprock_health::{
 };
 use caprock_jobs::view::Summary;
 use caprock_master_access::reads::Snapshot;
+use caprock_master_backups::Backups;
 use caprock_master_driver::agent_versions::AgentVersions;
 use caprock_master_driver::jobs::JobsHandle;
 use caprock_master_driver::takeover::{self, Takeover};
-use caprock_master_keys::backups::Backups;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events::alarms::differing_states;
 use caprock_master_state::machine::RegistryStore;

@@ -31,8 +31,8 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
         &master.pki,
         &master.secrets,
         environments_in_use(master),
-        &master.backup_task,
     );
+    caprock_master_backups::start(&mut chores, &master.backup_task);
     chores
 }
 

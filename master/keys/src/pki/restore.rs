@@ -74,7 +74,7 @@ pub enum CaError {
 
 /// The checked contents of the restored member's `tls` directory.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub struct Prepared {
     pub ca: Ca,
     own: Option<LocalCertificate>,
     stored_key: Option<UnlockKey>,
@@ -107,7 +107,7 @@ pub fn save_key(key: UnlockKey, path: &Path) -> Result<(), IdentityError> {
 }
 
 /// Opens or replaces the CA and issues the member's first certificate, all in memory.
-pub(crate) fn prepare(
+pub fn prepare(
     registry: &mut Registry,
     target: &RestoreTarget,
     keys: &Keys,

@@ -14,7 +14,7 @@ use crate::keyring::{Holders, KeyError, Wanted};
 impl Keystore {
     /// Returns the key that decrypts this sealed CA key, for a backup. Returns `Ok(None)` if that
     /// is the key from `--unlock-key-file`, which never leaves this process.
-    pub(crate) fn key_for_backup(&self, sealed: &[u8]) -> Result<Option<UnlockKey>, IdentityError> {
+    pub fn key_for_backup(&self, sealed: &[u8]) -> Result<Option<UnlockKey>, IdentityError> {
         let wanted = Wanted::Ca(Bytes::copy_from_slice(sealed));
         match self.keyring.find(&wanted) {
             Some(_) => Ok(self.keyring.find_stored(&wanted)),

@@ -135,7 +135,7 @@ async fn choose_key(secrets: &SecretStore) -> Result<UnlockKey, SecretError> {
 
 /// Returns those of the given keys that the masters generated. Keys that no master has are omitted,
 /// so that a lost key does not prevent backups.
-pub(crate) async fn keys_for_backup<'a>(
+pub async fn keys_for_backup<'a>(
     secrets: &SecretStore,
     ids: impl IntoIterator<Item = &'a Bytes>,
 ) -> Vec<UnlockKey> {

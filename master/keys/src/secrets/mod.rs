@@ -37,7 +37,7 @@ use http::StatusCode;
 use crate::keyring::{KeyError, Keys};
 
 pub use crate::keyring::key_id;
-pub(crate) use cipher::keys_for_backup;
+pub use cipher::keys_for_backup;
 pub(crate) use rotation::{keep, rotate_key};
 
 /// The parts of the master that secrets use.

@@ -19,7 +19,7 @@ use crate::pki::restore::Keys;
 pub struct KeyMissing(String);
 
 /// Returns the saved keys that the restored member needs.
-pub(crate) fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>, KeyMissing> {
+pub fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>, KeyMissing> {
     let given: Vec<_> = keys
         .saved
         .iter()
@@ -37,7 +37,7 @@ pub(crate) fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>,
 }
 
 /// Returns the name of each secret, and whether one of the keys decrypts it.
-pub(crate) fn try_to_decrypt(registry: &Registry, keys: &Keys) -> Vec<(String, bool)> {
+pub fn try_to_decrypt(registry: &Registry, keys: &Keys) -> Vec<(String, bool)> {
     let tried = super::of_users(registry).map(|secret| {
         let mut given = keys.saved.iter().chain(&keys.external);
         let opens = given.any(|key| super::cipher::open(key, secret).is_ok());
@@ -46,7 +46,8 @@ pub(crate) fn try_to_decrypt(registry: &Registry, keys: &Keys) -> Vec<(String, b
     tried.collect()
 }
 
-pub(crate) fn write(keys: &[UnlockKey], data_dir: &Path) -> Result<(), IdentityError> {
+/// Stores the keys in a restored data directory.
+pub fn write(keys: &[UnlockKey], data_dir: &Path) -> Result<(), IdentityError> {
     match keys.is_empty() {
         true => Ok(()),
         false => UnlockKey::store(keys, &data_dir.join(SECRETS_FILE)),

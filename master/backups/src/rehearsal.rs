@@ -13,14 +13,14 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use caprock_job_runner::Jobs;
 use caprock_jobs::view::quarantine::Restart;
+use caprock_master_keys::pki::restore::{Ca, Keys};
+use caprock_master_keys::secrets;
 use caprock_model::{Millis, team};
 use caprock_raft_store::{Options, Store};
 use caprock_registry::Registry;
 use serde::Serialize;
 
 use crate::offline::{self, KeyUse, NewEpoch, RestoreTarget, SnapshotFile};
-use crate::pki::restore::{Ca, Keys};
-use crate::secrets;
 
 /// The master's address, in a domain that is reserved so that it never resolves.
 const ADDRESS: &str = "rehearsal.invalid:5050";
@@ -142,7 +142,7 @@ mod tests {
     use caprock_pki::UnlockKey;
 
     use super::*;
-    use crate::pki::restore::key_file_of;
+    use caprock_master_keys::pki::restore::key_file_of;
 
     #[tokio::test]
     async fn keys_are_checked_but_not_written() {

@@ -13,6 +13,8 @@ use caprock_job_runner::quarantine;
 use caprock_jobs::JobId;
 use caprock_jobs::view::quarantine::{Item, Restart};
 use caprock_leader::cluster_view_of;
+use caprock_master_keys::pki::restore::{self as ca, Ca, Keys};
+use caprock_master_keys::secrets;
 use caprock_master_state::machine::RegistryMachine;
 use caprock_master_state::published::{Published, Shown};
 use caprock_model::Millis;
@@ -27,8 +29,7 @@ pub use caprock_raft_store::{FileError, OpenError, SnapshotFile, SnapshotInfo};
 use caprock_raft_store::{LogIndex, StateMachine};
 use caprock_registry::Registry;
 
-use crate::pki::restore::{self as ca, Ca, Keys};
-use crate::{secrets, snapshot_file};
+use crate::snapshot_file;
 
 /// The kinds of records that are counted, in display order.
 const NOUNS: [&str; 16] = [

@@ -15,6 +15,9 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use caprock_master_keys::pki::Pki;
+use caprock_master_keys::pki::restore::{key_file_of, save_key};
+use caprock_master_keys::secrets::{SecretStore, keys_for_backup};
 use caprock_master_state::config::{BackupFlags, MasterConfig};
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::MemberInfo;
@@ -28,10 +31,6 @@ use futures::TryStreamExt;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
-
-use crate::pki::Pki;
-use crate::pki::restore::{key_file_of, save_key};
-use crate::secrets::SecretStore;
 
 /// The longest time between two checks of the schedule, and before a retry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -330,7 +329,7 @@ async fn save_if_due(
     let saved_at_ms = now.as_millisecond();
     // The secrets may be re-encrypted before or after the snapshot is taken.
     let key_ids = task.published.registry().secret_key_ids();
-    let mut secret_keys = crate::secrets::keys_for_backup(&task.secrets, &key_ids).await;
+    let mut secret_keys = keys_for_backup(&task.secrets, &key_ids).await;
     let pieces = task.store.save_snapshot(true, saved_at_ms, version);
     let pieces = pieces.await?.try_collect::<Vec<Bytes>>().await;
     let pieces = pieces.map_err(BackupError::Read)?;
@@ -343,7 +342,7 @@ async fn save_if_due(
     let new_ids = &registry.secret_key_ids() - &key_ids;
     let ca = registry.pki().authorities().last();
     let key = ca.map(|ca| task.pki.keystore.key_for_backup(&ca.sealed_key));
-    secret_keys.extend(crate::secrets::keys_for_backup(&task.secrets, &new_ids).await);
+    secret_keys.extend(keys_for_backup(&task.secrets, &new_ids).await);
     let finish = move || -> Result<(), BackupError> {
         series.prune(retain, &path)?;
         for key in secret_keys {
