@@ -10,9 +10,11 @@ use tracing_subscriber::{EnvFilter, fmt};
 /// The default filter. The Raft library logs every failed call to a member that is down.
 const DEFAULT_FILTER: &str = "info,openraft=error";
 /// The crates of the master, each without the prefix `caprock_master_`.
-const MASTER_CRATES: [&str; 7] = [
+const MASTER_CRATES: [&str; 9] = [
     "access",
+    "backups",
     "driver",
+    "joining",
     "keys",
     "mesos_api",
     "monitoring",

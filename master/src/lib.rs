@@ -5,9 +5,9 @@
 //! `caprock-raft-store`.
 //!
 //! ```text
-//!                  ┌─► mesos-api ─┐                 ┌─► driver ───────────┐
-//!   this crate ────┤              ├─► monitoring ───┤                     ├─► access ──► state
-//!                  └─► own-api ───┘                 └─► backups ──► keys ─┘
+//!                ┌─► mesos-api ─┐                ┌─► driver ────────────┐
+//!   this crate ──┤              ├─► monitoring ──┼─► backups ─┬─► keys ─┴─► access ──► state
+//!                └─► own-api ───┘                └─► joining ─┘
 //! ```
 //!
 //! Each part declares a struct with what it uses, such as `pki::Pki`. Only `node` sees all of them,
@@ -25,7 +25,8 @@ mod raft_threads;
 pub mod watchdog;
 
 pub use caprock_master_backups::{offline, rehearsal};
-pub use caprock_master_keys::{joining, pki};
+pub use caprock_master_joining as joining;
+pub use caprock_master_keys::pki;
 pub use caprock_master_own_api::routes::{api_reference, openapi};
 pub use caprock_master_state::config::{FollowerMode, MasterConfig, MemberId};
 pub use caprock_master_state::{config, epochs, events};

@@ -15,7 +15,7 @@ use caprock_master_access::{Acls, Authenticator};
 use caprock_master_driver::{discovery, jobs};
 use caprock_master_keys::pki::Keystore;
 use caprock_master_keys::pki::grpc::CertificateService;
-use caprock_master_keys::{joining, secrets};
+use caprock_master_keys::secrets;
 use caprock_master_mesos_api::mesos_agents::MesosAgents;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events;
@@ -137,7 +137,7 @@ async fn run_until_disk_full(
     if config.id == 0 {
         tokio::select! {
             () = &mut shutdown => return Ok(()),
-            joined = Box::pin(joining::join(config, &tls)) => joined?,
+            joined = Box::pin(caprock_master_joining::join(config, &tls)) => joined?,
         }
         leader_config.member_id = config.id;
     }
@@ -271,8 +271,11 @@ async fn wait_for_stop(
 
 /// Returns the gRPC services, including those of the log.
 fn routes(master: &Master) -> Routes {
-    let certificates =
-        CertificateService::new(Arc::clone(&master.pki), Arc::clone(&master.secrets));
+    let certificates = CertificateService::new(
+        Arc::clone(&master.pki),
+        Arc::clone(&master.secrets),
+        master.joining.clone(),
+    );
     let routes = certificates.add_to(master.store.routes());
     let routes = secrets::grpc::add_to(&master.secrets, routes);
     let routes = master.agent_service.add_to(routes);

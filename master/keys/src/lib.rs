@@ -4,11 +4,9 @@
 //! Reading order: [`keyring`] (the keys that masters share outside the log); [`pki`] (the cluster's
 //! certificates); [`secrets`] (secrets, and the keys that sign tokens); [`bearer`] (verifies a
 //! request's token). [`chores`] starts the background tasks.
-//! [`joining`] adds a master that has a token to the quorum.
 
 pub mod bearer;
 pub mod chores;
-pub mod joining;
 pub mod keyring;
 pub mod pki;
 pub mod secrets;

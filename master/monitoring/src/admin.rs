@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_master_access::admission::{Admission, Kind, Permit};
-use caprock_master_keys::joining::Comparisons;
+use caprock_master_joining::Comparisons;
 use caprock_master_keys::secrets::{self, SecretStore};
 use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};

@@ -32,6 +32,7 @@ pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
         &master.secrets,
         environments_in_use(master),
     );
+    caprock_master_joining::start(&mut chores, &master.joining);
     caprock_master_backups::start(&mut chores, &master.backup_task);
     chores
 }

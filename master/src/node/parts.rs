@@ -18,6 +18,7 @@ use caprock_master_driver::framework_metrics::FrameworkMetrics;
 use caprock_master_driver::jobs::{self, JobsHandle, RunnerContext};
 use caprock_master_driver::takeover::Takeover;
 use caprock_master_driver::{Driver, DriverHandle};
+use caprock_master_joining::{Comparisons, Joining, Probation};
 use caprock_master_keys::keyring::{Keys, Needs};
 use caprock_master_keys::pki::{Keystore, Pki};
 use caprock_master_keys::secrets::SecretStore;
@@ -90,6 +91,7 @@ pub(super) struct Master {
     pub freshness: Arc<Freshness>,
     pub health_sources: Arc<HealthSources>,
     pub job_runner: Arc<RunnerContext>,
+    pub joining: Arc<Joining>,
     pub leader_health: Arc<LeaderHealth>,
     pub mesos_host: Arc<Host>,
     pub pki: Arc<Pki>,
@@ -110,6 +112,8 @@ pub(super) async fn assemble(
     let config = Arc::new(config);
     let admission = Arc::new(Admission::new(&config)?);
     let keyring = Arc::clone(&keystore.keyring);
+    let comparisons = Arc::new(Comparisons::default());
+    let probation = Arc::new(Probation::load(&config)?);
     let published = Arc::new(Published::new(shown(&config)));
     let authenticator = Arc::new(authenticator.with_revocations_of(&published));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
@@ -119,7 +123,8 @@ pub(super) async fn assemble(
         Needs: published, tls, keyring, manages_certificates = keystore.are_managed(),
         cannot_fetch = AtomicBool::default()
     };
-    let (raft_threads, store) = open_store(&config, &tls, &keystore, &needs, &witness).await?;
+    let (raft_threads, store) =
+        open_store(&config, &tls, &keystore, &needs, &comparisons, &witness).await?;
 
     let (driver, commands) = DriverHandle::new(config.sizes.max_queue_size);
     // This starts the proposer, whose batches stay intact only on the Raft threads.
@@ -168,7 +173,7 @@ pub(super) async fn assemble(
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        refused_files = ArcSwap::default(), comparisons = Arc::clone(&pki.keystore.comparisons)
+        refused_files = ArcSwap::default(), comparisons
     };
     let health_sources = part! {
         HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,
@@ -180,6 +185,7 @@ pub(super) async fn assemble(
     };
 
     // These parts answer requests.
+    let joining = part! { Joining: pki, secrets, comparisons, probation };
     let access_service = part! { AccessService: store, published, access, session_log };
     let agent_service = part! {
         AgentService: store, published, driver, access, agent_versions, requests, takeover, witness,
@@ -210,8 +216,7 @@ pub(super) async fn assemble(
     };
     let server = part! {
         Server: config, member, store, published, gateway, authenticator, acls, requests,
-        logging_level, agent_proxy, operator_api, own_routes, scheduler_api, secrets,
-        probation = Arc::clone(&pki.keystore.probation)
+        logging_level, agent_proxy, operator_api, own_routes, scheduler_api, secrets, probation
     };
 
     // These parts run in the background.
@@ -225,7 +230,7 @@ pub(super) async fn assemble(
     let master = part! {
         Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
         answers, backup_task, checker, discovery, freshness, health_sources, job_runner,
-        leader_health, mesos_host, pki, secrets, server, takeover, access_service
+        leader_health, mesos_host, pki, secrets, server, takeover, access_service, joining
     };
     Ok(Parts {
         raft_threads,
@@ -241,6 +246,7 @@ async fn open_store(
     tls: &Tls,
     keystore: &Keystore,
     needs: &Arc<Needs>,
+    comparisons: &Arc<Comparisons>,
     witness: &Arc<Witness>,
 ) -> anyhow::Result<(RaftThreads, RegistryStore)> {
     let machine = RegistryMachine::new(Arc::clone(&needs.published));
@@ -248,7 +254,7 @@ async fn open_store(
     let options = Options {
         new_cluster_id: keystore.new_cluster_id(),
         keys: Some(Arc::<Needs>::clone(needs)),
-        vote_gate: Some(keystore.comparisons.clone()),
+        vote_gate: Some(comparisons.clone()),
         witnesses: Some(witness.clone()),
         ..store_options(config, tls)
     };

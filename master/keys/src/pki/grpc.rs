@@ -20,16 +20,17 @@ use caprock_proto::caprock::identity::{
 };
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
-    AuthorityRecord, CreateJoinToken, JoinTokenRecord, RevokeCertificates, RevokeJoinToken,
+    AuthorityRecord, CreateJoinToken, JoinTokenRecord, QuorumPlace, RevokeCertificates,
+    RevokeJoinToken,
 };
 use caprock_raft_store::Purpose;
 use caprock_tls::{Identity, Peer, Role};
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
-use crate::joining::{admission, comparisons};
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
 use crate::pki::{Pki, enrollment, names};
 use crate::secrets::{self, SecretError, SecretStore};
@@ -37,17 +38,47 @@ use crate::secrets::{self, SecretError, SecretStore};
 /// The maximum lifetime of a join token.
 const TOKEN_LIFETIME_MAX: DurationMs = DurationMs::from_secs(366 * 24 * 60 * 60);
 
+/// The calls of the service that add a master to the quorum. `caprock-master-joining` implements
+/// them, and depends on this crate for certificates.
+pub trait Joins: std::fmt::Debug + Send + Sync {
+    /// Checks a request for a token that changes the members, and returns the place that it gives.
+    fn check_new_token(
+        &self,
+        caller: (&Peer, &str),
+        request: &CreateTokenRequest,
+        place: QuorumPlace,
+    ) -> Result<QuorumPlace, Status>;
+
+    /// Gives the holder of a token its ID and its certificate, and adds it to the members.
+    fn admit<'a>(
+        &'a self,
+        peer: &'a Peer,
+        request: JoinQuorumRequest,
+    ) -> BoxFuture<'a, Result<JoinQuorumResponse, Status>>;
+
+    /// Compares a member's settings with this leader's.
+    fn compare_settings(
+        &self,
+        request: &CompareSettingsRequest,
+    ) -> Result<CompareSettingsResponse, Status>;
+}
+
 /// Serves `caprock.identity.Identities`.
 #[derive(Debug, Clone)]
 pub struct CertificateService {
     pki: Arc<Pki>,
     secrets: Arc<SecretStore>,
+    joins: Arc<dyn Joins>,
 }
 
 impl CertificateService {
     /// Creates the service for this master.
-    pub fn new(pki: Arc<Pki>, secrets: Arc<SecretStore>) -> Self {
-        Self { pki, secrets }
+    pub fn new(pki: Arc<Pki>, secrets: Arc<SecretStore>, joins: Arc<dyn Joins>) -> Self {
+        Self {
+            pki,
+            secrets,
+            joins,
+        }
     }
 
     /// Adds this service to the master's routes.
@@ -191,24 +222,17 @@ impl identities_server::Identities for CertificateService {
         request: Request<JoinQuorumRequest>,
     ) -> Result<Response<JoinQuorumResponse>, Status> {
         let peer = peer(&request)?.clone();
-        let admitted = admission::admit(&self.pki, &peer, request.into_inner());
-        Box::pin(admitted).await.map(Response::new)
+        let admitted = self.joins.admit(&peer, request.into_inner());
+        admitted.await.map(Response::new)
     }
 
     async fn compare_settings(
         &self,
         request: Request<CompareSettingsRequest>,
     ) -> Result<Response<CompareSettingsResponse>, Status> {
-        check_leads(&self.pki)?;
-        let request = request.into_inner();
-        let (member, members) = (request.member_id, self.pki.store.status().members);
-        if !members.iter().any(|it| it.id == member) {
-            return Err(Status::not_found(format!("{member} is not a member")));
-        }
-        let ours = comparisons::fingerprints(&self.secrets.access);
-        let comparisons = &self.pki.keystore.comparisons;
-        let differing_flags = comparisons.compare(member, &ours, &request.fingerprints);
-        Ok(Response::new(CompareSettingsResponse { differing_flags }))
+        self.joins
+            .compare_settings(request.get_ref())
+            .map(Response::new)
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<Issued>, Status> {
@@ -349,9 +373,10 @@ impl identities_server::Identities for CertificateService {
         };
         let (role, name) = (request.get_ref().role(), request.get_ref().name.clone());
         check_leads(&self.pki)?;
-        let (access, caller) = (&self.secrets.access, (peer, principal.as_str()));
-        let check =
-            |it| admission::check_new_token(&self.pki, access, caller, request.get_ref(), it);
+        let check = |it| {
+            self.joins
+                .check_new_token((peer, &principal), request.get_ref(), it)
+        };
         let place = place.map(check).transpose()?;
         if !name.is_empty() {
             let valid = Identity::of_any_cluster(Role::Operator, &name);

@@ -35,7 +35,7 @@ pub struct IssueRequest<'a> {
 }
 
 /// Signs a certificate, and returns it once it is committed.
-pub(crate) async fn issue(pki: &Pki, wanted: IssueRequest<'_>) -> Result<Issued, Status> {
+pub async fn issue(pki: &Pki, wanted: IssueRequest<'_>) -> Result<Issued, Status> {
     check_leads(pki)?;
     let authority = pki.keystore.signing(pki).await.map_err(refused)?;
     let bundle = bundle(pki);
@@ -93,7 +93,7 @@ pub(crate) fn bundle(pki: &Pki) -> TrustBundle {
 ///
 /// # Errors
 /// Fails if the command is rejected, or this member is not the leader.
-pub(crate) async fn propose(pki: &Pki, principal: &str, command: Command) -> Result<(), Status> {
+pub async fn propose(pki: &Pki, principal: &str, command: Command) -> Result<(), Status> {
     // The registry compares this time with the expiry of tokens and certificates.
     let mut entry = caprock_registry::entry(clock::wall(), command);
     principal.clone_into(&mut entry.principal);
@@ -112,7 +112,7 @@ pub(crate) async fn propose(pki: &Pki, principal: &str, command: Command) -> Res
 }
 
 /// Checks that this member is the serving leader. The error names the leader.
-pub(crate) fn check_leads(pki: &Pki) -> Result<(), Status> {
+pub fn check_leads(pki: &Pki) -> Result<(), Status> {
     let now = pki.store.current_leadership();
     if now.leading_term().is_some() {
         return pki

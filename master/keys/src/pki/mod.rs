@@ -13,9 +13,9 @@
 pub(crate) mod authority;
 pub(crate) mod enrollment;
 pub mod grpc;
-pub(crate) mod issue;
+pub mod issue;
 mod keep;
-pub(crate) mod names;
+pub mod names;
 mod removed;
 pub mod restore;
 mod unlock;
@@ -44,7 +44,6 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 
-use crate::joining::{Comparisons, Probation};
 use crate::keyring::{Keyring, Keys};
 pub(crate) use keep::keep;
 
@@ -74,8 +73,6 @@ pub struct Keystore {
     /// Host names and addresses at which clients reach this master.
     names: BTreeSet<String>,
     pub keyring: Arc<Keyring>,
-    pub comparisons: Arc<Comparisons>,
-    pub probation: Arc<Probation>,
     /// Present if this process started with a new-cluster token.
     forming: Option<NewCluster>,
     lifetime: Duration,
@@ -106,7 +103,7 @@ struct State {
 }
 
 /// Returns whether a master with these flags gets its certificate from the cluster's own CA.
-pub(crate) fn is_managed(config: &MasterConfig) -> bool {
+pub fn is_managed(config: &MasterConfig) -> bool {
     config.tls.tls != Mode::Off && config.tls.tls_cert.is_none()
 }
 
@@ -145,8 +142,6 @@ impl Keystore {
             member: config.id,
             names: names::of_master(config, own).map_err(caprock_process::invalid_setting::mark)?,
             keyring: Arc::new(Keyring::load(&config.data_dir, given)?),
-            comparisons: Arc::default(),
-            probation: Arc::new(Probation::load(config)?),
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,

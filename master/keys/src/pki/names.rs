@@ -18,7 +18,7 @@ const AGENT_NAMES_MAX: usize = 4;
 
 /// Returns the names of this master, including `--tls-extra-names` and the IP address that it
 /// publishes.
-pub(crate) fn of_master(config: &MasterConfig, ip: IpAddr) -> anyhow::Result<BTreeSet<String>> {
+pub fn of_master(config: &MasterConfig, ip: IpAddr) -> anyhow::Result<BTreeSet<String>> {
     let own = names_of(&config.advertised_address(), config.hostname.as_deref());
     let mut names = BTreeSet::from_iter(own);
     for name in config

@@ -57,7 +57,7 @@ impl VoteGate for Comparisons {
 }
 
 /// Describes a difference and its remedy, as a phrase that follows the member's name.
-pub(super) fn describe(flags: &[String]) -> String {
+pub(crate) fn describe(flags: &[String]) -> String {
     format!(
         "differs from the leader in {}, and gets no vote until that is corrected; reload it after \
          changing a file, or restart it after changing a flag",

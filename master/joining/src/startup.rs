@@ -6,10 +6,10 @@ use caprock_pki::{AnyToken, JoinToken};
 use caprock_process::invalid_setting::InvalidSetting;
 use caprock_raft_store::offline;
 
-use super::assignment::Attempt;
+use crate::assignment::Attempt;
 
 /// Sets the ID of this master and its entry in `quorum`. The ID stays 0 if the master has to
-/// [`join`](super::join) first. `own_entry` finds the entry of this machine in `--quorum`.
+/// [`join`](crate::join) first. `own_entry` finds the entry of this machine in `--quorum`.
 ///
 /// The data directory decides before a token does, and a token before `--quorum`. A token that is
 /// spent, or meant for another master with the same configuration, therefore has no effect.
@@ -95,7 +95,7 @@ fn take_own_entry(
 }
 
 /// Returns the join token, if it gives a place in the quorum.
-pub(super) fn member_token(config: &MasterConfig) -> anyhow::Result<Option<JoinToken>> {
+pub(crate) fn member_token(config: &MasterConfig) -> anyhow::Result<Option<JoinToken>> {
     Ok(match config.join.token()? {
         Some(AnyToken::Join(token)) if token.adds_member() => Some(token),
         _ => None,

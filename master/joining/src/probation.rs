@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use caprock_master_state::config::MasterConfig;
 
-use super::assignment::Attempt;
+use crate::assignment::Attempt;
 
 /// Whether this master still has to match the leader's settings.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct Probation {
 
 impl Probation {
     /// Reads the state from the data directory.
-    pub(crate) fn load(config: &MasterConfig) -> anyhow::Result<Self> {
+    pub fn load(config: &MasterConfig) -> anyhow::Result<Self> {
         let attempt = Attempt::load(&config.data_dir)?.filter(|it| !it.has_matched);
         let assignment = attempt.and_then(|it| it.assignment);
         Ok(Self {
@@ -38,7 +38,7 @@ impl Probation {
     }
 
     /// Lets this master serve, also after a restart. This blocks while it writes to the disk.
-    pub(super) fn end(&self) -> anyhow::Result<()> {
+    pub(crate) fn end(&self) -> anyhow::Result<()> {
         if let Some(mut attempt) = Attempt::load(&self.data_dir)? {
             attempt.has_matched = true;
             attempt.store(&self.data_dir)?;

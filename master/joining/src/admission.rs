@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 
 use caprock_master_access::Access;
+use caprock_master_keys::pki::Pki;
+use caprock_master_keys::pki::issue::{IssueRequest, check_leads, issue, propose};
 use caprock_master_state::config::MemberId;
 use caprock_master_state::events::{self, MemberChange};
 use caprock_pki::names::host_of;
@@ -15,9 +17,6 @@ use caprock_proto::caprock::registry::{
 use caprock_raft_store::{Enrollment, MemberError, MemberStatus};
 use caprock_tls::{Identity, Peer, Role};
 use tonic::Status;
-
-use crate::pki::Pki;
-use crate::pki::issue::{IssueRequest, check_leads, issue, propose};
 
 /// Checks a request for a token that changes the members, and returns the place that it gives.
 pub(crate) fn check_new_token(

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_master_keys::secrets::SecretStore;
 use caprock_pki::Masters;
 use caprock_process::atomic_file::{self, Survives};
 use caprock_process::threads;
 use caprock_proto::caprock::identity::CompareSettingsRequest;
 use caprock_raft_store::{MemberStatus, NotReady, Part, Status};
 
-use super::Probation;
-use super::assignment::Attempt;
-use super::comparisons::{describe, fingerprints};
-use crate::secrets::SecretStore;
+use crate::Probation;
+use crate::assignment::Attempt;
+use crate::comparisons::{describe, fingerprints};
 
 const FILE: &str = "join-status";
 /// The interval between comparisons.
@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// How far a join is. Each variant has a sentence for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(crate) enum Progress {
     Asking(String),
     Waiting(String),
     Blocked(String),
@@ -31,7 +31,7 @@ pub(super) enum Progress {
 
 /// Reports each change of the progress once.
 #[derive(Debug)]
-pub(super) struct Reporter {
+pub(crate) struct Reporter {
     file: PathBuf,
     last: Option<Progress>,
 }

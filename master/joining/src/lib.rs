@@ -12,15 +12,17 @@
 //! Every step can be repeated, so a crash on either side only delays the join. Once the member is
 //! added, the log finishes the change under any leader.
 
-pub(crate) mod admission;
+mod admission;
 mod assignment;
-pub(crate) mod comparisons;
+mod comparisons;
 mod probation;
-pub(crate) mod progress;
+mod progress;
 mod request;
+mod service;
 mod startup;
 
 pub use comparisons::Comparisons;
 pub use probation::Probation;
 pub use request::join;
+pub use service::{Joining, start};
 pub use startup::find_place;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use caprock_master_keys::pki::{self, directory_in, names};
 use caprock_master_state::config::MasterConfig;
 use caprock_pki::{IdentityError, JoinToken, Masters, Request};
 use caprock_process::invalid_setting::InvalidSetting;
@@ -11,10 +12,9 @@ use caprock_proto::caprock::identity::{JoinQuorumRequest, JoinQuorumResponse};
 use caprock_raft_store::offline;
 use caprock_tls::Tls;
 
-use super::assignment::{Assignment, Attempt};
-use super::progress::{Progress, Reporter};
-use super::startup::member_token;
-use crate::pki::{self, directory_in, names};
+use crate::assignment::{Assignment, Attempt};
+use crate::progress::{Progress, Reporter};
+use crate::startup::member_token;
 
 /// The delay between attempts.
 const RETRY: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ const FILE: &str = "joined.json";
 
 /// One use of a join token.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     /// The ID of the token.
     pub token: String,
     /// A random value that is stored before the first request. It lets this disk, and no other,
@@ -27,7 +27,7 @@ pub(super) struct Attempt {
 
 /// What the leader has decided about this master.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Assignment {
+pub(crate) struct Assignment {
     pub id: MemberId,
     pub address: String,
     /// The `--listen` for which `address` was chosen.
