@@ -162,7 +162,10 @@ fn call_executor(
         } else if life.status() != Status::Running {
             return;
         }
-        if executor.tell(callback).is_err() || is_last {
+        // libmesos never calls `disconnected`, so some executors only throw an exception there.
+        // The listener has logged it.
+        let may_fail = callback == Callback::Disconnected;
+        if (executor.tell(callback).is_err() && !may_fail) || is_last {
             life.abort();
             return;
         }

@@ -20,7 +20,7 @@ pub enum Status {
     Stopped = 4,
 }
 
-/// The framework has failed in a callback, and must not be called again.
+/// The framework has failed in a callback.
 #[derive(Debug)]
 pub struct Failed;
 
@@ -29,7 +29,7 @@ pub trait Listener<C>: Send + 'static {
     /// Delivers a callback.
     ///
     /// # Errors
-    /// Fails if the framework fails in the callback. The driver is then aborted.
+    /// Fails if the framework fails in the callback. The driver is then usually aborted.
     fn tell(&self, callback: C) -> Result<(), Failed>;
 }
 

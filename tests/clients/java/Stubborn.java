@@ -4,7 +4,7 @@ import org.apache.mesos.Protos.*;
 
 /**
  * An executor that starts a child process, prints its callbacks, and never returns from
- * `shutdown`.
+ * `shutdown`. It does not implement `disconnected`, which libmesos never calls.
  */
 public class Stubborn {
   public static void main(String[] arguments) throws Exception {
@@ -19,6 +19,8 @@ public class Stubborn {
         update(given[0], ((TaskInfo) given[1]).getTaskId(), TaskState.TASK_RUNNING);
       } else if (name.equals("killTask")) {
         update(given[0], (TaskID) given[1], TaskState.TASK_KILLED);
+      } else if (name.equals("disconnected")) {
+        throw new UnsupportedOperationException("not implemented");
       } else if (name.equals("shutdown")) {
         Thread.sleep(Long.MAX_VALUE);
       }
