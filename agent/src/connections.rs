@@ -89,20 +89,22 @@ impl Connections {
     }
 
     /// Sends an event to an executor. An executor that does not read is disconnected, so individual
-    /// events are never dropped.
-    pub fn event(&mut self, connection: ConnectionId, event: &Event) {
+    /// events are never dropped. Returns whether the event is on the stream.
+    pub fn event(&mut self, connection: ConnectionId, event: &Event) -> bool {
         let Some(open) = self.streams.get(&connection) else {
-            return;
+            return false;
         };
         let mut record = Vec::new();
         caprock_proto::encode(open.stream.media, event, &mut record);
         match open.stream.outbox.send(&record) {
-            Ok(()) | Err(Undelivered::Gone) => {}
+            Ok(()) => true,
+            Err(Undelivered::Gone) => false,
             Err(Undelivered::TooSlow) => {
                 tracing::warn!("executor is not reading its events; closing its connection");
                 self.streams.remove(&connection);
                 let inbox = self.inbox.clone();
                 tokio::spawn(async move { inbox.input(Input::ConnectionClosed(connection)).await });
+                false
             }
         }
     }

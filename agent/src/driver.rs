@@ -308,7 +308,13 @@ impl Loop {
             // This fails only when the process is exiting.
             Effect::FollowMasters(masters) => drop(self.masters.send(masters)),
             Effect::Reply { request, reply } => self.connections.reply(request, reply),
-            Effect::Event { connection, event } => self.connections.event(connection, &event),
+            Effect::Event { connection, event } => {
+                let is_sent = self.connections.event(connection, &event);
+                if is_sent && let Some(kill) = &event.kill {
+                    self.answers
+                        .push(Input::KillSent(connection, (&kill.task_id).into()));
+                }
+            }
             Effect::Close(connection) => self.connections.forget(connection),
             Effect::Launch(spec) => self.containerizer.launch(*spec),
             Effect::Signal { container, signal } => {

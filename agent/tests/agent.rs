@@ -202,7 +202,7 @@ async fn a_task_is_killed_with_all_its_processes() {
     world.master.order(order::Order::Kill(Kill {
         framework_id: "F0".into(),
         task_id: "t1".into(),
-        kill_policy: None,
+        ..Kill::default()
     }));
     world
         .master
@@ -338,6 +338,7 @@ async fn grace_period_applies_to_all_processes() {
         kill_policy: Some(KillPolicy {
             grace_period: Some(grace_period),
         }),
+        ..Kill::default()
     }));
     text_of(&sandbox.join("told"));
     until("the shell has exited", || has_exited(&command.to_string()));

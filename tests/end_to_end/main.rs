@@ -87,6 +87,7 @@ mod quorum_faults;
 mod quota;
 mod readiness;
 mod recovery;
+mod repeated_kills;
 mod replication;
 mod reservations;
 mod restart;

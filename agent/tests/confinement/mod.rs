@@ -269,6 +269,7 @@ fn kill(id: &str) -> order::Order {
         kill_policy: Some(KillPolicy {
             grace_period: Some(DurationInfo { nanoseconds }),
         }),
+        ..Kill::default()
     })
 }
 

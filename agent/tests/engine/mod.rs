@@ -157,7 +157,7 @@ async fn docker_engine_runs_containers_to_completion() {
     world.master.order(order::Order::Kill(Kill {
         framework_id: "F0".into(),
         task_id: "deaf".into(),
-        kill_policy: None,
+        ..Kill::default()
     }));
     world
         .master

@@ -163,7 +163,7 @@ async fn task_that_is_killed_while_the_fork_server_hangs_never_runs() {
     world.master.order(order::Order::Kill(Kill {
         framework_id,
         task_id,
-        kill_policy: None,
+        ..Kill::default()
     }));
     world
         .master

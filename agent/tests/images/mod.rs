@@ -185,7 +185,7 @@ async fn a_task_is_killed_while_its_image_is_pulled() {
     world.master.order(order::Order::Kill(Kill {
         framework_id: "F0".into(),
         task_id: "t1".into(),
-        kill_policy: None,
+        ..Kill::default()
     }));
     world
         .master

@@ -95,6 +95,7 @@ pub fn kill(world: &World, id: &str, grace_seconds: i64) {
         kill_policy: Some(KillPolicy {
             grace_period: Some(DurationInfo { nanoseconds }),
         }),
+        ..Kill::default()
     }));
 }
 

@@ -189,7 +189,7 @@ async fn check_is_in_the_cgroup_of_its_task_and_its_daemon_ends_with_the_task() 
         world.master.order(order::Order::Kill(Kill {
             framework_id: "F0".into(),
             task_id: "t1".into(),
-            kill_policy: None,
+            ..Kill::default()
         }));
         until_exited(&pids);
     }

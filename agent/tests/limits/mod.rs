@@ -215,7 +215,7 @@ async fn kill_reaches_a_command_that_has_left_its_cgroup() {
     world.master.order(super::order::Order::Kill(super::Kill {
         framework_id: "F0".into(),
         task_id: "t1".into(),
-        kill_policy: None,
+        ..super::Kill::default()
     }));
     assert_eq!(text_of(&sandbox.join("told")), "yes");
 }

@@ -147,7 +147,7 @@ fn network_is_recovered_in_a_new_mount_namespace() {
         world.master.order(order::Order::Kill(Kill {
             framework_id: "F0".into(),
             task_id: "t1".into(),
-            kill_policy: None,
+            ..Kill::default()
         }));
         world
             .master

@@ -216,6 +216,7 @@ fn orders() -> Vec<order::Order> {
             framework_id: framework_id.clone(),
             task_id: task.task_id.value.clone(),
             kill_policy: task.kill_policy,
+            request_index: Some(index as u64),
         }));
         orders.push(order::Order::Launch(Launch {
             framework: framework.clone(),

@@ -174,6 +174,7 @@ impl Agent {
             }
             Input::Call { request, call } => self.executor_call(request, call),
             Input::ConnectionClosed(connection) => self.connection_closed(connection),
+            Input::KillSent(connection, task) => self.kill_sent(connection, task),
             Input::PullBegan(container) => self.pull_began(&container),
             Input::PullEnded(container) => self.pull_ended(container),
             Input::ContainerStarted {

@@ -5,7 +5,7 @@
 //! kills them, so that they leave service discovery first.
 
 use caprock_model::log_line::LogLine;
-use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
+use caprock_model::{DurationMs, FrameworkId, Millis};
 use caprock_proto::caprock::{checkpoint, session};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{DrainConfig, KillPolicy, TaskState, TaskStatus};
@@ -13,6 +13,7 @@ use caprock_proto::mesos::v1::{DrainConfig, KillPolicy, TaskState, TaskStatus};
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::input::TimerKey;
+use crate::sent_kills::KillSource;
 use crate::task::Task;
 use crate::view::ExecutorKind;
 
@@ -112,17 +113,16 @@ impl Agent {
                 }
             }
         }
+        let started_ms = drain.started_at.0;
         for (framework, id, kill_policy) in kills {
-            self.kill_by_drain(&framework, &id, kill_policy);
+            let order = session::Kill {
+                framework_id: framework.to_string(),
+                task_id: id.to_string(),
+                kill_policy,
+                request_index: None,
+            };
+            self.kill_task(order, KillSource::Drain { started_ms });
         }
-    }
-
-    fn kill_by_drain(&mut self, framework: &FrameworkId, id: &TaskId, policy: Option<KillPolicy>) {
-        self.kill_task(session::Kill {
-            framework_id: framework.to_string(),
-            task_id: id.to_string(),
-            kill_policy: policy,
-        });
     }
 
     /// Returns the task's own grace period, or `max` if that is shorter.

@@ -1,7 +1,7 @@
 //! The inputs that the I/O shell passes to the agent. Nothing else can affect it.
 
 use caprock_model::exit::Consumption;
-use caprock_model::{ContainerId, ExecutorId, FrameworkId, Millis};
+use caprock_model::{ContainerId, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::session::FromMaster;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{NetworkInfo, Resource, TaskStatus, executor};
@@ -93,6 +93,8 @@ pub enum Input {
     },
     /// The executor's stream ended.
     ConnectionClosed(ConnectionId),
+    /// The KILL event for this task is on its executor's stream.
+    KillSent(ConnectionId, TaskId),
     /// A container's images are being pulled. Its registration timeout restarts when the pull
     /// finishes.
     PullBegan(ContainerId),

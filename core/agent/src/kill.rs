@@ -6,12 +6,15 @@ use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, task_status::Reason};
 
 use crate::agent::Agent;
+use crate::checkpoint::Key;
+use crate::input::ConnectionId;
+use crate::sent_kills::KillSource;
 use crate::subscribe::kill_event;
 use crate::task::KillCause;
 use crate::view::{ExecutorKind, ExecutorState};
 
 impl Agent {
-    pub(crate) fn kill_task(&mut self, order: session::Kill) {
+    pub(crate) fn kill_task(&mut self, order: session::Kill, source: KillSource) {
         let framework = FrameworkId::from(order.framework_id);
         let id = TaskId::from(order.task_id);
         let Some(owner) = self.frameworks.get(&framework) else {
@@ -56,7 +59,7 @@ impl Agent {
             }
             ExecutorKind::Command => self.kill_before_start(&framework, &executor),
             ExecutorKind::Custom if delivered => {
-                self.pass_kill(&framework, &executor, &id, order.kill_policy);
+                self.pass_kill(&framework, &executor, &id, order.kill_policy, source);
             }
             ExecutorKind::Custom => self.kill_queued(&framework, &executor, &id),
         }
@@ -95,10 +98,7 @@ impl Agent {
         for id in live {
             self.killed_during_launch(framework, executor, &id);
         }
-        self.mark(crate::checkpoint::Key::Run(
-            framework.clone(),
-            executor.clone(),
-        ));
+        self.mark(Key::Run(framework.clone(), executor.clone()));
         self.kill_container(&container);
     }
 
@@ -144,12 +144,27 @@ impl Agent {
         executor: &ExecutorId,
         id: &TaskId,
         policy: Option<KillPolicy>,
+        source: KillSource,
     ) {
+        let task = self.task_mut(framework, id);
+        if !task.is_some_and(|task| task.sent_kills.admit(source, policy)) {
+            return;
+        }
         let event = kill_event(id, policy);
         if !self.send_event(framework, executor, event)
             && let Some(task) = self.task_mut(framework, id)
         {
             task.held_kill = Some(policy);
+        }
+    }
+
+    /// Records that a kill has been sent, so that its repetitions are dropped from now on.
+    pub(crate) fn kill_sent(&mut self, connection: ConnectionId, id: TaskId) {
+        if let Some((framework, _)) = self.connections.get(&connection).cloned()
+            && let Some(task) = self.task_mut(&framework, &id)
+        {
+            task.sent_kills.confirm();
+            self.mark(Key::Task(framework, id));
         }
     }
 }

@@ -72,6 +72,7 @@ mod read;
 mod reconcile;
 mod reservations;
 mod retire;
+mod sent_kills;
 mod shutdown;
 mod sidecars;
 mod sizes;

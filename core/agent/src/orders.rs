@@ -4,6 +4,7 @@ use caprock_model::{ExecutorId, FrameworkId};
 use caprock_proto::caprock::session::{Order, UpdateFramework, order};
 
 use crate::agent::Agent;
+use crate::sent_kills::KillSource;
 
 impl Agent {
     pub(crate) fn order(&mut self, order: Order) {
@@ -12,7 +13,10 @@ impl Agent {
         match order.order {
             Some(Order::Launch(launch)) => self.launch(launch),
             Some(Order::LaunchGroup(launch)) => self.launch_group(launch),
-            Some(Order::Kill(kill)) => self.kill_task(kill),
+            Some(Order::Kill(kill)) => {
+                let source = KillSource::Request(kill.request_index);
+                self.kill_task(kill, source);
+            }
             Some(Order::ExtendTimeLimit(order)) => self.extend_time_limit(order),
             Some(Order::Acknowledge(acknowledge)) => self.acknowledge(&acknowledge),
             Some(Order::ShutdownExecutor(shutdown)) => {

@@ -9,6 +9,8 @@ use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::mesos::v1::{KillPolicy, NetworkInfo, TaskInfo, TaskState, TaskStatus};
 
+use crate::sent_kills::SentKills;
+
 /// The maximum number of statuses kept per task, so that a flapping task cannot exhaust memory.
 const MAX_STATUSES: usize = 50;
 
@@ -30,6 +32,7 @@ pub(crate) struct Task {
     pub process: Option<Process>,
     /// A KILL that arrived while the custom executor had no stream.
     pub held_kill: Option<Option<KillPolicy>>,
+    pub sent_kills: SentKills,
     /// The longer time limit that it was given after its launch, or zero.
     pub extended_limit: DurationMs,
 }
@@ -88,6 +91,7 @@ impl Task {
             statuses: Vec::new(),
             process: None,
             held_kill: None,
+            sent_kills: SentKills::default(),
             extended_limit: DurationMs::ZERO,
         }
     }
@@ -152,6 +156,7 @@ impl Task {
             statuses: self.statuses.clone(),
             process: self.process.as_ref().map(|it| it.to_record(paused)),
             extended_limit_ms: self.extended_limit.0,
+            sent_kills: self.sent_kills.to_records(),
         }
     }
 
@@ -166,6 +171,7 @@ impl Task {
             statuses: record.statuses,
             process: record.process.map(Process::from_record),
             held_kill: None,
+            sent_kills: SentKills::from_records(record.sent_kills),
             extended_limit: DurationMs(record.extended_limit_ms),
         })
     }

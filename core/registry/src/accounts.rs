@@ -232,7 +232,7 @@ impl Registry {
             framework.vacate(&task);
         }
         self.journal.note_task(framework_id, task_id);
-        self.journal.forget_answered_kill(framework_id, task_id);
+        self.journal.forget_kill(framework_id, task_id);
         self.ledger.exchange_task(&task, task.size(), 0);
         if !listed && let Some(agent) = self.agent_mut(&task.agent_id) {
             agent

@@ -55,7 +55,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::Launch(launch) => launch::launch(registry, moment, launch),
         Command::RecordUpdates(record) => task::record_updates(registry, moment, record),
         Command::AcknowledgeTask(call) => task::acknowledge(registry, call),
-        Command::RequestKill(request) => task::request_kill(registry, request),
+        Command::RequestKill(request) => task::request_kill(registry, moment, request),
         Command::ForgetExecutor(forget) => executor::forget(registry, forget),
         Command::Accept(accept) => operation::accept(registry, moment, accept),
         Command::ApplyOperation(apply) => operation::apply_operation(registry, moment, apply),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use caprock_model::{AgentId, FrameworkId, TaskId};
 
-use crate::{Registry, Set, Task};
+use crate::{LogIndex, Map, Registry, Task};
 
 /// The minimum number of changes that are kept per kind.
 const KEPT: usize = 8_192;
@@ -30,6 +30,17 @@ pub struct Changes {
     pub rules: bool,
 }
 
+/// The latest request to kill a task. Snapshots lack these facts, so a kill that was loaded from
+/// one has the default.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KillRequest {
+    /// The index of its entry, or 0 if that is unknown.
+    pub index: LogIndex,
+    /// Whether the task has reported TASK_KILLING since. Its state alone does not tell, because a
+    /// scheduler may kill it again.
+    pub is_answered: bool,
+}
+
 /// The changes of a registry. A clone costs O(1).
 #[derive(Clone, Debug)]
 pub(crate) struct Journal {
@@ -38,8 +49,7 @@ pub(crate) struct Journal {
     tasks: Pages<(FrameworkId, TaskId)>,
     job_records: Pages<Arc<str>>,
     rules: u64,
-    /// The tasks that have reported TASK_KILLING since their latest kill request.
-    answered_kills: Set<(FrameworkId, TaskId)>,
+    kills: Map<(FrameworkId, TaskId), KillRequest>,
     /// Identifies the journal across clones. A restored registry gets a new origin, and its
     /// sequence numbers restart.
     origin: Arc<()>,
@@ -53,7 +63,7 @@ impl Journal {
             tasks: Pages::new(),
             job_records: Pages::new(),
             rules: 1,
-            answered_kills: Set::new_sync(),
+            kills: Map::new_sync(),
             origin: Arc::default(),
         }
     }
@@ -70,14 +80,25 @@ impl Journal {
         self.tasks.push(&(framework.clone(), task.clone()));
     }
 
-    pub fn note_answered_kill(&mut self, framework: &FrameworkId, task: &TaskId) {
-        let key = (framework.clone(), task.clone());
-        self.answered_kills.insert_mut(key);
+    pub fn note_kill(&mut self, framework: &FrameworkId, task: &TaskId, index: LogIndex) {
+        let request = KillRequest {
+            index,
+            is_answered: false,
+        };
+        self.kills
+            .insert_mut((framework.clone(), task.clone()), request);
     }
 
-    pub fn forget_answered_kill(&mut self, framework: &FrameworkId, task: &TaskId) {
+    pub fn note_answered_kill(&mut self, framework: &FrameworkId, task: &TaskId) {
         let key = (framework.clone(), task.clone());
-        self.answered_kills.remove_mut(&key);
+        let mut request = self.kills.get(&key).copied().unwrap_or_default();
+        request.is_answered = true;
+        self.kills.insert_mut(key, request);
+    }
+
+    pub fn forget_kill(&mut self, framework: &FrameworkId, task: &TaskId) {
+        let key = (framework.clone(), task.clone());
+        self.kills.remove_mut(&key);
     }
 
     pub fn note_job_record(&mut self, key: &Arc<str>) {
@@ -90,12 +111,10 @@ impl Journal {
 }
 
 impl Registry {
-    /// Returns whether a task has reported TASK_KILLING since its latest kill request. Its state
-    /// alone does not tell, because a scheduler may kill it again. Snapshots lack the order of the
-    /// two, so a kill that was loaded from one counts as unanswered.
-    pub fn is_kill_answered(&self, task: &Task) -> bool {
+    /// Returns the latest request to kill a task that has one.
+    pub fn kill_request(&self, task: &Task) -> KillRequest {
         let key = (task.framework_id.clone(), task.id.clone());
-        self.journal.answered_kills.contains(&key)
+        self.journal.kills.get(&key).copied().unwrap_or_default()
     }
 
     /// Returns the current end of the journal.

@@ -87,7 +87,7 @@ pub use framework::{Framework, NAMED_AT_LABEL};
 pub use freed_ports::FreedPorts;
 pub use history::History;
 pub use idempotency::{KEY_REUSED, Remembered, request_digest};
-pub use journal::{Changes, JournalMark};
+pub use journal::{Changes, JournalMark, KillRequest};
 pub use limits::{DEFAULT_HISTORY, Limits};
 pub use maintenance::{Machine, Maintenance};
 pub use migration::{IMPORTED_REGISTRATION, MESOS_REGISTRATION};

@@ -259,6 +259,7 @@ impl AgentRig {
             framework_id: FRAMEWORK.to_string(),
             task_id: task.to_string(),
             kill_policy,
+            request_index: None,
         }))
     }
 

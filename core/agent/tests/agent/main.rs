@@ -17,6 +17,7 @@ mod life;
 mod operations;
 mod pods;
 mod recovery;
+mod repeated_kills;
 mod reservations;
 mod retire;
 mod shortage;

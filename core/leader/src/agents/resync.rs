@@ -249,7 +249,11 @@ impl LeaderState {
             };
             if !not_there.contains(&(framework_id, task_id)) {
                 // Some executors take a second KILL as the order to stop without a clean shutdown.
-                if task.kill.is_some() && !task.has_ended() && !cx.registry.is_kill_answered(task) {
+                // An agent drops a repetition, unless it is from Mesos or Caprock 0.8.0.
+                if task.kill.is_some()
+                    && !task.has_ended()
+                    && !cx.registry.kill_request(task).is_answered
+                {
                     stop_delay::order_kill(cx, &self.agents, task);
                 }
             } else if awaits_launch(task, limit) {

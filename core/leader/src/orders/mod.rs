@@ -12,7 +12,7 @@ use caprock_proto::caprock::session::{
     ShutdownExecutor, ShutdownFramework, from_master, order::Order,
 };
 use caprock_proto::mesos::v1::scheduler::call::Message;
-use caprock_registry::{Drain, Framework, Operation, OperationUuid, Task};
+use caprock_registry::{Drain, Framework, Operation, OperationUuid, Registry, Task};
 use prost::bytes::Bytes;
 
 use crate::agents::Agents;
@@ -110,14 +110,16 @@ pub(crate) fn launch(
 
 /// Kills a task using the kill policy recorded in the log.
 pub(crate) fn kill(cx: &mut StepContext<'_>, agents: &Agents, task: &Task) {
-    send(cx, agents, &task.agent_id, kill_order(task));
+    let order = kill_order(cx.registry, task);
+    send(cx, agents, &task.agent_id, order);
 }
 
-fn kill_order(task: &Task) -> Order {
+fn kill_order(registry: &Registry, task: &Task) -> Order {
     Order::Kill(Kill {
         framework_id: task.framework_id.to_string(),
         task_id: task.id.to_string(),
         kill_policy: task.kill.as_ref().and_then(|kill| kill.policy),
+        request_index: Some(registry.kill_request(task).index),
     })
 }
 

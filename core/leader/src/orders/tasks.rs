@@ -8,7 +8,7 @@ use caprock_model::{AgentId, Confinement, ExecutorId, FrameworkId, TaskId, team}
 use caprock_proto::caprock::session::{Reconcile, TaskReference, order::Order};
 use caprock_registry::{Framework, Task};
 
-use super::{kill_order, send, send_shared};
+use super::{kill, send, send_shared};
 use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::shared_order::Kind;
@@ -25,7 +25,7 @@ pub(crate) struct TaskOrders {
     /// The launches by log index. The tasks of a group form one launch.
     launches: BTreeMap<(u64, Option<ExecutorId>), Vec<Owned>>,
     questions: Vec<TaskReference>,
-    kills: Vec<Order>,
+    kills: Vec<Arc<Task>>,
 }
 
 impl TaskOrders {
@@ -35,7 +35,7 @@ impl TaskOrders {
         let launches = self.launches.entry((task.launch_index, group)).or_default();
         launches.push((Arc::clone(framework), Arc::clone(task)));
         if task.kill.is_some() {
-            self.kills.push(kill_order(task));
+            self.kills.push(Arc::clone(task));
         }
     }
 
@@ -88,8 +88,8 @@ impl TaskOrders {
             let tasks = self.questions;
             send(cx, agents, agent, Order::Reconcile(Reconcile { tasks }));
         }
-        for kill in self.kills {
-            send(cx, agents, agent, kill);
+        for task in self.kills {
+            kill(cx, agents, &task);
         }
     }
 }

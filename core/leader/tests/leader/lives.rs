@@ -277,6 +277,32 @@ fn new_leader_repeats_a_kill_only_until_the_executor_has_answered() {
 }
 
 #[test]
+fn repetition_of_a_kill_has_its_index_and_a_new_request_has_another() {
+    let index = |harness: &Harness, agent| {
+        let mut orders = harness.orders(agent).into_iter();
+        let index = orders.find_map(|order| match order {
+            Order::Kill(kill) => kill.request_index,
+            _ => None,
+        });
+        index.unwrap()
+    };
+    let (mut harness, agent, scheduler) = running(checkpointing());
+    kill(&mut harness, &scheduler, agent);
+    let first = index(&harness, agent);
+    harness.take();
+    harness.elect();
+    let agent = harness.connect(report(&harness, &scheduler, TaskState::TaskRunning));
+    assert_eq!(index(&harness, agent), first);
+
+    let scheduler = harness.resubscribe(&scheduler, checkpointing());
+    harness.step(Input::AgentDisconnected(agent));
+    kill(&mut harness, &scheduler, agent);
+    harness.elect();
+    let agent = harness.connect(report(&harness, &scheduler, TaskState::TaskRunning));
+    assert!(index(&harness, agent) > first);
+}
+
+#[test]
 fn kill_of_a_task_that_is_already_being_killed_waits_for_its_agent() {
     for (was_killed, fails_over) in [(false, false), (false, true), (true, false), (true, true)] {
         let (mut harness, agent, scheduler) = running(checkpointing());

@@ -116,6 +116,7 @@ pub(super) fn acknowledge(
 /// Records a kill request until the task terminates. This is idempotent.
 pub(super) fn request_kill(
     registry: &mut Registry,
+    moment: Moment,
     request: &RequestKill,
 ) -> Result<Outcome, Rejection> {
     let framework_id = FrameworkId::from(request.framework_id.as_str());
@@ -128,7 +129,7 @@ pub(super) fn request_kill(
         let task_id = task.id.clone();
         registry
             .journal
-            .forget_answered_kill(&framework_id, &task_id);
+            .note_kill(&framework_id, &task_id, moment.index);
         edit(registry, &framework_id, &task_id, |task| {
             // A later request can only hurry a task that is already being killed.
             let requested_by = match task.kill.take() {
