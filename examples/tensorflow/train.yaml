@@ -26,15 +26,24 @@ files:
     x = tf.random.stateless_normal([256], seed=[index, 0])
     with strategy.scope():
         line = tf.Variable([0.0, 0.0])
+        last_loss = tf.Variable(
+            0.0,
+            synchronization=tf.VariableSynchronization.ON_READ,
+            aggregation=tf.VariableAggregation.MEAN,
+        )
     step = tf.Variable(0)
-    checkpoints = tf.train.CheckpointManager(
-        tf.train.Checkpoint(line=line, step=step), os.environ["CHECKPOINTS"], max_to_keep=2
-    )
-    checkpoints.restore_or_initialize()
+    state = tf.train.Checkpoint(line=line, last_loss=last_loss, step=step)
+    shared = os.environ["CHECKPOINTS"]
+    state.restore(tf.train.latest_checkpoint(shared))
+    # All workers must save, because reading a variable such as `last_loss`, a metric or a batch
+    # normalization needs all of them. Only the first one's copy outlasts its sandbox.
+    directory = shared if index == 0 else "scratch"
+    checkpoints = tf.train.CheckpointManager(state, directory, max_to_keep=2)
 
     def gradient():
         with tf.GradientTape() as tape:
             loss = tf.reduce_mean((line[0] * x + line[1] - (3 * x + 2)) ** 2)
+        last_loss.assign(loss)
         return tape.gradient(loss, line)
 
     @tf.function
@@ -46,7 +55,7 @@ files:
     while step.numpy() < 60:
         train()
         time.sleep(1)  # This stands for a larger model.
-        if index == 0 and step.numpy() % 5 == 0:
+        if step.numpy() % 5 == 0:
             checkpoints.save()
     slope, offset = line.numpy()
     print(f"y = {slope:.2f}x + {offset:.2f}, learned by {strategy.num_replicas_in_sync} workers")
