@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 import subprocess
@@ -122,6 +123,39 @@ def test_machine_is_reached_with_either_protocol(names: NameServer, ask: Ask, po
     names.records["m.test"] = ["::1", "127.0.0.1"]
     assert ask(f"m.test:{port}", 0)
     assert resolver.SHARED.addresses("m.test")[0] == "127.0.0.1"
+
+
+@contextlib.contextmanager
+def dropping(address: str, port: int) -> Iterator[None]:
+    """Drops attempts to connect, as a firewall does. The kernel does that if the queue is full."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    server = socket.create_server((address, port), family=family, backlog=0)
+    with server, socket.create_connection((address, port)):
+        yield
+
+
+def test_protocol_that_is_dropped_does_not_delay_a_request(
+    names: NameServer, ask: Ask, port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transport, "CONNECT_SECONDS", 3600)
+    names.records["m.test"] = ["::1", "127.0.0.1"]
+    with dropping("::1", port):
+        assert ask(f"m.test:{port}")
+        # The network has changed since IPv6 last worked.
+        resolver.SHARED.prefer("m.test", "::1")
+        monkeypatch.setattr(resolver, "REFRESH_SECONDS", 0)
+        assert ask(f"m.test:{port}")
+
+
+def test_name_is_unreachable_if_no_address_accepts(
+    names: NameServer, ask: Ask, port: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transport, "CONNECT_SECONDS", 0.1)
+    names.records["m.test"] = ["::1", "127.0.0.75"]
+    with pytest.raises(Unreachable, match="refused"):
+        ask(f"m.test:{port}", 0)
+    with dropping("::1", port), pytest.raises(Unreachable, match="timed out"):
+        ask(f"m.test:{port}", 0)
 
 
 @pytest.mark.parametrize(

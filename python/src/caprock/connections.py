@@ -10,13 +10,13 @@ import asyncio
 import contextlib
 import ssl
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Generic, TypeVar
 
 import httpx
 
-from . import resolver
-from .steps import Wait
+from . import race, resolver
+from .steps import Pending, Wait
 
 # The extension of a request that selects one of the servers behind its name.
 SELECTED_IP = "caprock_ip"
@@ -104,12 +104,38 @@ class _Attempts:
         for has_failed in False, True:
             if lookup := resolver.SHARED.refresh(self._name, has_failed):
                 yield lookup
-            for address in resolver.SHARED.addresses(self._name):
-                if address not in tried:
+            while left := [it for it in resolver.SHARED.addresses(self._name) if it not in tried]:
+                address = yield from self._choose(left)
+                if address is None:
+                    tried += left
+                else:
                     tried.append(address)
                     yield self._to(address)
             if not tried:
                 return
+
+    def _choose(self, addresses: list[str]) -> Generator[Wait, None, str | None]:
+        """Returns the address to try next, or None if none of them accepts a connection."""
+        if len(addresses) == 1 or resolver.SHARED.has_worked(self._name, addresses[0]):
+            return addresses[0]
+        url, winner = self._request.url, Pending()
+        port = url.port or (443 if url.scheme == "https" else 80)
+        seconds = self._request.extensions["timeout"]["connect"]
+
+        def run() -> None:
+            try:
+                winner.finish(race.first_to_accept(addresses, port, seconds))
+            except OSError as error:
+                winner.finish(error)
+
+        resolver.in_background(run)
+        while not winner.is_done:
+            yield Wait([winner], seconds)
+        try:
+            return str(winner.outcome)
+        except OSError as error:
+            self._error = httpx.ConnectError(str(error))
+            return None
 
     @contextlib.contextmanager
     def connecting(self, request: httpx.Request) -> Iterator[None]:
@@ -121,7 +147,7 @@ class _Attempts:
                 raise
             self._error = error
         else:
-            if self._error is not None:
+            if request is not self._request and not self._request.extensions.get(SELECTED_IP):
                 resolver.SHARED.prefer(self._name, request.url.host)
 
     def failure(self) -> httpx.TransportError:

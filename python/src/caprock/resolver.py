@@ -36,6 +36,8 @@ class _Name:
     finished_at: float = -math.inf
     # There is at most one for a name, so a silent name server does not make threads pile up.
     lookup: Pending | None = None
+    # When the first address last answered a request.
+    worked_at: float = -math.inf
 
 
 def ask_system(name: str) -> list[str]:
@@ -95,6 +97,13 @@ class Resolver:
         with self._lock:
             known = self._names[name]
             known.addresses = sorted(known.addresses, key=lambda it: it != address)
+            known.worked_at = time.monotonic()
+
+    def has_worked(self, name: str, address: str) -> bool:
+        """Returns whether an address has worked so recently that no other needs to be tried."""
+        known = self._names[name]
+        is_recent = time.monotonic() - known.worked_at < REFRESH_SECONDS
+        return is_recent and known.addresses[0] == address
 
     def forget_lookups(self) -> None:
         """The threads of a parent process do not exist in its child."""
@@ -112,18 +121,22 @@ class Resolver:
                 found, error = [], str(failure)
             with self._lock:
                 if found and set(found) != set(known.addresses):
-                    known.addresses = found
+                    known.addresses, known.worked_at = found, -math.inf
                 known.error = error
                 known.finished_at = time.monotonic()
                 known.lookup = None
             lookup.finish(None)
 
-        try:
-            # A lookup cannot be cancelled, and asyncio would wait for one in its executor.
-            threading.Thread(target=run, name="caprock-resolver", daemon=True).start()
-        except RuntimeError:
-            # Since Python 3.12, an `atexit` handler cannot start threads.
-            run()
+        in_background(run)
+
+
+def in_background(run: Callable[[], None]) -> None:
+    try:
+        # The work cannot be cancelled, and asyncio would wait for it in its executor.
+        threading.Thread(target=run, name="caprock-resolver", daemon=True).start()
+    except RuntimeError:
+        # Since Python 3.12, an `atexit` handler cannot start threads.
+        run()
 
 
 SHARED = Resolver()
