@@ -217,6 +217,14 @@ def test_rclone_copies_a_complete_backup_to_another_machine(package: Path) -> No
         newest = "$(ls /srv/offsite/caprock/*.snapshot | tail -n 1)"
         assert "CA: restored" in laptop.retry(f"caprock snapshot rehearse {newest}")
 
+        # rclone stores a renewed token as it stores this setting: in a new file, which it renames.
+        [config] = re.findall(r"--config (\S+)", example)
+        master.run(f"""
+            pid=$(systemctl show --value --property=MainPID caprock-master)
+            nsenter --mount --target "$pid" \\
+                runuser -u caprock -- rclone --config {config} config update offsite user renewed
+            grep 'user = renewed' {config}""")
+
 
 @pytest.mark.upgrade
 def test_upgrade_is_rolled_back_and_then_finished(package: Path, previous_package: Path) -> None:
