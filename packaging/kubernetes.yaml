@@ -74,6 +74,12 @@ spec:
   serviceName: caprock-masters
   # The first master needs the second to form a cluster.
   podManagementPolicy: Parallel
+  # A rolling update would stop a second master while one is down, because it ignores the
+  # PodDisruptionBudget. After a change of the template, run packaging/kubernetes-restart.
+  updateStrategy:
+    type: OnDelete
+    # This removes the default from a set that was created with rolling updates.
+    rollingUpdate: null
   selector:
     matchLabels: {app: caprock-master}
   template:
@@ -127,7 +133,7 @@ spec:
             httpGet: {path: /health, port: http, scheme: HTTPS}
             periodSeconds: 2
             failureThreshold: 150
-          # A rolling update continues only when the new pod has caught up with the leader.
+          # A pod is ready when it has caught up with the leader.
           readinessProbe:
             httpGet: {path: /ready, port: http, scheme: HTTPS}
             periodSeconds: 5

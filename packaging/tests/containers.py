@@ -9,6 +9,8 @@ import shutil
 import sys
 from pathlib import Path
 
+import yaml  # type: ignore[import-untyped]
+
 import bundles
 import services
 from harness import network
@@ -95,6 +97,29 @@ class Engine:
         url = f"https://{network.address(number)}:5050{path}"
         return self._sandbox.succeeds(["curl", *flags, "--output", "/dev/null", url])
 
+    def outdated(self, pod: str) -> Path:
+        """Returns the file that marks a pod as older than its template."""
+        return self._directory / f"{pod}.outdated"
+
+    def stateful_set(self) -> object:
+        resources = yaml.safe_load_all((self._directory / "services.yaml").read_text())
+        (masters,) = [it for it in resources if it["kind"] == "StatefulSet"]
+        status = {"observedGeneration": 1, "updateRevision": "new"}
+        return {"metadata": {"generation": 1}, "spec": masters["spec"], "status": status}
+
+    def pod(self, number: int) -> object:
+        """Describes a master as the API of Kubernetes does."""
+        name = f"caprock-master-{number}"
+        revision = "old" if self.outdated(name).exists() else "new"
+        state = "running" if self._sandbox.succeeds(["runc", "state", name]) else "waiting"
+        return {
+            "metadata": {"name": name, "labels": {"controller-revision-hash": revision}},
+            "status": {
+                "conditions": [{"type": "Ready", "status": str(self.probe(number, "/ready"))}],
+                "containerStatuses": [{"name": "master", "state": {state: {}}}],
+            },
+        }
+
 
 def kubectl(engine: Engine, arguments: list[str]) -> None:
     """Pods start as soon as their Secret exists."""
@@ -108,13 +133,16 @@ def kubectl(engine: Engine, arguments: list[str]) -> None:
             for name, source in (flag.split("=") for flag in flags if flag != "--from-file"):
                 (engine.volumes / secret / name).write_text(Path(source).read_text())
             engine.start(secret.removesuffix("s"))
-        case ["rollout", "status", *_]:
-            wait_until("the masters", lambda: all(engine.probe(it, "/ready") for it in (1, 2, 3)))
+        case ["get", "statefulset", *_]:
+            print(json.dumps(engine.stateful_set()))
+        case ["get", "pods", *_]:
+            print(json.dumps({"items": [engine.pod(it) for it in (1, 2, 3)]}))
         case ["patch", "secret", secret, "--patch-file", file]:
             for name, value in json.loads(Path(file).read_text())["stringData"].items():
                 (engine.volumes / secret / name).write_text(value)
-        case ["delete", "pod", pod]:
+        case ["delete", "pod", pod, *_]:
             engine.remove(pod)
+            engine.outdated(pod).unlink(missing_ok=True)
             engine.start(pod)
         case ["exec", "service/caprock", "--", *command]:
             ready = next(it for it in (1, 2, 3) if engine.probe(it, "/ready"))

@@ -1,5 +1,6 @@
 """Runs the services of the compose file and the pods of the manifests from the container image."""
 
+import re
 import shlex
 import shutil
 import sys
@@ -132,6 +133,14 @@ def test_pods_of_the_manifests_run_tasks(image: Image) -> None:
         for number in 1, 2, 3:
             assert engine.probe(number, "/health"), f"the liveness probe of master {number} fails"
             assert not engine.probe(number, "/state"), f"master {number} answers anonymous clients"
+
+        # A master that is down comes first, because the others are needed until it is back.
+        engine.remove(masters[2])
+        for name in masters:
+            engine.outdated(name).touch()
+        output = Host().run(["env", *variables, HERE.with_name("kubernetes-restart")], seconds=300)
+        restarted = re.findall(r"^restarting (.*)", output, re.MULTILINE)
+        assert restarted[0] == masters[2] and sorted(restarted) == masters
 
         engine.lose_volume(masters[2], f"{masters[2]}-data")
         admit = HERE.with_name("kubernetes-admit")
