@@ -58,7 +58,12 @@ fn describe(dry_run: &DryRun) -> Vec<String> {
         DryRunAction::Unchanged => "unchanged",
     };
     let name = team::qualify(&dry_run.name, dry_run.team.as_deref());
-    let mut lines = vec![format!("{name}: {action}")];
+    // An update cannot change the kind.
+    let kind = match (&dry_run.kind, dry_run.action) {
+        (Some(kind), DryRunAction::Create) => format!(" ({kind})"),
+        _ => String::new(),
+    };
+    let mut lines = vec![format!("{name}: {action}{kind}")];
     lines.extend(dry_run.changes.iter().flat_map(change));
     for (verb, agents) in [("starts", &dry_run.starts), ("stops", &dry_run.stops)] {
         lines.extend((!agents.is_empty()).then(|| format!("  {verb} {}", tasks_on(agents))));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use caprock_access::Rights;
 use caprock_allocator::Holder;
 use caprock_jobs::spec::Spec;
+use caprock_jobs::view::JobKind;
 use caprock_jobs::view::dry_run::{AgentTasks, DryRun, DryRunAction, JobTasks, diff};
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, Stock};
@@ -223,6 +224,8 @@ impl Simulation {
                 Some(changes) if changes.is_empty() => DryRunAction::Unchanged,
                 Some(_) => DryRunAction::Update,
             },
+            kind: Some(JobKind::of(spec)),
+            revision: self.runner.preconditions().revision_replaced_by(spec),
             changes: changes.unwrap_or_default(),
             previous_count: self
                 .runner

@@ -220,11 +220,7 @@ fn summaries<'a>(jobs: impl Iterator<Item = &'a Job>, explainer: &Explainer<'_>)
 fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
     let tasks = counts(job);
     let state = state(job, &tasks);
-    let kind = match (job.is_service(), job.is_scheduled()) {
-        (true, _) => JobKind::Service,
-        (_, true) => JobKind::Scheduled,
-        _ => JobKind::Batch,
-    };
+    let kind = JobKind::of(&job.spec);
     let (reason, crashes) = (
         reason(job, explainer),
         timeline::crashes_of(job, explainer.now()),

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::JobKind;
 use crate::ids::JobId;
 use crate::spec::Spec;
 
@@ -24,6 +25,13 @@ pub struct DryRun {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<JobId>,
     pub action: DryRunAction,
+    /// `batch`, `service` or `scheduled`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<JobKind>,
+    /// With this in `If-Match`, the submission fails if the service or schedule was created,
+    /// changed or cancelled since the plan. It is absent for a batch job, and for hidden changes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
     pub changes: Vec<Change>,
     /// The current count of the service, if the submission would change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

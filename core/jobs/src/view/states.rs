@@ -7,6 +7,8 @@ use std::fmt;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::spec::Spec;
+
 macro_rules! open_enum {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $text:literal,)+ }) => {
         $(#[$doc])*
@@ -70,6 +72,16 @@ open_enum! {
         Batch = "batch",
         Service = "service",
         Scheduled = "scheduled",
+    }
+}
+
+impl JobKind {
+    pub fn of(spec: &Spec) -> Self {
+        match (&spec.service, &spec.schedule) {
+            (Some(_), _) => Self::Service,
+            (None, Some(_)) => Self::Scheduled,
+            (None, None) => Self::Batch,
+        }
     }
 }
 

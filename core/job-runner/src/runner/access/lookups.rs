@@ -383,6 +383,8 @@ impl Forecast {
             .filter(|(_, hidden)| *hidden)
         {
             dry_run.changes.clear();
+            // A revision is a digest of the definition.
+            dry_run.revision = None;
             dry_run
                 .notes
                 .push("the changes are hidden by the ACL action 'view_tasks'".to_owned());

@@ -97,6 +97,29 @@ fn revision_follows_the_definition_and_survives_an_election() {
 }
 
 #[test]
+fn revisions_of_a_plan_cover_new_and_updated_services() {
+    let all = vec![spec("migrate", "ok 1"), service("old"), service("new")];
+    let planned = || {
+        let mut world = World::new(&[]);
+        world.submit_all(vec![service("old")]).unwrap();
+        let plans = world.jobs.clone().dry_run(world.now, all.clone()).unwrap();
+        let revisions = plans.into_iter().filter_map(|plan| plan.revision);
+        (world, Precondition::Revision(revisions.collect()))
+    };
+    let check = |world: &World, seen: &Precondition| {
+        world.jobs.preconditions().check_submission(&all, seen)
+    };
+    let (mut world, seen) = planned();
+    assert_eq!(check(&world, &seen), Ok(()));
+    let created = world.submit_all(vec![service("new")]).unwrap()[0];
+    assert_eq!(check(&world, &seen), Err(Unmet::Changed(created)));
+
+    let (mut world, seen) = planned();
+    world.jobs.cancel(world.now, "old").unwrap();
+    assert_eq!(check(&world, &seen), Err(Unmet::Missing("old".into())));
+}
+
+#[test]
 fn precondition_applies_to_each_service_of_a_submission() {
     let mut world = World::new(&[]);
     let ids = world.submit_all(vec![service("a"), service("b")]).unwrap();

@@ -31,6 +31,16 @@ impl Preconditions<'_> {
         self.jobs.get(&id).map(revision)
     }
 
+    /// Returns the revision of what the submission of a service or a schedule would replace. An
+    /// unused name has a revision too, so that one condition covers new and updated jobs.
+    pub fn revision_replaced_by(&self, spec: &Spec) -> Option<String> {
+        if spec.is_batch() {
+            return None;
+        }
+        let job = self.jobs.updatable_named(&spec.qualified_name());
+        Some(job.map_or_else(|| revision_of_unused_name(spec), revision))
+    }
+
     /// Checks the precondition of an action or a cancellation. It holds for the retry of an action
     /// with this idempotency key, whose first attempt has changed the revision.
     ///
@@ -64,8 +74,13 @@ impl Preconditions<'_> {
         checked.try_for_each(
             |spec| match self.jobs.updatable_named(&spec.qualified_name()) {
                 Some(job) => self.check_change(job.id, wanted, ""),
-                None if *wanted == Precondition::Absent => Ok(()),
-                None => Err(Unmet::Missing(spec.name.clone())),
+                None => match wanted {
+                    Precondition::Absent => Ok(()),
+                    Precondition::Revision(any) if any.contains(&revision_of_unused_name(spec)) => {
+                        Ok(())
+                    }
+                    _ => Err(Unmet::Missing(spec.name.clone())),
+                },
             },
         )
     }
@@ -79,6 +94,11 @@ impl Preconditions<'_> {
     pub fn has_acted(&self, key: &str) -> bool {
         !key.is_empty() && self.jobs.values().any(|job| job.action_key == key)
     }
+}
+
+fn revision_of_unused_name(spec: &Spec) -> String {
+    let digest = request_digest(&[spec.qualified_name().as_bytes()]);
+    format!("new-{:x}", digest.slice(..8))
 }
 
 fn revision(job: &Job) -> String {
