@@ -226,6 +226,7 @@ async fn services_can_be_updated_rolled_back_and_scaled() -> Result<()> {
     );
     let refused = stderr(&try_job(&cluster, &["rollback", "web"]));
     assert!(refused.contains("already back on version 2"), "{refused}");
+    assert!(refused.contains("--to selects one"), "{refused}");
     let answer = job(&cluster, &["rollback", "web", "--to=1", "--wait"]);
     assert_eq!(
         [&answer["id"], &answer["version"], &answer["restores"]],

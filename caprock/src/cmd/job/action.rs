@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use caprock_client::ClientError;
 use caprock_jobs::api::Affected;
 use http::{HeaderValue, Method};
 use serde_json::Value;
@@ -26,15 +27,31 @@ pub struct Action<'a> {
     pub wait: Option<&'a WaitFlags>,
 }
 
+/// Adds the commands to the refusal of a rollback, whose text also appears in the console.
+fn with_advice(action: &Action<'_>, error: anyhow::Error) -> anyhow::Error {
+    let is_conflict = matches!(
+        error.downcast_ref(),
+        Some(ClientError::Status { status: 409, .. })
+    );
+    if action.name != "rollback" || !is_conflict {
+        return error;
+    }
+    anyhow::anyhow!(
+        "{error:#} ('caprock job history {}' lists the versions, and --to selects one)",
+        action.job
+    )
+}
+
 pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
     let path = format!("{}/{}", path_of(action.job), action.name);
-    let affected: Affected = block_on(client.send_with_key(
+    let sent = block_on(client.send_with_key(
         action.condition,
         (Method::POST, &path),
         action.body.to_string(),
         action.key.cloned(),
-    ))??;
+    ))?;
+    let affected: Affected = sent.map_err(|error| with_advice(action, error))?;
     let mut warning = affected.warning.as_deref().map(output::visible);
     // This is the result of the command, so it must not be lost with stderr.
     let kept = warning.take_if(|_| affected.keeps_version && flags.output == Format::Table);

@@ -69,6 +69,7 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         Ok(detail)
     });
     let mut detail = detail.await.ok_or_else(not_ready)?.map_err(|_| missing)?;
+    let undone = versions::preview(&reader, &detail).await?;
     let build = move |reader: &Reader| {
         crate::jobs::limits::annotate(&reader.console.job_context, &mut detail);
         let runs = std::mem::take(&mut detail.runs);
@@ -95,7 +96,7 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         others["hostnames"] = json!(hostnames.collect::<BTreeMap<_, _>>());
         let owner = owners::of_job(&detail.summary);
         others["may_change"] = reader.may.change_job(owner).into();
-        if let Some(changes) = versions::compare(reader, &registry, &detail.summary)? {
+        if let Some(changes) = versions::compare(reader, &registry, &detail.summary)?.or(undone) {
             others["changes"] = json!(changes);
         }
         if let Some(fields) = others.as_object_mut() {

@@ -263,6 +263,18 @@ impl Visible<'_> {
         (self.jobs).detail_for(Reader::Caller(self.rights), &self.id.to_string(), runs_max)
     }
 
+    /// Returns the definition that a rollback would deploy. It may contain old passwords, so show
+    /// it only to a caller who may restore it.
+    ///
+    /// # Errors
+    /// The rollback would be refused.
+    pub fn after_rollback(&self, version: Option<u32>) -> Result<Spec, Refusal> {
+        let jobs = &self.jobs.jobs;
+        let job = jobs.get(&self.id).filter(|job| job.is_service());
+        let job = job.ok_or_else(|| Refusal::Conflict("only a service has versions".to_owned()))?;
+        Ok(jobs.decide_rollback(job, version)?.spec)
+    }
+
     /// Returns whether showing the job examines no agent and only a few tasks.
     pub fn is_cheap_to_show(&self) -> bool {
         const RUNS_MAX: usize = 1_000;

@@ -95,8 +95,7 @@ impl JobTable {
         if number.is_none() && job.spec.is_stand_in() && job.pending.is_none() {
             return Err(Refusal::Conflict(format!(
                 "a restore has lost the last updates of '{name}', so its previous version is \
-                 unknown: submit it again, or choose a version from 'caprock job history {name}' \
-                 with --to"
+                 unknown: submit it again, or choose a version from its history"
             )));
         }
         if number.is_none()
@@ -111,8 +110,7 @@ impl JobTable {
             {
                 return Err(Refusal::Conflict(format!(
                     "the last submission has left '{name}' on version {}, so there is nothing to \
-                     undo: to deploy an older version, choose one from 'caprock job history \
-                     {name}' with --to",
+                     undo: to deploy an older version, choose one from its history",
                     job.version
                 )));
             }
@@ -124,7 +122,7 @@ impl JobTable {
             };
             return Err(Refusal::Conflict(format!(
                 "the last update of '{name}' {outcome} version {}: to deploy an older version, \
-                 choose one from 'caprock job history {name}' with --to",
+                 choose one from its history",
                 job.version
             )));
         }
@@ -260,9 +258,7 @@ impl Job {
             None => (self.deployed_before(), "earlier version".to_owned()),
         };
         match wanted {
-            None => format!(
-                "service '{name}' has no {which} to roll back to: see 'caprock job history {name}'"
-            ),
+            None => format!("service '{name}' has no {which} to roll back to: see its history"),
             Some(old) if old.team() != self.spec.team() => format!(
                 "the {} of '{name}' is from before it left the team '{}', and a rollback does not \
                  move a service: submit that definition in its present team, or use 'caprock job \
@@ -272,8 +268,7 @@ impl Job {
             ),
             Some(_) => format!(
                 "the last update of '{name}' was a restart, so there is no change to undo: restore \
-                 a changed secret and restart again, or choose an older version from 'caprock job \
-                 history {name}' with --to"
+                 a changed secret and restart again, or choose an older version from its history"
             ),
         }
     }
