@@ -132,6 +132,8 @@ const CASES: &[Case] = &[
     Prints("caprock team create shop --users $ME", "everyone may do everything"),
     Prints("caprock team update shop --roles shop,store", "updated"),
     Prints("caprock team add shop ann bob --as admin $ANN", "bob in team shop: added as admin"),
+    Prints("caprock team add shop bob", "bob in team shop: already a member as admin"),
+    Prints("caprock team add shop bob --as viewer", "changed from admin to viewer"),
     Prints("caprock team remove shop bob -o json", "\"removed\""),
     Prints("caprock team list", "shop,store"),
     Prints("caprock team show shop", "ann"),

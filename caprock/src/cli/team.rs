@@ -82,9 +82,9 @@ pub enum TeamCommand {
     Add {
         #[command(flatten)]
         members: TeamMembers,
-        /// Permissions in the team
-        #[arg(long = "as", value_enum, default_value_t, value_name = "PERMISSIONS")]
-        permissions: Permissions,
+        /// Permissions in the team; by default members keep theirs, and new ones are submitters
+        #[arg(long = "as", value_enum, value_name = "PERMISSIONS")]
+        permissions: Option<Permissions>,
     },
     /// Remove members from a team
     ///
@@ -142,13 +142,12 @@ pub struct TeamMembers {
 }
 
 /// What a member may do in its team.
-#[derive(Debug, Clone, Copy, Default, ValueEnum, Serialize)]
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Permissions {
     /// See the team's jobs, tasks and services
     Viewer,
     /// Also run and change its jobs, read their output, and use its secrets and volumes
-    #[default]
     Submitter,
     /// Also add and remove its members
     Admin,

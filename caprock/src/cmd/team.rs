@@ -101,6 +101,32 @@ struct Changed {
     /// The members of the team through which a removed person still belongs to it.
     #[serde(default)]
     still_member_through: Vec<String>,
+    previous_permissions: Option<String>,
+}
+
+impl Changed {
+    /// Returns the result and the description of adding a member with these permissions.
+    fn of_addition(&self, wanted: Option<&str>) -> (&'static str, String) {
+        match (self.previous_permissions.as_deref(), wanted) {
+            (None, _) => (
+                "added",
+                format!("added as {}", wanted.unwrap_or("submitter")),
+            ),
+            (Some(old), Some(new)) if old != new => {
+                ("changed", format!("changed from {old} to {new}"))
+            }
+            (Some(old), _) => ("unchanged", format!("already a member as {old}")),
+        }
+    }
+
+    fn of_removal(&self) -> (&'static str, String) {
+        if self.still_member_through.is_empty() {
+            return ("removed", "removed".to_owned());
+        }
+        let through = self.still_member_through.join(", ");
+        let text = format!("still a member through {}", visible(&through));
+        ("still_member", text)
+    }
 }
 
 /// Sends a change, and prints the leader's warning about it.
@@ -178,7 +204,7 @@ async fn create(settings: &TeamSettings, inherit: bool) -> anyhow::Result<()> {
 struct Outcome<'a> {
     team: &'a str,
     principal: &'a str,
-    /// `added`, `removed`, `still_member` or `failed`.
+    /// `added`, `changed`, `unchanged`, `removed`, `still_member` or `failed`.
     result: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -190,10 +216,7 @@ async fn change_members(members: &TeamMembers, body: Option<Value>) -> anyhow::R
     let (team, query) = (members.team.as_str(), &members.query);
     listing(query).await?;
     let permissions = body.as_ref().and_then(|it| it["permissions"].as_str());
-    let (method, result, text) = match permissions {
-        Some(name) => (Method::PUT, "added", format!("added as {name}")),
-        None => (Method::DELETE, "removed", "removed".to_owned()),
-    };
+    let method = body.as_ref().map_or(Method::DELETE, |_| Method::PUT);
     let (mut outcomes, mut is_unreachable) = (Vec::new(), false);
     for principal in &members.principals {
         let encoded = utf8_percent_encode(principal, NON_ALPHANUMERIC);
@@ -208,14 +231,9 @@ async fn change_members(members: &TeamMembers, body: Option<Value>) -> anyhow::R
             false => send(query, method.clone(), &path, body.as_ref()).await,
         };
         let (result, text) = match &sent {
-            Ok(changed) if !changed.still_member_through.is_empty() => {
-                let through = changed.still_member_through.join(", ");
-                (
-                    "still_member",
-                    format!("still a member through {}", visible(&through)),
-                )
-            }
-            _ => (result, text.clone()),
+            Ok(changed) if body.is_some() => changed.of_addition(permissions),
+            Ok(changed) => changed.of_removal(),
+            Err(_) => ("failed", String::new()),
         };
         let error = sent.err().map(|error| {
             is_unreachable |= error.downcast_ref().is_some_and(ClientError::is_retryable);
@@ -232,7 +250,7 @@ async fn change_members(members: &TeamMembers, body: Option<Value>) -> anyhow::R
         outcomes.push(Outcome {
             team,
             principal,
-            result: error.as_ref().map_or(result, |_| "failed"),
+            result,
             error,
         });
     }

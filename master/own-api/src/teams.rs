@@ -12,7 +12,7 @@ use caprock_master_api::responses::teams::ShownPolicy;
 use caprock_master_state::audit::{self, Requester};
 use caprock_master_state::machine::Leading;
 use caprock_model::Role;
-use caprock_model::team::{self, Team, Teams};
+use caprock_model::team::{self, Permissions, Team, Teams};
 use caprock_process::clock;
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::change_team::Change;
@@ -34,7 +34,7 @@ type Answered<T> = Result<T, Box<Reply>>;
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Membership {
-    /// The default is `submitter`.
+    /// By default, a member keeps its permissions, and a new one is a `submitter`.
     #[schemars(extend("enum" = ["viewer", "submitter", "admin", null]))]
     permissions: Option<String>,
 }
@@ -84,6 +84,9 @@ pub(crate) struct Changed {
     /// The groups through which a removed person is still a member.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     still_member_through: Vec<String>,
+    /// The permissions that the member had before the request, unless it is new.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous_permissions: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -111,6 +114,8 @@ pub(crate) struct Editor {
     caller: Caller,
     /// Whether a new team may take the name of a deleted one whose work is remembered.
     inherits: bool,
+    /// Whether an existing member keeps its permissions, because the request names none.
+    keeps_permissions: bool,
 }
 
 impl<S> Input<S> for Editor
@@ -126,6 +131,7 @@ where
             changes: FromRef::from_ref(state),
             caller: Caller::extract(state, request)?,
             inherits: false,
+            keeps_permissions: false,
         })
     }
 }
@@ -147,6 +153,12 @@ impl Editor {
         let term = master.store.current_leadership().leading_term();
         let caller = self.caller.current();
         members::respell(caller.teams(), &mut call);
+        if self.keeps_permissions
+            && let Some(present) = present_permissions(caller.teams(), &call)
+            && let Some(Change::PutMember(member)) = &mut call.change
+        {
+            member.permissions = present as i32;
+        }
         let call = caller.approve_team(call)?;
         check_condition(caller.teams(), &call, condition)?;
         let is_new = caller.teams().get(Some(&call.name)).is_none();
@@ -210,13 +222,14 @@ pub(crate) async fn delete(
 }
 
 pub(crate) async fn set_member(
-    editor: Editor,
+    mut editor: Editor,
     _: Query<NoQuery>,
     Path(MemberName { team, principal }): Path<MemberName>,
     MayCreate(condition): MayCreate,
     body: OptionalBody<Membership>,
 ) -> Answered<Json<Changed>> {
     let wanted = body.expecting(r#"{"permissions": "submitter"}"#)?;
+    editor.keeps_permissions = wanted.permissions.is_none();
     let wanted = wanted.permissions.as_deref().unwrap_or("submitter");
     let permissions = permissions_named(wanted).ok_or_else(|| {
         reply::bad_request(format!(
@@ -241,6 +254,16 @@ pub(crate) async fn remove_member(
     editor
         .apply(team, Change::RemoveMember(principal), &condition)
         .await
+}
+
+/// Returns the permissions with which a team lists the member that a change concerns.
+fn present_permissions(teams: &Teams, call: &ChangeTeam) -> Option<Permissions> {
+    match call.change.as_ref()? {
+        Change::PutMember(TeamMember { principal, .. }) | Change::RemoveMember(principal) => {
+            teams.permissions(team::stored(&call.name), principal)
+        }
+        _ => None,
+    }
 }
 
 /// Rejects a path below that of a team.
@@ -343,6 +366,8 @@ async fn change(
         name: call.name.clone(),
         warning: check(master, teams, &call).await?.or(review.warning),
         still_member_through: review.through,
+        previous_permissions: present_permissions(teams, &call)
+            .map(|it| permissions_name(it).to_owned()),
     });
     let (principal, _) = call.into_parts();
     entry.principal = principal.unwrap_or_default();
