@@ -75,6 +75,7 @@ async fn jobs_after_a_restore_get_new_ids_and_lost_ones_are_killed_on_request() 
     shows(&cluster, "job logs import", "today").await;
     let item = format!("tasks/{lost}");
     shows(&cluster, "restore status", &item).await;
+    shows(&cluster, "restore status", "set again any secret").await;
     shows(&cluster, "status", "caprock restore status").await;
     ensure!(fs::exists(format!("/proc/{}", pid.trim()))?);
     for _ in 0..2 {

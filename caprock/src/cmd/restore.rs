@@ -65,7 +65,9 @@ async fn status(query: &QueryFlags) -> anyhow::Result<()> {
     }
     let lines = Vec::from_iter(status.quarantined.iter().map(Line));
     output::print(Format::Table, &lines, "items")?;
-    eprintln!("first set again any secret that changed after the snapshot: its old value is back");
+    if let Some(warning) = &status.warning {
+        eprintln!("{}", visible(warning));
+    }
     eprintln!("then decide with `caprock restore resolve (ITEM... | --all) [--discard | --done]`");
     Ok(())
 }

@@ -116,6 +116,9 @@ pub struct Status {
     /// The items that the request has resolved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resolved: Vec<Item>,
+    /// What to do before resolving an item.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// The body of `POST /restore`.

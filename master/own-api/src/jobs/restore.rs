@@ -28,6 +28,8 @@ use super::JobContext;
 use crate::api::{self, Body, Json, State};
 
 const EXAMPLE: &str = r#"{"items": ["job/12", "tasks/15"], "discard": false}"#;
+const OLD_SECRETS: &str =
+    "first set again any secret that changed after the snapshot: its old value is back";
 /// The number of items in one record of the audit trail, whose text has a limit.
 const ITEMS_PER_RECORD: usize = 16;
 
@@ -67,6 +69,7 @@ pub(crate) async fn carry_out(
 fn status(master: &JobContext, resolved: Vec<Item>) -> Json<Status> {
     let quarantined = quarantine::list(&master.published.registry_to_keep());
     Json::of(&Status {
+        warning: (!quarantined.is_empty()).then(|| OLD_SECRETS.to_owned()),
         quarantined,
         resolved,
     })
