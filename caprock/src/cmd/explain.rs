@@ -171,7 +171,7 @@ fn reasons(lines: &[ReasonLine], out: &mut String) -> Told {
         let agents = if line.agents == 1 { "agent" } else { "agents" };
         write!(
             out,
-            "  no offer from {} {agents}: {}",
+            "  no more from {} {agents}: {}",
             line.agents, line.text
         )?;
         if !line.examples.is_empty() {

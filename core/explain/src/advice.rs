@@ -8,7 +8,7 @@ use caprock_model::{AgentId, Name, Quantities, Scalar};
 use crate::answer::{Amounts, ReasonLine};
 
 /// The maximum number of agents listed as examples of a reason.
-const EXAMPLES: usize = 3;
+pub(crate) const EXAMPLES: usize = 3;
 
 fn advice(reason: Reason) -> &'static str {
     match reason {

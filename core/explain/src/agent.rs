@@ -1,10 +1,11 @@
 //! Explains which frameworks are offered an agent, and why the others are not.
 
-use caprock_allocator::{AgentCondition, AgentSupply, Grant, Verdict};
+use caprock_allocator::{AgentCondition, AgentSupply, Grant, Reason, Verdict};
 use caprock_model::{AgentId, FrameworkId, Role};
 
 use crate::answer::{AgentAnswer, Candidate};
 use crate::framework::offer_line;
+use crate::obstacles;
 use crate::restrictions::Known;
 use crate::view::{AgentView, ClusterView};
 
@@ -87,7 +88,11 @@ fn refusal(
     let explained = caprock_allocator::explain(&request, &surroundings, &known, role, framework);
     let verdict = explained.and_then(|explained| explained.agents.into_values().next());
     match verdict {
-        Some(Verdict::Refused(reason)) => {
+        Some(Verdict::Refused(mut reason)) => {
+            let withheld = obstacles::withheld_by_quota(cluster, role);
+            if reason == Reason::Filtered && alone.iter().any(|it| withheld.contains(&&it.id)) {
+                reason = Reason::QuotaLimit;
+            }
             reason.as_str().clone_into(&mut candidate.reason);
             candidate.text = reason.to_string();
         }

@@ -49,7 +49,7 @@ pub struct RoleOfFramework {
     pub quota: Option<QuotaLine>,
     /// The resources that the next cycle would offer.
     pub would_get: Vec<AgentLine>,
-    /// The reasons why other agents with free resources would not be offered.
+    /// The reasons why it would not get more.
     pub refused: Vec<ReasonLine>,
 }
 
@@ -117,6 +117,7 @@ pub struct RoleAnswer {
     pub summary: String,
     pub weight: f64,
     pub share: f64,
+    /// The resources of the role and its subroles.
     pub allocated: Amounts,
     pub quota: Option<QuotaLine>,
     pub frameworks: Vec<FrameworkInRole>,

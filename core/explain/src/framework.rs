@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use caprock_allocator::{AgentSupply, Explanation, Reason, Request, Verdict};
-use caprock_model::{AgentId, FrameworkId, Quantities, Role};
+use caprock_allocator::{AgentSupply, Explanation, Quota, Reason, Request, Verdict};
+use caprock_model::{AgentId, FrameworkId, Name, Quantities, Role, Scalar};
 
 use crate::advice::{amounts, limits, line};
 use crate::answer::{
     AgentLine, FrameworkAnswer, OfferLine, QuotaLine, ReasonLine, RefusalLine, RoleOfFramework,
 };
+use crate::obstacles;
 use crate::restrictions::Known;
 use crate::view::{ClusterView, FrameworkView, OfferView, Refusal};
 
@@ -80,12 +81,15 @@ fn in_role(
             .as_ref()
             .map(|e| granted(cluster, e))
             .unwrap_or_default(),
-        refused: explained.as_ref().map(refused).unwrap_or_default(),
+        refused: explained
+            .as_ref()
+            .map(|it| obstacles::complete(cluster, (role, id), refused(it)))
+            .unwrap_or_default(),
     }
 }
 
 /// Returns the share of a role in which the framework is not active, excluding subroles.
-pub(crate) fn own_share(cluster: &ClusterView, role: &Role) -> f64 {
+fn own_share(cluster: &ClusterView, role: &Role) -> f64 {
     let known = cluster.roles.get(role);
     known.map_or(0.0, |known| {
         known.allocated.dominant_share(&cluster.total) / known.weight
@@ -126,22 +130,33 @@ fn watch(
     Some(explained)
 }
 
-/// Describes the quota that applies to a role. Consumption covers the whole subtree of its
-/// top-level role, whether or not any framework there wants offers.
-pub(crate) fn quota_line(cluster: &ClusterView, role: &Role) -> Option<QuotaLine> {
+/// Returns the consumption of a quota, and what is left below its limits. Consumption covers the
+/// whole subtree of the top-level role, whether or not any framework there wants offers.
+pub(crate) fn remaining_quota(
+    cluster: &ClusterView,
+    role: &Role,
+    quota: &Quota,
+) -> (Quantities, BTreeMap<Name, Scalar>) {
     let top = role.top_level();
-    let quota = cluster.roles.get(top)?.quota.as_ref()?;
     let mut consumed = Quantities::new();
     for (_, demand) in cluster.roles.iter().filter(|(it, _)| it.top_level() == top) {
         consumed += &demand.charged;
     }
-    let mut missing = quota.guarantees.clone();
     let mut below_limits = quota.limits.clone();
+    for (name, limit) in &mut below_limits {
+        *limit = limit.minus_clamped(consumed.of(name));
+    }
+    (consumed, below_limits)
+}
+
+/// Describes the quota that applies to a role.
+pub(crate) fn quota_line(cluster: &ClusterView, role: &Role) -> Option<QuotaLine> {
+    let top = role.top_level();
+    let quota = cluster.roles.get(top)?.quota.as_ref()?;
+    let (consumed, below_limits) = remaining_quota(cluster, role, quota);
+    let mut missing = quota.guarantees.clone();
     for (name, amount) in consumed.iter() {
         missing.take(name, amount);
-        if let Some(limit) = below_limits.get_mut(name) {
-            *limit = limit.minus_clamped(amount);
-        }
     }
     Some(QuotaLine {
         role: top.to_owned(),
@@ -177,7 +192,7 @@ fn refused(explained: &Explanation) -> Vec<ReasonLine> {
             by_reason.entry(*reason).or_default().push(agent);
         }
     }
-    let mut lines: Vec<_> = by_reason
+    by_reason
         .iter()
         .map(|(reason, agents)| {
             line(
@@ -186,9 +201,7 @@ fn refused(explained: &Explanation) -> Vec<ReasonLine> {
                 agents,
             )
         })
-        .collect();
-    lines.sort_by_key(|line| std::cmp::Reverse(line.agents));
-    lines
+        .collect()
 }
 
 fn summary(
@@ -213,18 +226,29 @@ fn summary(
         1 => " It has 1 outstanding offer.".to_owned(),
         _ => format!(" It has {offers} outstanding offers."),
     };
+    let active = framework
+        .roles
+        .iter()
+        .filter(|(_, suppressed)| !**suppressed);
+    let quota = obstacles::quota_remark(cluster, &Vec::from_iter(active.map(|(role, _)| role)));
     if would_get > 0 {
         let agents = if would_get == 1 { "agent" } else { "agents" };
         return format!(
-            "The next allocation cycle would offer resources from {would_get} {agents}.{held}"
+            "The next allocation cycle would offer resources from {would_get} \
+             {agents}.{quota}{held}"
         );
     }
     let reasons = roles.iter().flat_map(|role| &role.refused);
-    let why = match reasons.max_by_key(|line| line.agents) {
+    // Removing any other obstacle would not help while the quota is exhausted.
+    let is_quota = |line: &ReasonLine| line.reason == Reason::QuotaLimit.as_str();
+    let why = match reasons.max_by_key(|line| (is_quota(line), line.agents)) {
         Some(main) => format!(
-            "The framework would get no offers, mainly because {} ({} of the agents with free \
-             resources). Suggestion: {}.",
-            main.text, main.agents, main.advice
+            "The framework would get no offers, mainly because {} ({} of the agents). \
+             Suggestion: {}.{}",
+            main.text,
+            main.agents,
+            main.advice,
+            if is_quota(main) { "" } else { quota }
         ),
         None if cluster.supplies().is_empty() => {
             "The framework would get no offers, because no agent is active.".to_owned()

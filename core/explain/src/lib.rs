@@ -18,6 +18,7 @@ mod agent;
 pub mod answer;
 pub mod edit;
 mod framework;
+mod obstacles;
 mod restrictions;
 mod role;
 pub mod simulate;

@@ -1,11 +1,13 @@
 //! Explains how a role's resources are allocated, and what restricts it.
 
 use caprock_allocator::{Allocation, Explanation, Tally};
+use caprock_model::role::is_within;
 use caprock_model::{FrameworkId, Quantities, Role};
 
 use crate::advice::{amounts, line};
 use crate::answer::{FrameworkInRole, RoleAnswer};
-use crate::framework::{own_share, quota_line};
+use crate::framework::quota_line;
+use crate::obstacles;
 use crate::restrictions::Known;
 use crate::view::{ClusterView, FrameworkView};
 
@@ -15,9 +17,21 @@ pub(crate) fn explain(cluster: &ClusterView, role: &Role) -> Option<RoleAnswer> 
         .filter(|(_, known)| known.roles.contains_key(role))
         .collect();
     let known = cluster.roles.get(role);
-    if members.is_empty() && known.is_none() {
+    let is_covered = |other: &Role| is_within(other.as_str(), role.as_str());
+    let within = cluster.frameworks.values();
+    let within = within.filter(|it| it.roles.keys().any(is_covered)).count();
+    let mut agents = cluster.agents.values();
+    if within == 0
+        && !cluster.roles.keys().any(is_covered)
+        && !agents.any(|it| it.total.reservations().keys().any(is_covered))
+    {
         return None;
     }
+    let mut allocated = Quantities::new();
+    for (_, demand) in cluster.roles.iter().filter(|(it, _)| is_covered(it)) {
+        allocated += &demand.allocated;
+    }
+    let weight = known.map_or(1.0, |known| known.weight);
     let allocation = cluster.allocate();
     let mut frameworks: Vec<_> = members
         .iter()
@@ -31,15 +45,15 @@ pub(crate) fn explain(cluster: &ClusterView, role: &Role) -> Option<RoleAnswer> 
     let quota = quota_line(cluster, role);
     Some(RoleAnswer {
         role: role.to_string(),
-        summary: summary(&frameworks) + &waiting_jobs(cluster, role),
-        weight: known.map_or(1.0, |known| known.weight),
+        summary: summary(&frameworks, within)
+            + obstacles::quota_remark(cluster, &[role])
+            + &waiting_jobs(cluster, role),
+        weight,
         share: explained.as_ref().map_or_else(
-            || own_share(cluster, role),
+            || allocated.dominant_share(&cluster.total) / weight,
             |explained| explained.role_share,
         ),
-        allocated: known
-            .map(|known| amounts(&known.allocated))
-            .unwrap_or_default(),
+        allocated: amounts(&allocated),
         quota,
         frameworks,
     })
@@ -70,26 +84,36 @@ fn in_role(
     }
     let tally = allocation.tallies.get(&(role.clone(), id.clone()));
     let reasons = tally.into_iter().flat_map(Tally::reasons);
+    let refused = reasons.map(|(reason, agents)| line(reason, agents, &[]));
+    let suppressed = framework.roles.get(role).copied().unwrap_or_default();
+    let refused = if framework.connected && !suppressed {
+        obstacles::complete(cluster, (role, id), refused.collect())
+    } else {
+        Vec::new()
+    };
     FrameworkInRole {
         framework_id: id.to_string(),
         name: framework.name.clone(),
         connected: framework.connected,
-        suppressed: framework.roles.get(role).copied().unwrap_or_default(),
+        suppressed,
         share: allocated.dominant_share(&cluster.total),
         allocated: amounts(&allocated),
         would_get_agents: tally.map_or(0, |tally| tally.granted),
         would_get: amounts(&would_get),
-        refused: reasons
-            .map(|(reason, agents)| line(reason, agents, &[]))
-            .collect(),
+        refused,
     }
 }
 
-fn summary(frameworks: &[FrameworkInRole]) -> String {
+/// `within` counts the frameworks of the role and of its subroles.
+fn summary(frameworks: &[FrameworkInRole], within: usize) -> String {
     let wants = |framework: &&FrameworkInRole| framework.connected && !framework.suppressed;
     let wanting = frameworks.iter().filter(wants).count();
     let getting = frameworks.iter().filter(|f| f.would_get_agents > 0).count();
     match (frameworks.len(), wanting, getting) {
+        (0, ..) if within > 0 => {
+            "Frameworks use only subroles of this role, which have their own explanations."
+                .to_owned()
+        }
         (0, ..) => "No framework has this role.".to_owned(),
         (_, 0, _) => {
             "No framework wants offers for this role: all are disconnected or have suppressed it."

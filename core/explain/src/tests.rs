@@ -181,6 +181,78 @@ fn exhausted_quota_is_reported_as_the_reason() {
     );
 }
 
+fn role(cluster: &ClusterView, name: &str) -> crate::answer::RoleAnswer {
+    crate::role::explain(cluster, &Role::from(name)).unwrap()
+}
+
+#[test]
+fn exhausted_quota_is_the_reason_whether_or_not_the_rest_was_declined() {
+    let mut cluster = cluster();
+    cluster.roles.remove("ci");
+    let web = cluster.roles.get_mut("web").unwrap();
+    web.charged = Quantities::parse("cpus:0.3").unwrap();
+    web.quota = Some(Quota {
+        guarantees: Quantities::new(),
+        limits: BTreeMap::from([("cpus".into(), 0.3.into())]),
+    });
+    for declined in [vec![], vec!["a1", "a2"]] {
+        cluster.refusals = Vec::from_iter(declined.iter().map(|agent| Refusal {
+            framework: "f-web".into(),
+            role: "web".into(),
+            agent: (*agent).into(),
+            resources: resources("mem:4096"),
+            remaining_ms: 1_500,
+        }));
+        let answer = framework(&cluster, "f-web");
+        assert!(answer.summary.contains("its quota"), "{answer:?}");
+        assert!(!answer.summary.contains("REVIVE"), "{answer:?}");
+        let in_role = &role(&cluster, "web").frameworks[0];
+        for lines in [&answer.roles[0].refused, &in_role.refused] {
+            let reasons = Vec::from_iter(lines.iter().map(|it| (it.reason.as_str(), it.agents)));
+            assert_eq!(reasons, [("QUOTA_LIMIT", 2)]);
+        }
+    }
+    let agent = crate::agent::explain(&cluster, &"a1".into()).unwrap();
+    assert_eq!(agent.candidates[0].reason, "QUOTA_LIMIT");
+}
+
+#[test]
+fn framework_that_holds_all_offers_is_named_unless_it_is_hidden() {
+    let mut cluster = cluster();
+    for (id, agent) in &mut cluster.agents {
+        cluster.offers.push(OfferView {
+            id: OfferId::from(id.as_str()),
+            framework: "f-ci".into(),
+            role: "ci".into(),
+            agent: id.clone(),
+            resources: std::mem::take(&mut agent.supply.available).allocated_to("ci"),
+        });
+    }
+    let summary = framework(&cluster, "f-web").summary;
+    assert!(summary.contains("offers to 'ci' (2 of"), "{summary}");
+    let in_role = &role(&cluster, "web").frameworks[0];
+    assert_eq!(in_role.refused[0].reason, "OFFERED_TO_OTHERS");
+    let holder = framework(&cluster, "f-ci");
+    assert_eq!(holder.roles[0].refused[0].reason, "ALREADY_OFFERED");
+
+    cluster.frameworks.get_mut("f-ci").unwrap().name.clear();
+    let summary = framework(&cluster, "f-web").summary;
+    assert!(summary.contains("offers to another framework"), "{summary}");
+}
+
+#[test]
+fn parent_role_covers_its_subroles() {
+    let mut cluster = cluster();
+    let demand = cluster.roles.entry("eng/dev".into()).or_default();
+    demand.allocated = Quantities::parse("cpus:2").unwrap();
+    let idle = cluster.frameworks.get_mut("f-idle").unwrap();
+    idle.roles.insert("eng/dev".into(), true);
+    let answer = role(&cluster, "eng");
+    assert_eq!((answer.allocated["cpus"], answer.share), (2.0, 0.25));
+    assert!(answer.summary.contains("subroles"), "{answer:?}");
+    assert_eq!(explain(&cluster, &Question::Role("en".into())), None);
+}
+
 #[test]
 fn a_role_lists_its_frameworks() {
     let Some(Answer::Role(answer)) = explain(&cluster(), &Question::Role("ci".into())) else {

@@ -42,6 +42,7 @@ pub struct ClusterView {
 /// A framework, whether or not it wants offers.
 #[derive(Debug, Clone)]
 pub struct FrameworkView {
+    /// It is empty if the reader of an answer may not see the framework.
     pub name: String,
     /// Whether it is subscribed and has an open stream.
     pub connected: bool,

@@ -53,7 +53,15 @@ pub(crate) async fn explain_allocation(
     Query(subject): Query<Subject>,
 ) -> Built<Json<Answer>> {
     reader
-        .build(move |cluster, visible| question(cluster, &subject, visible))
+        .build(move |mut cluster, visible| {
+            // An answer names the frameworks that hold offers.
+            for (id, framework) in &mut cluster.frameworks {
+                if !visible.framework(id.as_str()) {
+                    framework.name.clear();
+                }
+            }
+            question(&cluster, &subject, visible)
+        })
         .await
 }
 
@@ -62,7 +70,7 @@ pub(crate) async fn simulate_allocation(
     body: OptionalBody<Experiment>,
 ) -> Built<Json<Simulation>> {
     reader
-        .build(move |cluster, visible| experiment(cluster, &body, visible))
+        .build(move |cluster, visible| experiment(&cluster, &body, visible))
         .await
 }
 
@@ -92,7 +100,7 @@ where
 impl Reader {
     async fn build<T: Send + 'static>(
         self,
-        build: impl FnOnce(&ClusterView, &Visible<'_>) -> Built<T> + Send + 'static,
+        build: impl FnOnce(ClusterView, &Visible<'_>) -> Built<T> + Send + 'static,
     ) -> Built<T> {
         let cluster = self.driver.cluster_view().await;
         let cluster = cluster.ok_or_else(no_leader)?;
@@ -103,7 +111,7 @@ impl Reader {
                 caller: &self.caller,
                 registry: &registry,
             };
-            build(&cluster, &visible)
+            build(*cluster, &visible)
         });
         built.await.map_err(|error| reply::unfinished(&error))?
     }
