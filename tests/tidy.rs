@@ -425,6 +425,7 @@ fn job_runner_is_a_special_framework_only_in_the_listed_places() {
         "core/leader/src/allocate/",
         "core/leader/src/claims/",
         "core/leader/src/limits.rs",
+        "master/own-api/src/console/status.rs",
         // Decoding, of tasks and of their references to secrets.
         "core/agent/src/framework.rs",
         "core/registry/src/framework.rs",

@@ -26,7 +26,7 @@ pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use seats::describe_seat;
 pub use upkeep::{Backup, Certificates, Migration, StateSize};
 pub use verdict::{Alarm, Check, Problem, Status, Verdict};
-pub use work::{RECENT_MS, Work, is_degraded, is_troubled};
+pub use work::{OFFER_HELD_MS, RECENT_MS, Work, is_degraded, is_troubled};
 
 /// What is known about a cluster at one time. A check whose facts are absent is left out.
 #[derive(Clone, Debug, Default)]

@@ -347,6 +347,13 @@ fn hidden_jobs_make_their_check_unknown_unless_a_visible_one_has_a_problem() {
 }
 
 #[test]
+fn framework_that_keeps_offers_from_others_is_a_warning() {
+    expect(Warning, "offers_unanswered", |facts| {
+        facts.work.get_or_insert_default().offer_holders = vec!["frozen".to_owned()];
+    });
+}
+
+#[test]
 fn untroubled_jobs_count_without_being_listed() {
     let verdict = verdict(|facts| {
         facts.work = Some(Work {

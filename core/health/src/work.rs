@@ -11,6 +11,8 @@ use crate::{Check, Problem};
 
 /// How long a failure is reported.
 pub const RECENT_MS: i64 = 60 * 60 * 1000;
+/// An offer that is unanswered for this long is reported if another framework has none.
+pub const OFFER_HELD_MS: i64 = 30_000;
 /// This many jobs with the same problem are named, and the rest are counted.
 const NAMED_MAX: usize = 5;
 
@@ -28,6 +30,8 @@ pub struct Work {
     /// The number of tasks that failed or were lost within [`RECENT_MS`].
     pub failed_tasks: usize,
     pub disconnected_frameworks: usize,
+    /// The names of the frameworks that have kept offers from others for [`OFFER_HELD_MS`].
+    pub offer_holders: Vec<String>,
 }
 
 /// Returns whether a job is a service whose instances are waiting, unhealthy or unreachable, or
@@ -64,6 +68,14 @@ impl Work {
         if let Some(member) = self.runner_down {
             let message = format!("the job runner has crashed: see the log of member {member}");
             check.report(Problem::new("job_runner_down", Critical, message).with_alarm());
+        }
+        if let count @ 1.. = self.offer_holders.len() {
+            let mut names = self.offer_holders[..count.min(NAMED_MAX)].join(", ");
+            if count > NAMED_MAX {
+                names += " and others";
+            }
+            let message = format!("frameworks that hold offers while others get none: {names}");
+            check.report(Problem::new("offers_unanswered", Warning, message).times(count));
         }
         // Schedulers retry their tasks and reconnect by themselves, so these are only remarks.
         if let count @ 1.. = self.failed_tasks {

@@ -103,6 +103,7 @@ pub struct OfferView {
     pub outline: Offer,
     /// The resources, in allocated form.
     pub resources: Resources,
+    pub made_at: Millis,
 }
 
 impl OfferView {

@@ -260,6 +260,13 @@ pub const WARNINGS: &[Kind] = &[
         "Read `caprock job status NAME` and `caprock job logs NAME`.",
     ),
     kind(
+        "offers_unanswered",
+        "A Mesos framework has left an offer of unreserved CPUs unanswered for 30 seconds, while \
+         another one wants offers and has none.",
+        "Restart its scheduler if that hangs, or limit how long offers last with \
+         `--offer-timeout`.",
+    ),
+    kind(
         "mesos_masters_running",
         "Old Mesos masters still run after a migration, and could take over.",
         "Stop and disable them.",

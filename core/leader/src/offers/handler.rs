@@ -82,6 +82,7 @@ impl OfferHandler<'_> {
                 ..offer.clone()
             },
             resources: resources.clone(),
+            made_at: cx.now,
         };
         offer.resources = resources_for(framework, &resources);
         if let Some(timeout) = cx.config.offer_timeout {

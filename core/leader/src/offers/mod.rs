@@ -247,6 +247,7 @@ impl Offers {
         let shown = self.view.get(id).map(|shown| OfferView {
             outline: shown.outline.clone(),
             resources: resources.clone(),
+            made_at: shown.made_at,
         });
         if let (Some(shown), Some(offer)) = (shown, self.remove(id)) {
             self.insert(
