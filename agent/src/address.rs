@@ -34,7 +34,8 @@ pub async fn advertised(
     let mut masters = config.masters.clone();
     // Recovery reports damaged records.
     masters.extend(recovery::masters_in(&store.records()?).unwrap_or_default());
-    let previous = store.last_ip()?.filter(|ip| is_local(*ip));
+    let previous = store.last_ip()?.map(own_address::lasting);
+    let previous = previous.filter(|ip| is_local(*ip));
     let fallback = previous.or((config.recover == Recover::Cleanup).then_some(LOOPBACK));
     let mut attempts = 0_u32;
     let ip = loop {

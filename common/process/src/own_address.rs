@@ -4,12 +4,16 @@
 //! machine leave from 127.0.0.1. Such an address only means "this machine", so a process publishes
 //! it only if it was told to, if it listens on nothing else, or if the machine has no other.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use procfs::net::RouteEntry;
 use procfs::process::Process;
 use tokio::task::JoinSet;
+
+mod ipv6;
+
+pub use ipv6::lasting;
 
 /// The time for which the start of a process waits for the names of other machines.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,7 +75,10 @@ impl Own {
             is_final,
         };
         if let Some(usable) = resolved.iter().find(|it| is_usable(it.ip())) {
-            return published(usable.ip(), true);
+            // A machine may resolve its own name to all its addresses, also the temporary ones.
+            let is_free = self.bound.ip().is_unspecified() && !is_numeric(host);
+            let ip = usable.ip();
+            return published(if is_free { lasting(ip) } else { ip }, true);
         }
         let listen = self.bound.ip();
         let mut candidates = resolved.iter().map(SocketAddr::ip);
@@ -98,9 +105,13 @@ impl Own {
 /// Returns whether `host` has resolved to `ip` only because it is a name of this machine. An IP
 /// address and `localhost` mean what they say.
 pub fn means_this_machine(host: &str, ip: IpAddr) -> bool {
-    let host = host.trim_matches(['[', ']']).trim_end_matches('.');
-    let is_explicit = host.parse::<IpAddr>().is_ok() || host.eq_ignore_ascii_case("localhost");
+    let host = host.trim_end_matches('.');
+    let is_explicit = is_numeric(host) || host.eq_ignore_ascii_case("localhost");
     ip.to_canonical().is_loopback() && !is_explicit
+}
+
+fn is_numeric(host: &str) -> bool {
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 
 /// Returns whether a name has resolved, and only to loopback addresses.
@@ -126,15 +137,15 @@ async fn resolve(address: String) -> Vec<SocketAddr> {
     found.unwrap_or_default()
 }
 
-/// Returns the address from which packets to the first routable target leave, unless that is
-/// loopback. `listen` is an unspecified address, and selects the protocols.
+/// Returns the [`lasting`] address from which packets to the first routable target leave, unless
+/// that is loopback. `listen` is an unspecified address, and selects the protocols.
 pub fn source_towards(listen: IpAddr, targets: &[SocketAddr]) -> Option<IpAddr> {
     targets.iter().find_map(|target| {
         let socket = UdpSocket::bind((listen, 0)).ok()?;
         // This only queries the routing table; nothing is sent.
         socket.connect(target).ok()?;
         let source = socket.local_addr().ok()?.ip().to_canonical();
-        (!source.is_loopback()).then_some(source)
+        (!source.is_loopback()).then(|| lasting(source))
     })
 }
 
@@ -152,10 +163,7 @@ pub fn of_this_machine(listen: IpAddr) -> Option<IpAddr> {
         (!is_default, metric, index.unwrap_or(u32::MAX))
     });
     let targets: Vec<_> = routes.iter().map(first_hop).collect();
-    source_towards(listen, &targets).or_else(|| {
-        let table = std::fs::read_to_string("/proc/self/net/if_inet6").ok()?;
-        global_ipv6(&table).filter(|_| listen.is_ipv6())
-    })
+    source_towards(listen, &targets).or_else(|| listen.is_ipv6().then(ipv6::first)?)
 }
 
 /// Returns an address on the network through which a route leads.
@@ -163,18 +171,6 @@ fn first_hop(route: &RouteEntry) -> SocketAddr {
     let on_link = route.destination | (!route.mask & Ipv4Addr::from_bits(1));
     let gateway = Some(route.gateway).filter(|it| !it.is_unspecified());
     SocketAddr::from((gateway.unwrap_or(on_link), ANY_PORT))
-}
-
-/// Returns the global address of the first interface in the kernel's table of IPv6 addresses.
-fn global_ipv6(table: &str) -> Option<IpAddr> {
-    let addresses = table.lines().filter_map(|line| {
-        let mut numbers = line.split(' ').map(|it| u128::from_str_radix(it, 16).ok());
-        let (address, index) = (numbers.next()??, numbers.next()??);
-        let scope = numbers.nth(1)??;
-        (scope == 0).then_some((index, address))
-    });
-    let (_, address) = addresses.min()?;
-    Some(Ipv6Addr::from_bits(address).into())
 }
 
 #[cfg(test)]
@@ -210,15 +206,5 @@ mod tests {
             assert_eq!(published.address.to_string(), expected);
             assert!(published.is_final);
         }
-    }
-
-    #[test]
-    fn ipv6_address_is_the_global_one_of_the_first_interface() {
-        let table = "00000000000000000000000000000001 01 80 10 80       lo\n\
-                     fd000000000000000000000000000001 07 40 00 80  bridge0\n\
-                     fe800000000000000000000000000005 02 40 20 80     eth0\n\
-                     20010db8000000000000000000000005 02 40 00 80     eth0\n";
-        assert_eq!(global_ipv6(table), "2001:db8::5".parse().ok());
-        assert_eq!(global_ipv6(table.lines().next().unwrap()), None);
     }
 }

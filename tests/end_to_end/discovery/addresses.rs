@@ -205,3 +205,43 @@ fn agent_whose_address_is_corrected_keeps_its_id_and_its_service() -> Result<()>
         Ok(())
     })
 }
+
+#[test]
+fn temporary_ipv6_address_is_not_published() -> Result<()> {
+    let test = "discovery::addresses::temporary_ipv6_address_is_not_published";
+    with_own_processes(test, async {
+        let machines = machines()?;
+        shell(
+            "ip addr add 2001:db8::100/64 dev hub nodad
+             ip -n m1 addr add 2001:db8::1/64 dev eth0 nodad
+             ip netns exec m2 sh -ec 'cd /proc/sys/net/ipv6/conf/eth0
+                 echo 2 >use_tempaddr; echo 0 >accept_dad'
+             ip -n m2 addr add 2001:db8::2/64 dev eth0 mngtmpaddr nodad",
+        )?;
+        eventually("a temporary source address", async || {
+            shell("ip -n m2 route get 2001:db8::1 | grep src | grep -v 'src 2001:db8::2 '")
+        })
+        .await;
+        let (first, listen) = ("[2001:db8::1]:5050", "--listen=[::]:5050");
+        let masters = format!("--masters={first}");
+        let advertise = format!("--advertise={first}");
+        let _first = start(&machines, "m1", "master", &[listen, &advertise])?;
+        eventually("the leader", async || check_leader("[2001:db8::1]").await).await;
+        let create = ["token", "create", "--spare", &masters];
+        let token = eventually("a token", async || output(&create).await).await;
+        let join = format!("--join={first}");
+        let token = format!("--join-token={}", token.trim());
+        let _spare = start(&machines, "m2", "master", &[listen, &join, &token])?;
+        let agent = ["--listen=[::]:5051", "--launcher=posix", &masters];
+        let _agent = start(&machines, "m2", "agent", &agent)?;
+        eventually("the stable address", async || {
+            let members = output(&["quorum", "status", &masters]).await?;
+            ensure!(members.contains("[2001:db8::2]:5050"), "{members}");
+            let agents = wire::get(first, "/slaves").await?.text();
+            ensure!(agents.contains("[2001:db8::2]:5051"), "{agents}");
+            Ok(())
+        })
+        .await;
+        Ok(())
+    })
+}
