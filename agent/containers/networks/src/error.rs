@@ -140,6 +140,11 @@ pub enum Error {
     #[error("bridge networks need iptables: install the package iptables")]
     NoIptables,
     #[error(
+        "bridge networks need the table '{0}', which `iptables -t {0} -S` cannot read: if \
+         /etc/nftables.conf has a table 'ip {0}', give it another name and reload the firewall"
+    )]
+    UnreadableTable(&'static str),
+    #[error(
         "cannot close the container's ports to other teams, because the plugin 'ptp' has reported \
          no interface on the host: install the standard CNI plugins"
     )]

@@ -25,6 +25,9 @@ use crate::{NAMESPACE, Networks, containers_in, namespace};
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The chain of the `firewall` plugin. Its first rule jumps to the operator's `CNI-ADMIN`.
 const FORWARD: &str = "CNI-FORWARD";
+/// The exit status of `iptables` for a table with rules that only `nft` can express. A held lock,
+/// a missing permission and a missing table have others.
+const UNREADABLE: i32 = 1;
 
 type Plugin = Map<String, Value>;
 
@@ -120,8 +123,10 @@ impl<'a> Expected<'a> {
             .nat
             .contains(&format!("--to-destination {destination}:"))
             && rules.nat.contains("-j CNI-HOSTPORT-DNAT");
-        let has_forwarding = rules.filter.contains(&format!("-s {host} -j ACCEPT"))
-            && rules.filter.contains(&format!("-j {FORWARD}"));
+        let has_forwarding = rules.filter.as_ref().is_none_or(|filter| {
+            filter.contains(&format!("-s {host} -j ACCEPT"))
+                && filter.contains(&format!("-j {FORWARD}"))
+        });
         Missing {
             masquerade: self.is_masqueraded && !has_masquerade,
             ports: self.portmap.is_some() && !has_ports,
@@ -141,16 +146,31 @@ struct Missing {
 #[derive(Debug)]
 struct Rules {
     nat: String,
-    filter: String,
+    /// `None` if it was written with `nft`, so that nothing can be restored in it.
+    filter: Option<String>,
 }
 
 impl Rules {
     async fn read(plugins: &Plugins, family: Family) -> Result<Self, Error> {
         Ok(Self {
             nat: iptables(plugins, family, "-t nat -S").await?,
-            filter: iptables(plugins, family, "-t filter -S").await?,
+            filter: list(plugins, family, "filter").await?,
         })
     }
+}
+
+/// Returns the rules of a table, unless `iptables` cannot read them.
+async fn list(plugins: &Plugins, family: Family, table: &str) -> Result<Option<String>, Error> {
+    let output = run(plugins, family.program(), &format!("-t {table} -S"), "").await?;
+    if output.status.code() == Some(UNREADABLE) {
+        return Ok(None);
+    }
+    require_success(family.program(), &output).map(Some)
+}
+
+/// Returns whether `iptables` can read an IPv4 table. The plugins list a table before each change.
+pub(crate) async fn is_readable(plugins: &Plugins, table: &str) -> Result<bool, Error> {
+    Ok(list(plugins, Family::V4, table).await?.is_some())
 }
 
 fn addresses(attachment: &Attachment) -> impl Iterator<Item = IpNet> {
@@ -284,6 +304,32 @@ pub(crate) fn require_success(program: &'static str, output: &Output) -> Result<
 }
 
 impl Networks {
+    /// Adapts the plans for the built-in network to tables that were written with `nft`. The
+    /// operator opens such a filter table, whereas the other tables are indispensable.
+    pub(crate) async fn fit_to_iptables(&self, plans: &mut [Attachment]) -> Result<(), Error> {
+        let plugins = &self.shared.plugins;
+        for plan in plans.iter_mut().filter(|it| self.is_built_in(it)) {
+            let for_teams = plan.peers.as_ref().map(|_| "mangle");
+            for table in std::iter::once("nat").chain(for_teams) {
+                if !is_readable(plugins, table).await? {
+                    return Err(Error::UnreadableTable(table));
+                }
+            }
+            self.omit_unusable_firewall(plan).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the plugin `firewall` from the built-in network if it cannot read its table. It
+    /// then has no rules there, and would fail both to attach and to detach.
+    pub(crate) async fn omit_unusable_firewall(&self, plan: &mut Attachment) -> Result<(), Error> {
+        if self.is_built_in(plan) && !is_readable(&self.shared.plugins, "filter").await? {
+            let is_firewall = |it: &Plugin| it.get("type").is_some_and(|it| it == "firewall");
+            plan.plugins.retain(|it| !is_firewall(it));
+        }
+        Ok(())
+    }
+
     /// Restores missing rules now and then periodically. Never returns.
     pub async fn maintain_firewall(self) {
         let mut foreign = BTreeSet::new();

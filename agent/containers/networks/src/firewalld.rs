@@ -10,8 +10,10 @@ use std::process::{Output, Stdio};
 use ipnet::IpNet;
 use tokio::process::Command;
 
+use crate::attachment::Attachment;
 use crate::error::Error;
 use crate::firewall::require_success;
+use crate::nftables::lines_of_table;
 use crate::plugin::program_path;
 use crate::record::Record;
 use crate::{BRIDGE, Networks};
@@ -19,12 +21,17 @@ use crate::{BRIDGE, Networks};
 impl Networks {
     /// Returns the subnet of the built-in network, if the container has joined it.
     pub(crate) fn built_in_subnet(&self, record: &Record) -> Option<IpNet> {
-        let attachment = record.networks.iter().find(|it| it.network == BRIDGE)?;
-        // An operator may have configured another network with that name.
-        let leases = attachment.plugins.first()?.get("ipam")?["dataDir"].as_str()?;
-        let is_built_in = self.shared.settings.bridge.leases_dir.as_os_str() == leases;
+        let attachment = record.networks.iter().find(|it| self.is_built_in(it))?;
         let address = attachment.result.as_ref()?["ips"][0]["address"].as_str()?;
-        is_built_in.then_some(address.parse::<IpNet>().ok()?.trunc())
+        Some(address.parse::<IpNet>().ok()?.trunc())
+    }
+
+    /// An operator may have configured another network with the name of the built-in one.
+    pub(crate) fn is_built_in(&self, attachment: &Attachment) -> bool {
+        let ipam = attachment.plugins.first().and_then(|it| it.get("ipam"));
+        let leases = ipam.and_then(|it| it["dataDir"].as_str());
+        let own = self.shared.settings.bridge.leases_dir.as_os_str();
+        attachment.network == BRIDGE && leases.is_some_and(|it| own == it)
     }
 
     /// Adds the subnet to the zone `trusted`, if firewalld filters this host and the subnet has no
@@ -54,15 +61,18 @@ impl Networks {
 
     /// Reads the rules, which is faster than asking firewalld, and covers only this namespace.
     async fn lacks_zone(&self, subnet: IpNet) -> Result<bool, Error> {
+        // Only this kind of listing does not fetch the elements of block lists.
         let listed = match self
-            .run("nft", &["list", "table", "inet", "firewalld"])
+            .run("nft", &["--terse", "list", "ruleset", "inet"])
             .await
         {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             listed => listed.map_err(|error| Error::io("run nft", error))?,
         };
+        let listing = String::from_utf8_lossy(&listed.stdout);
+        let mut lines = lines_of_table(&listing, "inet", "firewalld").peekable();
         // Without firewalld, there is no such table.
-        Ok(listed.status.success() && !has_zone(&String::from_utf8_lossy(&listed.stdout), subnet))
+        Ok(lines.peek().is_some() && !lines.any(|it| has_zone(it, subnet)))
     }
 
     pub(crate) async fn run(&self, program: &str, arguments: &[&str]) -> io::Result<Output> {

@@ -340,7 +340,8 @@ impl Networks {
             let networks = this.plan(&mut request, &host)?;
             Ok::<_, Error>((request, host, networks))
         };
-        let (request, host, networks) = blocking(plan).await??;
+        let (request, host, mut networks) = blocking(plan).await??;
+        self.fit_to_iptables(&mut networks).await?;
         let record = Record {
             id: id_for_plugins(container),
             networks,
@@ -514,6 +515,11 @@ impl Networks {
         let mut record = record.unwrap_or_default();
         let mut failures = Vec::new();
         for attachment in record.networks.iter().rev() {
+            // The firewall may have been translated to `nft` since the container was attached.
+            let mut attachment = attachment.clone();
+            if let Err(error) = self.omit_unusable_firewall(&mut attachment).await {
+                failures.push(error.in_network(&attachment.network));
+            }
             // The namespace is released last, because plugins need it to remove all their rules.
             let namespace = namespace::is_mounted(&file).then_some(file.as_path());
             let deleted = attachment.delete(&self.shared.plugins, &record.id, namespace);

@@ -10,14 +10,14 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ipnet::Ipv4Net;
 use serde::Deserialize;
 
 use crate::error::Error;
 use crate::etc::Host;
-use crate::firewall::require_success;
+use crate::firewall::{is_readable, require_success};
 use crate::plugin::program_path;
 use crate::record::Record;
 use crate::rehearsal::{failed, on_bridge};
@@ -32,6 +32,10 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// The first port that an agent offers by default.
 const USUAL_PORT: u16 = 31_000;
 const HTTPS: u16 = 443;
+/// A block list is costly to list and changes all the time. Looking at the elements of sets
+/// therefore takes at most one part in this many of the time.
+const ELEMENTS_PAUSE_FACTOR: u32 = 200;
+const ELEMENTS_PAUSE_MAX: Duration = Duration::from_mins(15);
 
 /// Traffic of the built-in network that the host's firewall does not let through.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +48,17 @@ pub struct Blockage {
 
 /// The previous result, which is reused until the rules or the ports change.
 #[derive(Debug, Default)]
-pub struct LastTest(Option<(Test, Option<Blockage>)>);
+pub struct LastTest(Option<Tested>);
+
+#[derive(Debug)]
+struct Tested {
+    test: Test,
+    /// The rules with the elements of their sets.
+    rules: String,
+    blockage: Option<Blockage>,
+    /// When the elements are listed again, unless something else changes first.
+    elements_due: Instant,
+}
 
 /// A container whose connections are tried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,15 +68,14 @@ struct Sample {
     is_closed: bool,
 }
 
-/// Everything that the result depends on.
+/// Everything that the result depends on, except the elements of named sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Test {
     /// The chains that filter forwarded packets, as `nft` names them.
     chains: Vec<String>,
-    /// Their tables, as input for `nft`.
-    rules: String,
-    /// The other links that the rules name. They must exist for the rules to load.
-    links: Vec<String>,
+    tables: Vec<Table>,
+    /// Their rules, without the elements.
+    outline: String,
     uplink: Uplink,
     subnet: Ipv4Net,
     samples: Vec<Sample>,
@@ -88,44 +101,51 @@ struct Chain {
     hook: Option<String>,
 }
 
-impl Chain {
-    /// Returns whether it filters forwarded packets, and the agent does not open it by itself.
-    fn is_foreign(&self) -> bool {
-        self.hook.as_deref() == Some("forward")
-            && ["ip", "inet"].contains(&self.family.as_str())
-            && self.table != "firewalld"
-            && !is_of_iptables(&self.family, &self.table, &self.name)
-    }
+/// A table with a chain that filters forwarded packets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Table {
+    family: String,
+    name: String,
+    /// Whether `iptables` keeps its chains in it. An operator may add others.
+    is_shared_with_iptables: bool,
 }
 
-/// `iptables` keeps its chains in nftables too, and an operator may add others to its tables.
-fn is_of_iptables(family: &str, table: &str, chain: &str) -> bool {
-    family == "ip"
-        && ["filter", "mangle", "security"].contains(&table)
-        && (["INPUT", "FORWARD", "OUTPUT"].contains(&chain)
+impl Table {
+    /// Returns whether the agent does not open this chain by itself.
+    fn is_foreign(&self, chain: &str) -> bool {
+        let is_usual = ["INPUT", "FORWARD", "OUTPUT"].contains(&chain)
             || ["CNI-", "CAPROCK-", "DOCKER"]
                 .iter()
-                .any(|it| chain.starts_with(it)))
+                .any(|it| chain.starts_with(it));
+        !(self.is_shared_with_iptables && is_usual)
+    }
+
+    /// Returns its foreign chains and its sets from a listing, as a table with another name.
+    fn copy_from(&self, listing: &str) -> String {
+        let mut lines = vec![format!("table {} copy_of_{} {{", self.family, self.name)];
+        let mut is_skipped = false;
+        for line in lines_of_table(listing, &self.family, &self.name) {
+            if let Some(chain) = line.strip_prefix("\tchain ") {
+                is_skipped = !self.is_foreign(chain.trim_end_matches(" {"));
+            }
+            if !is_skipped {
+                lines.push(line.to_owned());
+            }
+            is_skipped &= line != "\t}";
+        }
+        lines.join("\n") + "\n}\n"
+    }
 }
 
-/// Returns a listed table under another name, and without the chains of `iptables`.
-fn copy_of(listed: &str, family: &str, table: &str) -> String {
-    let mut lines = vec![format!("table {family} copy_of_{table} {{")];
-    let mut is_skipped = false;
-    for line in listed
-        .lines()
-        .skip_while(|it| !it.starts_with("table "))
-        .skip(1)
-    {
-        if let Some(chain) = line.strip_prefix("\tchain ") {
-            is_skipped = is_of_iptables(family, table, chain.trim_end_matches(" {"));
-        }
-        if !is_skipped {
-            lines.push(line.to_owned());
-        }
-        is_skipped &= line != "\t}";
-    }
-    lines.join("\n") + "\n"
+/// Returns the lines between the braces of a table in a listing.
+pub(crate) fn lines_of_table<'a>(
+    listing: &'a str,
+    family: &str,
+    name: &str,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    let head = format!("table {family} {name} {{");
+    let lines = listing.lines().skip_while(move |it| !it.starts_with(&head));
+    lines.skip(1).take_while(|it| *it != "}")
 }
 
 impl Networks {
@@ -138,7 +158,7 @@ impl Networks {
         };
         let samples = vec![sample(USUAL_PORT, true), sample(USUAL_PORT + 1, false)];
         match self.prepare_test(samples, true).await? {
-            Some(test) => self.run_test(test).await,
+            Some(test) => self.run_test(&test, &self.rules_of(&test).await?).await,
             None => Ok(None),
         }
     }
@@ -158,14 +178,32 @@ impl Networks {
         let Some(test) = self.prepare_test(samples, false).await? else {
             return Ok(None);
         };
-        if let Some((previous, blockage)) = &last.0
-            && *previous == test
-        {
-            return Ok(blockage.clone());
+        let same = last.0.as_ref().filter(|it| it.test == test);
+        let started = Instant::now();
+        if let Some(same) = same.filter(|it| started < it.elements_due) {
+            return Ok(same.blockage.clone());
         }
-        let result = self.run_test(test.clone()).await;
+        let rules = self.rules_of(&test).await?;
+        let listing_time = started.elapsed();
+        let result = match same.filter(|it| it.rules == rules) {
+            Some(same) => Ok(same.blockage.clone()),
+            None => self.run_test(&test, &rules).await,
+        };
         // Rules that cannot be copied are reported once, and not tried again and again.
-        last.0 = Some((test, result.as_ref().ok().cloned().flatten()));
+        let blockage = result.as_ref().ok().cloned().flatten();
+        // Any other test was caused by an operator, whose next change should be noticed soon.
+        let is_routine = same.is_some_and(|it| it.blockage == blockage);
+        let cost = if is_routine {
+            started.elapsed()
+        } else {
+            listing_time
+        };
+        last.0 = Some(Tested {
+            test,
+            rules,
+            blockage,
+            elements_due: Instant::now() + ELEMENTS_PAUSE_MAX.min(cost * ELEMENTS_PAUSE_FACTOR),
+        });
         result
     }
 
@@ -186,7 +224,7 @@ impl Networks {
         samples: Vec<Sample>,
         tries_outbound: bool,
     ) -> Result<Option<Test>, Error> {
-        let chains = self.foreign_chains().await?;
+        let (chains, tables) = self.foreign_chains().await?;
         if chains.is_empty() {
             return Ok(None);
         }
@@ -195,21 +233,13 @@ impl Networks {
         let Some(uplink) = Uplink::find(&routes, &bridge.device) else {
             return Ok(None);
         };
-        let tables: BTreeSet<_> = chains.iter().map(|it| (&it.family, &it.table)).collect();
-        let mut rules = String::new();
-        for (family, table) in tables {
-            let listed = self
-                .nft(&["--stateless", "list", "table", family, table])
-                .await?;
-            rules += &copy_of(&listed, family, table);
-        }
-        let mut links = links_in(&rules).map_err(failed)?;
-        links.retain(|it| ![uplink.device.as_str(), "lo"].contains(&it.as_str()));
-        let name = |it: &Chain| format!("{} {} {}", it.family, it.table, it.name);
+        // `nft list table` fetches all elements from the kernel, even if it does not print them.
+        let listing = self.nft(&["--stateless", "--terse", "list", "ruleset"]);
+        let listing = listing.await?;
         Ok(Some(Test {
-            chains: chains.iter().map(name).collect(),
-            rules,
-            links,
+            chains,
+            outline: tables.iter().map(|it| it.copy_from(&listing)).collect(),
+            tables,
             uplink,
             subnet: bridge.choose(&routes, &Host::read(false).name_servers())?,
             samples,
@@ -217,27 +247,72 @@ impl Networks {
         }))
     }
 
-    async fn foreign_chains(&self) -> Result<Vec<Chain>, Error> {
+    /// Returns the chains that filter forwarded packets and that the agent does not open, and
+    /// their tables.
+    async fn foreign_chains(&self) -> Result<(Vec<String>, Vec<Table>), Error> {
+        let (mut chains, mut tables) = (Vec::new(), Vec::new());
         let listed = match self.run("nft", &["--json", "list", "chains"]).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((chains, tables)),
             listed => listed.map_err(|error| Error::io("run nft", error))?,
         };
         let listing: Listing = serde_json::from_str(&require_success("nft", &listed)?)
             .map_err(|error| Error::io("read the output of nft", io::Error::from(error)))?;
-        let chains = listing.nftables.into_iter().filter_map(|it| it.chain);
-        Ok(chains.filter(Chain::is_foreign).collect())
+        for chain in listing.nftables.into_iter().filter_map(|it| it.chain) {
+            if chain.hook.as_deref() != Some("forward")
+                || !["ip", "inet"].contains(&chain.family.as_str())
+                || chain.table == "firewalld"
+            {
+                continue;
+            }
+            let table = Table {
+                is_shared_with_iptables: self.is_of_iptables(&chain.family, &chain.table).await?,
+                family: chain.family,
+                name: chain.table,
+            };
+            if table.is_foreign(&chain.name) {
+                chains.push(format!("{} {} {}", table.family, table.name, chain.name));
+                if !tables.contains(&table) {
+                    tables.push(table);
+                }
+            }
+        }
+        Ok((chains, tables))
     }
 
-    async fn nft(&self, arguments: &[&str]) -> Result<String, Error> {
+    /// The name of a table does not decide: `iptables-restore-translate` keeps the names, and
+    /// the legacy variant of `iptables` has its tables elsewhere.
+    async fn is_of_iptables(&self, family: &str, table: &str) -> Result<bool, Error> {
+        if family != "ip" || !["filter", "mangle", "security"].contains(&table) {
+            return Ok(false);
+        }
+        let version = self.run("iptables", &["--version"]).await;
+        let version = version.map_err(|error| Error::io("run iptables", error))?;
+        Ok(require_success("iptables", &version)?.contains("nf_tables")
+            && is_readable(&self.shared.plugins, table).await?)
+    }
+
+    /// Returns the tables of a test with the elements of their sets, as input for `nft`.
+    async fn rules_of(&self, test: &Test) -> Result<String, Error> {
+        let mut rules = String::new();
+        for table in &test.tables {
+            let list = ["--stateless", "list", "table", &table.family, &table.name];
+            rules += &table.copy_from(&self.nft(&list).await?);
+        }
+        Ok(rules)
+    }
+
+    pub(crate) async fn nft(&self, arguments: &[&str]) -> Result<String, Error> {
         let output = self.run("nft", arguments).await;
         require_success("nft", &output.map_err(|error| Error::io("run nft", error))?)
     }
 
-    async fn run_test(&self, test: Test) -> Result<Option<Blockage>, Error> {
+    async fn run_test(&self, test: &Test, rules: &str) -> Result<Option<Blockage>, Error> {
+        let (test, rules) = (test.clone(), rules.to_owned());
+        let links = links_in(&rules).map_err(failed)?;
         let mut settings = self.shared.settings.clone();
         settings.bridge.subnet = Some(test.subnet);
         Self::apart(settings, async move |networks: Self| {
-            test.run(&networks).await
+            test.run(&networks, &rules, &links).await
         })
         .await
     }
@@ -290,8 +365,13 @@ impl Connection {
 }
 
 impl Test {
-    /// Runs on an empty host, whose thread may block.
-    async fn run(&self, networks: &Networks) -> Result<Option<Blockage>, Error> {
+    /// Runs on an empty host, whose thread may block. The rules load only if `links` exist.
+    async fn run(
+        &self,
+        networks: &Networks,
+        rules: &str,
+        links: &[String],
+    ) -> Result<Option<Blockage>, Error> {
         let unconnected = Request {
             network: Network::None,
             ..Request::default()
@@ -314,13 +394,17 @@ impl Test {
             }));
         }
         connections.sort_by_key(|it| it.is_outbound);
-        self.create_links(&neighbour).map_err(failed)?;
+        self.create_uplink(&neighbour).map_err(failed)?;
+        let existing = links_in(rules).map_err(failed)?;
+        for link in links.iter().filter(|it| !existing.contains(it)) {
+            ip(&["link", "add", "name", link, "type", "bridge"]).map_err(failed)?;
+        }
         // The firewall is to blame only for what works without it.
         for connection in &connections {
             connection.attempt(FIRST_TIMEOUT)?.map_err(failed)?;
         }
         let file = networks.shared.settings.state_dir.with_file_name("rules");
-        fs::write(&file, &self.rules).map_err(failed)?;
+        fs::write(&file, rules).map_err(failed)?;
         networks.nft(&["--file", &file.to_string_lossy()]).await?;
         for connection in &connections {
             if connection.attempt(TIMEOUT)?.is_err() {
@@ -330,7 +414,7 @@ impl Test {
         Ok(None)
     }
 
-    fn create_links(&self, neighbour: &Path) -> io::Result<()> {
+    fn create_uplink(&self, neighbour: &Path) -> io::Result<()> {
         let device = self.uplink.device.as_str();
         let namespace = neighbour.to_string_lossy();
         let peer = ["peer", "name", "uplink", "netns", &namespace];
@@ -348,12 +432,7 @@ impl Test {
             ip(&["link", "set", "dev", device, "up"])
         };
         raise(device, &near, &far)?;
-        namespace::enter(neighbour, || raise("uplink", &far, &near))?;
-        let existing = links_in(&self.rules)?;
-        for link in self.links.iter().filter(|it| !existing.contains(it)) {
-            ip(&["link", "add", "name", link, "type", "bridge"])?;
-        }
-        Ok(())
+        namespace::enter(neighbour, || raise("uplink", &far, &near))
     }
 
     fn blockage(&self, connection: &Connection) -> Blockage {

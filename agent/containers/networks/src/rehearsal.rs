@@ -34,8 +34,9 @@ impl Networks {
     async fn rehearse(&self, ports: Vec<PortMapping>, peers: Option<Peers>) -> Result<(), Error> {
         let request = on_bridge(ports, peers);
         let (this, mut planned) = (self.clone(), request.clone());
-        // Only the host's own routes show whether a subnet is free.
-        blocking(move || this.plan(&mut planned, &Host::read(false))).await??;
+        // Only the host's own routes show whether a subnet is free, and likewise its tables.
+        let mut plans = blocking(move || this.plan(&mut planned, &Host::read(false))).await??;
+        self.fit_to_iptables(&mut plans).await?;
         let attach = async move |networks: Self| networks.attach("rehearsal", &request).await;
         Self::apart(self.shared.settings.clone(), attach).await?;
         Ok(())

@@ -131,11 +131,11 @@ fn ipv6_rules_are_restored_after_a_reload() {
 }
 
 /// Links the host, 192.0.2.1, to its gateway in the namespace [`PEER`].
-const UPLINK: &str = "ip netns add peer; ip link add v0 type veth peer name v1 netns peer
+pub const UPLINK: &str = "ip netns add peer; ip link add v0 type veth peer name v1 netns peer
     ip address add 192.0.2.1/24 dev v0; ip link set v0 up
     ip -n peer address add 192.0.2.2/24 dev v1; ip -n peer link set v1 up
     ip route add default via 192.0.2.2";
-const PEER: &str = "/run/netns/peer";
+pub const PEER: &str = "/run/netns/peer";
 
 #[test]
 fn container_gets_the_mtu_of_the_link() {

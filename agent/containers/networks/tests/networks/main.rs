@@ -4,6 +4,7 @@
 
 mod faults;
 mod firewall;
+mod nftables;
 mod own_host;
 mod plugins;
 mod support;
