@@ -1,15 +1,21 @@
 //! The current binary opens what released versions stored: see `caprock_tests::fixtures`.
 
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use caprock_local_cluster::free_addresses;
+use caprock_process::prerequisites::skip_without_root;
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::fixtures::{self, WORKER, WORKER_PORT, secure};
 use caprock_tests::operations::{ROLE, accept, launch, offer_with, volume};
-use caprock_tests::{Cluster, Framework, eventually};
+use caprock_tests::process::{binary, launcher};
+use caprock_tests::{Cluster, Framework, Process, eventually};
 use serde_json::Value;
+
+use crate::quorum_faults::succeeds;
 
 fn compare(release: &Path, what: &str, old: &Value, new: &Value) -> Result<()> {
     let missing = fixtures::missing(old, new).join("\n");
@@ -58,6 +64,71 @@ async fn cluster_of_a_released_version_resumes_after_an_upgrade() -> Result<()> 
         cluster.start_agent_at(WORKER_PORT, &[&format!("--attributes=name:{WORKER}")])?;
         tasks_reach_their_final_states(&cluster, &answers).await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn cluster_of_a_released_version_serves_with_one_of_three_masters_down() -> Result<()> {
+    for (number, release) in fixtures::releases()?.iter().enumerate() {
+        let dir = test_dir()?;
+        fixtures::unpack(&release.join("masters.tar.gz"), dir.path())?;
+        let addresses = free_addresses(3)?;
+        let specs = launcher(dir.path()).masters(&addresses, &addresses);
+        let mut masters = Vec::from_iter(specs.into_iter().zip(addresses));
+        let (late, late_address) = masters.remove(number % 3);
+        let masters = masters
+            .into_iter()
+            .map(|(spec, address)| Process::launch(spec, address.port()));
+        let mut cluster = Cluster {
+            agents: Vec::new(),
+            masters: masters.collect::<Result<_>>()?,
+            dir,
+        };
+        cluster.leader().await;
+        let expected = fixtures::expected(release)?;
+        let answers = Value::Object(fixtures::answers(&cluster.operator()).await?);
+        compare(release, "an answer", &expected["answers"], &answers)?;
+        succeeds(&cluster, "weight set written 2").await;
+
+        let late = Process::launch(late, late_address.port())?;
+        cluster.masters.push(late);
+        cluster.assert_members_agree().await;
+    }
+    Ok(())
+}
+
+#[test]
+fn teams_secrets_volumes_and_images_of_a_release_survive_an_upgrade() -> Result<()> {
+    check_scenario("features")
+}
+
+#[test]
+fn change_of_voters_that_a_release_began_is_finished() -> Result<()> {
+    check_scenario("joint")
+}
+
+#[test]
+fn snapshot_of_a_release_is_restored_with_its_secrets() -> Result<()> {
+    check_scenario("snapshot")
+}
+
+/// Opens every recording of a scenario in `tests/scenarios`.
+fn check_scenario(name: &str) -> Result<()> {
+    if skip_without_root() {
+        return Ok(());
+    }
+    let dir = test_dir()?;
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/main.py");
+    let output = Command::new("python3")
+        .arg("-B")
+        .arg(script)
+        .args(["check", name])
+        .arg(dir.path())
+        .env("CAPROCK", binary())
+        .output()?;
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{stdout}\n{stderr}");
     Ok(())
 }
 

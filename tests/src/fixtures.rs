@@ -9,6 +9,7 @@
 //!
 //! `script/release/make-fixtures` makes them; `end_to_end/fixtures.rs` opens them.
 //! Releases that have jobs and certificates also have the files of [`secure`].
+//! `tests/scenarios/main.py` describes the other files.
 
 pub mod secure;
 
@@ -62,12 +63,13 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures")
 }
 
-/// Returns the directory of each release.
+/// Returns the directory of each release that has the files above.
 pub fn releases() -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(root())? {
         found.push(entry?.path());
     }
+    found.retain(|release| release.join("expected.json").exists());
     found.sort();
     Ok(found)
 }

@@ -43,11 +43,19 @@ async fn main() -> Result<()> {
     let argument = std::env::args().nth(1);
     match argument.context("usage: caprock-make-fixtures DIRECTORY")? {
         word if word == "executor" => executor::run().await,
-        directory => {
-            Box::pin(make(Path::new(&directory))).await?;
-            Box::pin(secure::make(Path::new(&directory))).await
-        }
+        directory => make_missing(Path::new(&directory)).await,
     }
+}
+
+/// Skips each fixture whose expectations exist, because they are the last file of a recording.
+async fn make_missing(directory: &Path) -> Result<()> {
+    if !directory.join("expected.json").exists() {
+        Box::pin(make(directory)).await?;
+    }
+    if !directory.join("secure.json").exists() {
+        Box::pin(secure::make(directory)).await?;
+    }
+    Ok(())
 }
 
 async fn make(directory: &Path) -> Result<()> {
