@@ -2,6 +2,9 @@
 
 use std::path::PathBuf;
 
+use caprock_model::release::PREVIOUS;
+use caprock_quorum::Members;
+
 use crate::{Leader, MemberId};
 
 /// Recovery advice for a member whose disk has lost data.
@@ -79,6 +82,15 @@ pub enum OpenError {
         found: u32,
         known: u32,
     },
+    /// Other members lack the oldest log revision that this version writes, or are pinned below it.
+    #[error(
+        "{} older than {PREVIOUS} or pinned below log revision {floor}, and cannot run beside this \
+         version. Either put the previous binary back on this master, upgrade every master to \
+         {PREVIOUS} and remove --pin-revision; or stop all masters, and start them with this \
+         version. Tasks keep running in both cases",
+        describe_subject(.members)
+    )]
+    BelowFloor { members: Members, floor: u32 },
     /// The directory belongs to another member.
     #[error(
         "the data directory {} belongs to member {found}, not to member {given}; use the \
@@ -274,12 +286,21 @@ impl OpenError {
             | Self::ForeignFormat { .. }
             | Self::NewerFormat { .. }
             | Self::NewerRevision { .. }
+            | Self::BelowFloor { .. }
             | Self::OtherMember { .. }
             | Self::OtherCluster { .. }
             | Self::WipedMember { .. }
             | Self::DiskFull { .. }
             | Self::Unusable { .. } => false,
         }
+    }
+}
+
+fn describe_subject(members: &Members) -> String {
+    let ids = Vec::from_iter(members.iter().map(MemberId::to_string));
+    match &ids[..] {
+        [only] => format!("member {only} is"),
+        all => format!("members {} are", all.join(", ")),
     }
 }
 
@@ -364,14 +385,10 @@ pub enum MemberError {
     },
     /// The member's version lacks the cluster's log revision.
     #[error(
-        "member {member_id} runs an older release that supports log revisions up to {supported}, \
-         but the cluster has revision {needed}; upgrade it first"
+        "member {member_id} runs an older release that lacks the cluster's log revision \
+         {needed}; upgrade it first"
     )]
-    TooOld {
-        member_id: MemberId,
-        supported: u32,
-        needed: u32,
-    },
+    TooOld { member_id: MemberId, needed: u32 },
     /// Another change is in progress.
     #[error("another membership change is in progress, and has to finish first")]
     InProgress,

@@ -126,8 +126,9 @@ fn as_follower(node: &Node, status: Status) -> Leadership {
     }
 }
 
-/// Waits until this member has applied everything that was committed before, and proposes the first
-/// command of a new cluster. Returns whether the member may serve, which another epoch can prevent.
+/// Waits until this member has applied everything that was committed before, proposes the first
+/// command of a new cluster, and commits at least the oldest revision that this version writes.
+/// Returns whether the member may serve, which another epoch can prevent.
 async fn prepare(node: &Node, term: u64) -> Result<bool, ProposeError> {
     let begun = Instant::now();
     Box::pin(node.ensure_linearizable()).await?;

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_quorum::revision::Report;
 use caprock_tls::Tls;
 
 use crate::simulation::World;
@@ -56,7 +55,10 @@ pub struct Options {
     /// The revision of the log format that the state machine supports. See
     /// `Store::common_revision`.
     pub revision: u32,
-    /// Keeps the cluster's revision from rising above this one.
+    /// The oldest revision that the application writes. A leader commits it before it serves; see
+    /// `caprock_quorum::floor`.
+    pub oldest_revision: u32,
+    /// Keeps the cluster's revision from rising above this one. It is at least `oldest_revision`.
     pub pinned_revision: Option<u32>,
     /// How long a voter is unusable before a spare gets its vote, and usable again before it gets
     /// the vote back.
@@ -92,6 +94,7 @@ impl Default for Options {
             max_command_bytes: 80 * 1024 * 1024,
             install_snapshot_timeout_ms: 120_000,
             revision: 0,
+            oldest_revision: 0,
             pinned_revision: None,
             spare_delay_ms: 180_000,
             vote_gate: None,
@@ -110,14 +113,6 @@ impl Options {
             BTreeMap::from([(self.member_id, self.address.clone())])
         } else {
             self.members.clone()
-        }
-    }
-
-    /// Returns the log revisions that this member reports to the others.
-    pub(crate) fn revisions(&self) -> Report {
-        Report {
-            allowed: self.revision.min(self.pinned_revision.unwrap_or(u32::MAX)),
-            supported: self.revision,
         }
     }
 

@@ -312,8 +312,9 @@ impl<S> Store<S> {
         self.node.options.pinned_revision
     }
 
-    /// Returns the cluster's log revision. Until an upgrade is finished it is the older version's,
-    /// and a leader must not propose commands that only newer versions can apply.
+    /// Returns the committed log revision. Until an upgrade is finished it is the older version's,
+    /// and a leader must not propose commands that only newer versions can apply. On a leader that
+    /// serves, it is at least [`Options::oldest_revision`].
     pub fn common_revision(&self) -> u32 {
         self.node.common_revision()
     }

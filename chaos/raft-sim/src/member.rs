@@ -89,6 +89,11 @@ pub fn options(id: MemberId, world: &World) -> Options {
     // gone.
     let known = 1..=plan.members.max(id);
     let members = known.map(|id| (id, address(id))).collect();
+    let revision = if plan.spares > 0 {
+        caprock_registry::REVISION
+    } else {
+        0
+    };
     Options {
         member_id: id,
         address: address(id),
@@ -99,11 +104,8 @@ pub fn options(id: MemberId, world: &World) -> Options {
         max_command_bytes: usize::try_from(plan.max_command_bytes).unwrap_or(usize::MAX),
         propose_timeout_ms: 1_200,
         install_snapshot_timeout_ms: 5_000,
-        revision: if plan.spares > 0 {
-            caprock_registry::REVISION
-        } else {
-            0
-        },
+        revision,
+        oldest_revision: revision,
         spare_delay_ms: plan.spare_delay_ms,
         vote_gate: Some(Arc::new(world.clone())),
         world: Some(world.surroundings(id)),

@@ -8,12 +8,14 @@
 //! "recently" requires), `digests` (when a state is known to differ). `epochs` decides between the
 //! masters of a recovery and the previous ones. `staleness` decides whether a master may answer
 //! from its own state. `directory` decides which masters a client tries, and `revision` when the
-//! log revision rises. `seats` decides when a new master or a spare gets a vote.
+//! log revision rises. `floor` decides whether a master may run beside older ones. `seats` decides
+//! when a new master or a spare gets a vote.
 
 mod digests;
 pub mod directory;
 pub mod epochs;
 pub mod faults;
+pub mod floor;
 mod keys;
 mod log_ends;
 mod replication;

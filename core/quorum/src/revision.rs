@@ -1,14 +1,8 @@
-//! Decides which revision of the log a leader writes, and when it commits a higher one.
+//! Decides when a leader commits a higher revision of the log.
 //!
 //! Committing cannot be undone, because older binaries then refuse the data. It therefore needs the
-//! consent of every member, and a member withholds it while it is pinned or does not respond.
-
-/// The revision of 0.6.0, the last release that stores none. Up to this one, the cluster's revision
-/// is the lowest that the members report.
-pub const LAST_UNCOMMITTED: u32 = 8;
-
-/// The first revision in which the membership may have [intents](crate::seats::Intent).
-pub const INTENTS: u32 = 10;
+//! consent of every member, and a member withholds it while it is pinned or does not respond. The
+//! exception is the [floor](crate::floor), without which this version cannot lead.
 
 /// What a member has reported about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,21 +11,8 @@ pub struct Report {
     pub allowed: u32,
     /// The highest revision that it supports.
     pub supported: u32,
-}
-
-impl Report {
-    /// Reads a message. `supported` is 0 if the sender cannot apply the entry that commits a
-    /// revision, whichever revision it claims.
-    pub fn received(allowed: u32, supported: u32) -> Self {
-        let supported = match supported {
-            0 => allowed.min(LAST_UNCOMMITTED),
-            stated => stated,
-        };
-        Self {
-            allowed: allowed.min(supported),
-            supported,
-        }
-    }
+    /// The revision that it knows to be committed, or 0. Releases up to 0.8.0 do not report it.
+    pub committed: u32,
 }
 
 /// What a member knows of another one.
@@ -44,23 +25,12 @@ pub struct Peer {
     pub is_missing: bool,
 }
 
-/// Returns the revision that a leader writes. `committed` is 0 if the log has none.
-pub fn current(committed: u32, own: Report, others: impl Iterator<Item = Report>) -> u32 {
-    match committed {
-        0 => lowest(own, others).min(LAST_UNCOMMITTED),
-        _ => committed,
-    }
-}
-
-/// Returns the revision that a leader commits now, if any.
-pub fn next(committed: u32, own: Report, peers: &[Peer]) -> Option<u32> {
-    let allowed = lowest(own, peers.iter().filter_map(|peer| peer.report));
+/// Returns the revision that a leader with the report `own` commits now, if any.
+pub fn next(own: Report, peers: &[Peer]) -> Option<u32> {
+    let reports = peers.iter().filter_map(|peer| peer.report);
+    let allowed = reports.map(|it| it.allowed).fold(own.allowed, u32::min);
     let is_complete = !peers.iter().any(|peer| peer.is_missing);
-    (is_complete && allowed > committed.max(LAST_UNCOMMITTED)).then_some(allowed)
-}
-
-fn lowest(own: Report, others: impl Iterator<Item = Report>) -> u32 {
-    others.map(|it| it.allowed).fold(own.allowed, u32::min)
+    (is_complete && allowed > own.committed).then_some(allowed)
 }
 
 #[cfg(test)]
@@ -68,43 +38,38 @@ mod tests {
     use super::*;
 
     const NEW: Report = Report {
-        allowed: 10,
-        supported: 10,
+        allowed: 13,
+        supported: 13,
+        committed: 11,
     };
 
     fn peer(allowed: u32, supported: u32) -> Peer {
         Peer {
-            report: Some(Report::received(allowed, supported)),
+            report: Some(Report {
+                allowed,
+                supported,
+                ..NEW
+            }),
             is_missing: false,
         }
     }
 
     #[test]
     fn revision_rises_to_the_lowest_that_the_members_allow() {
-        assert_eq!(next(0, NEW, &[]), Some(10));
-        assert_eq!(next(0, NEW, &[peer(10, 10), peer(9, 10)]), Some(9));
-        assert_eq!(next(9, NEW, &[peer(10, 10), peer(9, 10)]), None);
-        assert_eq!(next(9, NEW, &[peer(11, 11)]), Some(10));
+        assert_eq!(next(NEW, &[]), Some(13));
+        assert_eq!(next(NEW, &[peer(13, 13), peer(12, 13)]), Some(12));
+        assert_eq!(next(NEW, &[peer(14, 14)]), Some(13));
     }
 
     #[test]
     fn one_old_pinned_or_missing_member_keeps_the_revision() {
         let missing = Peer {
             is_missing: true,
-            ..peer(10, 10)
+            ..peer(13, 13)
         };
-        for holder in [peer(8, 0), peer(9, 0), peer(8, 10), missing] {
-            assert_eq!(next(0, NEW, &[peer(10, 10), holder]), None, "{holder:?}");
+        for holder in [peer(11, 11), peer(11, 13), missing] {
+            assert_eq!(next(NEW, &[peer(13, 13), holder]), None, "{holder:?}");
         }
-        assert_eq!(next(0, Report::received(8, 10), &[peer(10, 10)]), None);
-    }
-
-    #[test]
-    fn reports_count_only_until_a_revision_is_committed() {
-        let with = |committed, other| current(committed, NEW, std::iter::once(other));
-        assert_eq!(with(0, Report::received(7, 0)), 7);
-        assert_eq!(with(0, NEW), LAST_UNCOMMITTED);
-        assert_eq!(with(9, Report::received(7, 0)), 9);
-        assert_eq!(with(9, NEW), 9);
+        assert_eq!(next(Report { allowed: 11, ..NEW }, &[peer(13, 13)]), None);
     }
 }

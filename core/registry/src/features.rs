@@ -7,7 +7,9 @@
 /// The newest revision of the log that this build supports.
 pub const REVISION: u32 = 11;
 
-/// The oldest revision at which this build runs a cluster.
+/// The floor: the oldest revision that this build writes, which is the newest one of
+/// [the previous release](caprock_model::release::PREVIOUS). A leader commits it before it serves.
+/// Entries and snapshots of every older revision are still read.
 pub const OLDEST_REVISION: u32 = 11;
 
 macro_rules! features {

@@ -92,6 +92,7 @@ async fn start(target: RestoreTarget) -> anyhow::Result<Arc<Registry>> {
         address: ADDRESS.to_owned(),
         data_dir: target.data_dir,
         revision: caprock_registry::REVISION,
+        oldest_revision: caprock_registry::OLDEST_REVISION,
         ..Options::default()
     };
     let store = Store::open(options, machine).await?;

@@ -22,8 +22,7 @@ use caprock_proto::caprock::admin::{
     TransferLeaderRequest, TransferLeaderResponse, Validity, WatchLeaderRequest,
 };
 use caprock_raft_store::{
-    LAST_UNCOMMITTED, Leader, Leadership, MemberError, MemberStatus, Part, Remedy, Role,
-    TransferError,
+    Leader, Leadership, MemberError, MemberStatus, Part, Remedy, Role, TransferError,
 };
 use caprock_registry::REVISION;
 use caprock_resolver::Trouble;
@@ -99,7 +98,7 @@ impl AdminService {
             file_certificate: file_certificate::validity(&self.tls),
             log_revision: Some(LogRevision {
                 current: revision,
-                committed: revision > LAST_UNCOMMITTED,
+                committed: revision != 0,
                 supported: REVISION,
                 pinned: self.store.pinned_revision(),
             }),

@@ -36,6 +36,7 @@ pub(super) fn store_options(config: &MasterConfig, tls: &Tls) -> Options {
         election_timeout_ms: (timers.min_ms, timers.max_ms),
         adaptive_timeout: timers.is_adaptive,
         revision: caprock_registry::REVISION,
+        oldest_revision: caprock_registry::OLDEST_REVISION,
         pinned_revision: config.pin_revision,
         spare_delay_ms: config.spare_delay_ms,
         tls: Some(tls.clone()),

@@ -213,6 +213,12 @@ impl MemberIdentity {
         !cluster_id.is_empty() && cluster_id == self.cluster_id() && epoch == self.epoch()
     }
 
+    /// Returns whether such a member has the same log, or can get it because one of the two has not
+    /// joined a cluster yet.
+    pub(crate) fn may_share_log(&self, cluster_id: &str, epoch: u64) -> bool {
+        cluster_id.is_empty() || self.cluster_id().is_empty() || self.shares_log(cluster_id, epoch)
+    }
+
     /// Stores the cluster's ID and epoch. Fails if a different ID is already stored. A lower epoch
     /// is ignored, because a new member applies the log from the start, in the first epoch.
     pub(crate) fn set_cluster(&self, cluster_id: &str, epoch: u64) -> anyhow::Result<()> {

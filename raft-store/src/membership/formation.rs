@@ -26,6 +26,7 @@ use crate::membership::{epoch, removal};
 use crate::network::{AdmitJoin, Throttle, header};
 use crate::node::Node;
 use crate::options::describe_members;
+use crate::peers::floor;
 use crate::peers::polling::{self, Peers};
 use crate::{Leader, MemberId, OpenError, ProposeError};
 
@@ -63,7 +64,7 @@ pub(crate) async fn check_with_peers(node: &Node) -> Result<(), OpenError> {
                 peers: first.clone(),
             })
         }
-        _ => Ok(()),
+        _ => floor::check_at_start(node),
     }
 }
 
@@ -447,15 +448,22 @@ impl AdmitJoin for Node {
             asked.and_then(|question| self.integrity.landmark.answer(self.id(), question));
         let leader = self.known_leader().unwrap_or_default();
         let claim = self.claim().to_string();
+        let revisions = self.revisions();
+        // Masters from before a recovery have the same IDs, but another log.
+        let may_share_log = !self.is_rival(&request.claim)
+            && asking.is_none_or(|it| self.identity.may_share_log(&it.cluster_id, it.epoch));
         let cluster = self.cluster.borrow();
         let bound_disk = cluster
             .disks
             .get(&request.member_id)
             .cloned()
             .unwrap_or_default();
-        // Older versions do not report their cluster, but their disk ID identifies it.
-        if bound_disk.is_empty() || bound_disk == request.disk_id {
-            let report = Report::received(request.revision, request.supported_revision);
+        if may_share_log && (bound_disk.is_empty() || bound_disk == request.disk_id) {
+            let report = Report {
+                allowed: request.revision,
+                supported: request.supported_revision,
+                committed: request.committed_revision,
+            };
             self.links.revisions.note(request.member_id, report);
         }
         pb::IdentifyResponse {
@@ -472,8 +480,9 @@ impl AdmitJoin for Node {
             removed: cluster.used.contains(&request.member_id)
                 && !cluster.members.contains(&request.member_id),
             address: self.options.address.clone(),
-            revision: self.options.revisions().allowed,
-            supported_revision: self.options.revision,
+            revision: revisions.allowed,
+            supported_revision: revisions.supported,
+            committed_revision: revisions.committed,
             acknowledged: self.integrity.rollback.acknowledged(),
             voted: self.integrity.rollback.voted(),
             entry_checksum,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use caprock_model::{Millis, marks};
 use caprock_quorum::seats::{Intent, Part, Reason, Seats, Spells, Step};
-use caprock_quorum::{Members, Survey, revision};
+use caprock_quorum::{Members, Survey};
 use openraft::ChangeMembers;
 
 use crate::health::replication::{TICK, duration_ms};
@@ -46,13 +46,6 @@ impl Node {
     ) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
         let refused = |reason| MemberError::Refused { member_id, reason };
-        let (current, needed) = (self.common_revision(), revision::INTENTS);
-        if current < needed {
-            return Err(refused(format!(
-                "spares and automatic joins need log revision {needed}, but the cluster has \
-                 {current}; upgrade all masters and remove --pin-revision"
-            )));
-        }
         if self.is_added(member_id, &address)? {
             return Ok(());
         }

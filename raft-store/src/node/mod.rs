@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_model::marks;
+use caprock_quorum::revision::Report;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -386,12 +387,20 @@ impl Node {
         status
     }
 
-    /// Returns the revision that a leader writes.
+    /// Returns the committed log revision, which is the one that a leader writes, or 0.
     pub(crate) fn common_revision(&self) -> u32 {
-        let cluster = self.cluster.borrow();
-        let others = cluster.members.iter().filter(|id| **id != self.id());
-        let reports = others.filter_map(|id| self.links.revisions.of(*id));
-        caprock_quorum::revision::current(cluster.revision, self.options.revisions(), reports)
+        self.cluster.borrow().revision
+    }
+
+    /// Returns the log revisions that this member reports to the others.
+    pub(crate) fn revisions(&self) -> Report {
+        let supported = self.options.revision;
+        Report {
+            allowed: supported.min(self.options.pinned_revision.unwrap_or(u32::MAX)),
+            supported,
+            // The identity has it even before the log is replayed.
+            committed: self.identity.value().revision,
+        }
     }
 
     /// Publishes that this member neither leads nor follows from now on.

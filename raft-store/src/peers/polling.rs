@@ -31,7 +31,11 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 pub(crate) type Peers = Vec<(MemberId, pb::IdentifyResponse)>;
 
 pub(crate) fn revisions_of(answer: &pb::IdentifyResponse) -> Report {
-    Report::received(answer.revision, answer.supported_revision)
+    Report {
+        allowed: answer.revision,
+        supported: answer.supported_revision,
+        committed: answer.committed_revision,
+    }
 }
 
 /// Queries the identity of these members. Returns the responses that arrive in time.
@@ -67,6 +71,7 @@ pub(crate) async fn identify_through(
 ) -> Option<pb::IdentifyResponse> {
     let mut client = channels.client(address, Lane::Control).ok()?;
     let loss = node.integrity.rollback.loss();
+    let revisions = node.revisions();
     let question = client.identify(pb::IdentifyRequest {
         member_id: node.id(),
         disk_id: node.identity.disk_id(),
@@ -75,8 +80,9 @@ pub(crate) async fn identify_through(
             ..header(&node.identity, id)
         }),
         address: node.options.address.clone(),
-        revision: node.options.revisions().allowed,
-        supported_revision: node.options.revision,
+        revision: revisions.allowed,
+        supported_revision: revisions.supported,
+        committed_revision: revisions.committed,
         rolled_back: matches!(loss, Some(Loss::Entry(_) | Loss::Vote(_))),
         claim: node.claim().to_string(),
         gives_way_to: node.standing.gives_way_to(),
@@ -164,6 +170,12 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
         node.integrity
             .differing
             .merge(&answer.cluster_id, answer.epoch, &answer.differing);
+        if node
+            .identity
+            .may_share_log(&answer.cluster_id, answer.epoch)
+        {
+            node.links.revisions.note(*id, revisions_of(answer));
+        }
         if node.identity.shares_log(&answer.cluster_id, answer.epoch) {
             if let Some(checksum) = answer.entry_checksum
                 && let Some(index) = node.integrity.landmark.compare(checksum)
@@ -171,7 +183,6 @@ pub(crate) async fn query_all(node: &Node) -> Peers {
                 node.integrity.rollback.note_loss(Loss::Contradicted(index));
             }
             node.links.addresses.claim(*id, &answer.address);
-            node.links.revisions.note(*id, revisions_of(answer));
             answered.entry(*id).or_default().insert(address.clone());
         }
     }

@@ -1,17 +1,19 @@
 //! Commits a higher log revision once every member allows it, and refuses binaries that lack the
-//! cluster's revision. `caprock_quorum::revision` has the rule.
+//! cluster's revision. `caprock_quorum::revision` has the rule. The [floor] does not wait for
+//! every member.
 //!
 //! The state machine stores the revision. A binary that passes the checks here, for example because
 //! it starts only after it was added, stops at the command or the snapshot that has the revision.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_quorum::Members;
 use caprock_quorum::revision::{self, Peer, Report};
 
 use crate::node::Node;
-use crate::peers::polling;
+use crate::peers::{floor, polling};
 use crate::{MemberError, MemberId, OpenError, Options, ProposeError};
 
 /// The interval between attempts. An attempt sends nothing while a member is known to object.
@@ -55,25 +57,24 @@ pub(crate) fn check_member(
 ) -> Result<(), MemberError> {
     let needed = node.common_revision();
     match report {
-        Some(Report { supported, .. }) if supported < needed => Err(MemberError::TooOld {
-            member_id,
-            supported,
-            needed,
-        }),
+        Some(it) if it.supported < needed => Err(MemberError::TooOld { member_id, needed }),
         _ => Ok(()),
     }
 }
 
 /// Returns whether this member allows a higher revision than the committed one.
 pub(crate) fn is_unfinished(node: &Node) -> bool {
-    let committed = node.cluster.borrow().revision;
-    revision::next(committed, node.options.revisions(), &[]).is_some()
+    node.revisions().allowed > node.common_revision()
 }
 
 /// Tries to raise the revision whenever this member leads, until it is as high as it allows.
+/// Stops this member if older ones need that.
 pub(crate) async fn run(node: Arc<Node>) {
     while is_unfinished(&node) {
         tokio::time::sleep(PAUSE).await;
+        if let Err(error) = floor::check_while_running(&node) {
+            return node.refuse(error.into()).await;
+        }
         let own = node.published.leadership().own();
         if let Some((term, _)) = own
             && let Err(error) = Box::pin(raise(&node, term, false)).await
@@ -83,27 +84,40 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Commits the revision that all members allow, if it is higher. A new cluster has no release to
-/// return to, so it does not wait for a member that is slow to respond.
+/// Commits the revision that all members allow if it is higher, or else the floor. A new cluster
+/// has no release to return to, so it does not wait for a member that is slow to respond.
+///
+/// # Errors
+/// Fails unless the floor is committed afterwards.
 pub(crate) async fn raise(
     node: &Node,
     term: u64,
     is_new_cluster: bool,
 ) -> Result<(), ProposeError> {
-    if next(node, |_| true).is_none() {
+    let needs_floor = !floor::is_committed(node);
+    if !needs_floor && next(node, |_| true).is_none() {
         return Ok(());
     }
-    let mut responded = BTreeSet::new();
-    for (id, answer) in polling::query_all(node).await {
-        if node.identity.shares_log(&answer.cluster_id, answer.epoch) {
-            responded.insert(id);
-        } else if answer.cluster_id.is_empty() {
-            node.links
-                .revisions
-                .note(id, polling::revisions_of(&answer));
+    let answers = polling::query_all(node).await.into_iter();
+    let responded: Members = answers
+        .filter(|(_, it)| node.identity.may_share_log(&it.cluster_id, it.epoch))
+        .map(|(id, _)| id)
+        .collect();
+    let mut revision = next(node, |id| is_new_cluster || responded.contains(&id));
+    if needs_floor {
+        match floor::may_commit(node, &responded) {
+            Ok(true) => revision = revision.max(Some(node.options.oldest_revision)),
+            Ok(false) => {
+                let reason = "no majority has reported its log revision".to_owned();
+                return Err(ProposeError::Unknown { reason });
+            }
+            Err(error) => {
+                node.refuse(error.into()).await;
+                return Err(ProposeError::Stopped);
+            }
         }
     }
-    let Some(revision) = next(node, |id| is_new_cluster || responded.contains(&id)) else {
+    let Some(revision) = revision else {
         return Ok(());
     };
     let command = node.raft.with_state_machine(move |state| {
@@ -122,6 +136,11 @@ pub(crate) async fn raise(
 }
 
 fn next(node: &Node, responds: impl Fn(MemberId) -> bool) -> Option<u32> {
+    // After a recovery, the directory may name a higher revision than the recovered log.
+    let own = Report {
+        committed: node.common_revision(),
+        ..node.revisions()
+    };
     let cluster = node.cluster.borrow();
     let others = cluster.members.iter().filter(|id| **id != node.id());
     let peer = |id: &MemberId| Peer {
@@ -129,5 +148,5 @@ fn next(node: &Node, responds: impl Fn(MemberId) -> bool) -> Option<u32> {
         is_missing: cluster.disks.contains_key(id) && !responds(*id),
     };
     let peers: Vec<Peer> = others.map(peer).collect();
-    revision::next(cluster.revision, node.options.revisions(), &peers)
+    revision::next(own, &peers)
 }

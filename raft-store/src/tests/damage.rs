@@ -35,14 +35,14 @@ fn place() -> tempfile::TempDir {
 
 /// The state that a member must not lose.
 #[derive(Debug, PartialEq)]
-struct Memory {
+pub(super) struct Memory {
     vote: Option<Vote>,
     entries: Vec<Entry>,
     chunks: Vec<Bytes>,
 }
 
 /// Reads the durable state from a data directory, or returns the error from opening it.
-fn remember(data_dir: &Path) -> anyhow::Result<Memory> {
+pub(super) fn remember(data_dir: &Path) -> anyhow::Result<Memory> {
     let db = Arc::new(Db::open(data_dir)?.0);
     let log = LogStore::open(db.clone(), None)?;
     let snapshots = SnapshotStore::open(db)?;

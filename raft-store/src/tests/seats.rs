@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::testing::{Cluster, Member, free_address, until};
-use crate::{Enrollment, Intent, MemberId, Options, Part, Status, VoteGate};
+use crate::{Enrollment, MemberId, Options, Part, Status, VoteGate};
 
 fn with_spares(options: &mut Options) {
-    options.revision = 10;
     options.spare_delay_ms = 1_000;
 }
 
@@ -69,26 +68,6 @@ async fn displaced_voter_is_replaced_at_its_own_address() {
     let address = cluster.addresses.remove(&3).unwrap();
     enroll(&mut cluster, 5, address, Enrollment::Replace(3)).await;
     wait_for(&cluster.members[&5], &[1, 2, 5], &[4]).await;
-    cluster.stop_all().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn pinned_cluster_refuses_every_enrollment() {
-    let pinned = |options: &mut Options| {
-        with_spares(options);
-        options.pinned_revision = Some(9);
-    };
-    let mut cluster = Cluster::started(1, pinned).await;
-    let store = cluster.members[&1].store.clone();
-    until("the revision", || store.common_revision() == 9).await;
-    cluster.leader().await;
-    for enrollment in [Enrollment::Voter, Enrollment::Spare, Enrollment::Replace(1)] {
-        let refusal = store.enroll(2, free_address().await, enrollment).await;
-        let refusal = refusal.unwrap_err().to_string();
-        assert!(refusal.contains("--pin-revision"), "{refusal}");
-    }
-    let intents = Vec::from_iter(store.status().members.iter().map(|it| it.intent));
-    assert_eq!(intents, [Intent::default()]);
     cluster.stop_all().await;
 }
 

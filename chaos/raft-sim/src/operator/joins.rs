@@ -144,13 +144,6 @@ impl Joins {
         loop {
             match self.operator.insist(&request, 20).await {
                 Some(Response::Done) => break,
-                // No leader has committed the revision yet. None can while a member is lost.
-                Some(Response::Refused(reason)) if reason.contains("log revision") => {
-                    if let Some(lost) = self.operator.voters.intersection(&world.wiped()).next() {
-                        self.remove(*lost).await;
-                    }
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
                 Some(refusal) => return Err(format!("m{id} cannot join: {refusal:?}").into()),
                 None => {}
             }
@@ -196,57 +189,5 @@ impl Joins {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         true
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use turmoil::net::TcpListener;
-
-    use super::*;
-    use crate::call::{CLIENT_PORT, OPERATOR_HOST, host, receive, send};
-    use crate::plan::{Choices, Plan};
-    use crate::rng::Rng;
-    use crate::world::World;
-
-    /// Acts as a leader that cannot commit the revision until member 2 is removed.
-    async fn lead() -> turmoil::Result {
-        let listener = TcpListener::bind(("0.0.0.0", CLIENT_PORT)).await?;
-        let mut is_removed = false;
-        loop {
-            let (mut stream, _) = listener.accept().await?;
-            is_removed |= matches!(receive(&mut stream).await?, Request::Remove { id: 2 });
-            let response = match is_removed {
-                true => Response::Done,
-                false => Response::Refused("joins need log revision 10".to_owned()),
-            };
-            send(&mut stream, &response).await?;
-        }
-    }
-
-    #[test]
-    fn operator_removes_a_lost_voter_that_holds_back_the_revision() -> turmoil::Result {
-        let world = World::new(Plan::of(0, Choices::default()));
-        let mut joins = Joins {
-            operator: Operator {
-                world: world.clone(),
-                rng: Rng::new(0),
-                voters: [1, 2].into(),
-                next_id: 3,
-            },
-            spares: BTreeSet::new(),
-            has_removed: false,
-        };
-        let mut simulation = turmoil::Builder::new().rng_seed(0).build();
-        simulation.host(host(1), lead);
-        simulation.host(host(2), || std::future::ready(Ok(())));
-        simulation.client(OPERATOR_HOST, async move {
-            world.note_rolled_back(2);
-            world.note_stopped(2, "the disk was rolled back".to_owned());
-            joins.enroll(Purpose::Spare).await?;
-            assert_eq!(joins.members(), [1, 3].into());
-            Ok(())
-        });
-        simulation.run()
     }
 }

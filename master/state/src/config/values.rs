@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use anyhow::{anyhow, bail};
+use caprock_model::release::PREVIOUS;
 use caprock_proto::MesosMessage as _;
 use caprock_proto::mesos::v1::DomainInfo;
+use caprock_registry::{OLDEST_REVISION, REVISION};
 
 use super::MemberId;
 
@@ -68,13 +70,14 @@ pub(super) fn issuer(text: &str) -> anyhow::Result<String> {
 
 /// Parses a log revision to which this version can be pinned.
 pub(super) fn revision(text: &str) -> anyhow::Result<u32> {
-    let (oldest, newest) = (
-        caprock_raft_store::LAST_UNCOMMITTED,
-        caprock_registry::REVISION,
-    );
     match text.parse() {
-        Ok(revision) if (oldest..=newest).contains(&revision) => Ok(revision),
-        _ => anyhow::bail!("expected a log revision from {oldest} (release 0.6.0) to {newest}"),
+        Ok(revision @ OLDEST_REVISION..=REVISION) => Ok(revision),
+        Ok(..OLDEST_REVISION) => anyhow::bail!(
+            "this version cannot keep a log revision below {OLDEST_REVISION}, which is that of \
+             release {PREVIOUS}; remove the pin from every master to finish the previous upgrade, \
+             or keep running {PREVIOUS}"
+        ),
+        _ => anyhow::bail!("expected a log revision, such as {OLDEST_REVISION} for {PREVIOUS}"),
     }
 }
 

@@ -1,7 +1,6 @@
 //! The lines of `caprock quorum status` that give the state of an upgrade, and its next step.
 
 use caprock_proto::caprock::admin::LogRevision;
-use caprock_quorum::revision::LAST_UNCOMMITTED;
 use serde::Serialize;
 
 use super::MemberRow;
@@ -55,7 +54,7 @@ pub(super) fn summary(rows: &[MemberRow]) -> Option<String> {
             (None, None) => String::new(),
         };
         return Some(format!(
-            "Log revision: {current} (final; older masters cannot start or join)\n{step}"
+            "Log revision: {current} (final; masters without it cannot start or join)\n{step}"
         ));
     }
     let state = match &pinned {
@@ -63,9 +62,6 @@ pub(super) fn summary(rows: &[MemberRow]) -> Option<String> {
         None => "upgrade in progress".to_owned(),
     };
     let step = match (old, pinned, down) {
-        (Some(old), _, _) if current < LAST_UNCOMMITTED => format!(
-            "upgrade {old}. That cannot be undone, because revision {current} cannot be pinned"
-        ),
         (Some(old), Some(_), _) => format!(
             "upgrade {old} with --pin-revision {current}, or return the others to the old release"
         ),
@@ -122,8 +118,6 @@ mod tests {
     fn each_state_of_an_upgrade_names_its_next_step() {
         assert_eq!(shown(8, "old old down"), None);
         for (current, members, expected) in [
-            (7, "old new old", "revision 7 cannot be pinned"),
-            (7, "pinned pinned old", "revision 7 cannot be pinned"),
             (8, "old new old", "upgrade members 1, 3. That cannot be"),
             (8, "old pinned new", "upgrade member 1 with --pin"),
             (8, "new pinned pinned", "restart members 2, 3 without"),
