@@ -37,6 +37,8 @@ caprock_model::declare_faults! {
     ReadByLease,
     /// A restarted member campaigns before the lease that it guaranteed has expired.
     CampaignEarly,
+    /// A leader's lease outlasts the time for which its followers guarantee not to vote.
+    GuaranteeIgnored,
     /// A member follows a leader that contradicts a committed entry.
     ContradictionIgnored,
     /// A timeout limits the duration of a transfer of entries instead of the lack of progress.

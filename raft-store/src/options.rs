@@ -49,9 +49,6 @@ pub struct Options {
     /// Larger commands are rejected. By default, any request (64 MiB) fits into the log, because a
     /// rejection that no retry can fix would leave the sender without a response.
     pub max_command_bytes: usize,
-    /// How long a snapshot transfer to a member of 0.3.0 or older may make no progress. Such a
-    /// member reports none while it installs the snapshot.
-    pub install_snapshot_timeout_ms: u64,
     /// The revision of the log format that the state machine supports. See
     /// `Store::common_revision`.
     pub revision: u32,
@@ -92,7 +89,6 @@ impl Default for Options {
             max_in_flight_proposals: 1024,
             propose_timeout_ms: 5_000,
             max_command_bytes: 80 * 1024 * 1024,
-            install_snapshot_timeout_ms: 120_000,
             revision: 0,
             oldest_revision: 0,
             pinned_revision: None,

@@ -23,11 +23,7 @@ use crate::secure_cluster::SecureCluster;
 const KINDS: [(&str, Role, Role); 9] = [
     ("/caprock.raft.Raft/Append", Role::Master, Role::Gateway),
     ("/caprock.raft.Raft/Vote", Role::Master, Role::Operator),
-    (
-        "/caprock.raft.Raft/InstallSnapshot",
-        Role::Master,
-        Role::Agent,
-    ),
+    ("/caprock.raft.Raft/SendSnapshot", Role::Master, Role::Agent),
     ("/caprock.raft.Raft/Join", Role::Master, Role::Agent),
     (
         "/caprock.session.AgentSession/Open",

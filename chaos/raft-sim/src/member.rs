@@ -103,7 +103,6 @@ pub fn options(id: MemberId, world: &World) -> Options {
         keep_entries_after_snapshot: plan.keep_entries_after_snapshot,
         max_command_bytes: usize::try_from(plan.max_command_bytes).unwrap_or(usize::MAX),
         propose_timeout_ms: 1_200,
-        install_snapshot_timeout_ms: 5_000,
         revision,
         oldest_revision: revision,
         spare_delay_ms: plan.spare_delay_ms,

@@ -213,11 +213,6 @@ impl Plan {
             max_command_bytes: bytes_per_second * 6 / 10,
             snapshot_every_entries: self.snapshot_every_entries * 4,
             snapshot_every_bytes: 1 << 20,
-            // Older releases confirm no progress within an entry, so a cut link is noticed late.
-            timers: match self.timers {
-                Timers::Upgrade => Timers::Adaptive,
-                timers => timers,
-            },
             ..self
         };
         match self.scenario {

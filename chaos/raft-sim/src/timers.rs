@@ -1,5 +1,5 @@
 //! The timers of the members. A member gets new ones each time it starts, as if an operator had
-//! changed its flags or its version.
+//! changed its flags.
 
 use caprock_raft_store::{MemberId, Options};
 
@@ -18,12 +18,8 @@ pub enum Timers {
     Adaptive,
     /// Members use the adaptive default or different fixed timers
     Different,
-    /// Members use the adaptive default, the same timers fixed, or an older release
-    Upgrade,
     /// Members use long fixed timers or the adaptive default, as while an operator lowers them
     Lowered,
-    /// Members use an older release with different timers, which is unsafe; no seed chooses this
-    OldAndDifferent,
 }
 
 /// The timers of one process.
@@ -33,19 +29,15 @@ pub enum MemberTimers {
     Adaptive,
     /// `--election-timeout-max` has this value.
     Fixed(u64),
-    /// Like `Fixed`, but in an older release that neither sends timeouts to its peers nor reads
-    /// theirs.
-    Old(u64),
 }
 
 impl Timers {
-    /// Chooses one of the safe combinations.
+    /// Chooses one of the combinations.
     pub(crate) fn choose(rng: &mut Rng) -> Self {
         match rng.between(1, 10) {
             1..=4 => Self::Adaptive,
-            5..=6 => Self::Different,
             7 => Self::Lowered,
-            _ => Self::Upgrade,
+            _ => Self::Different,
         }
     }
 
@@ -55,16 +47,11 @@ impl Timers {
         let (_, usual_ms) = Options::default().election_timeout_ms;
         let any_ms = rng.pick(&LEASES_MS).unwrap_or(usual_ms);
         match (self, rng.between(1, 5)) {
-            (Self::Adaptive, _) | (Self::Different | Self::Upgrade, 1..=2) => {
-                MemberTimers::Adaptive
-            }
+            (Self::Adaptive, _) | (Self::Different, 1..=2) => MemberTimers::Adaptive,
             // Each restart changes the timers, except on the members that are already done.
             (Self::Lowered, _) if id > 2 || life.is_multiple_of(2) => MemberTimers::Adaptive,
             (Self::Lowered, _) => MemberTimers::Fixed(LONG_LEASE_MS),
             (Self::Different, _) => MemberTimers::Fixed(any_ms),
-            (Self::Upgrade, 3) => MemberTimers::Fixed(usual_ms),
-            (Self::Upgrade, _) => MemberTimers::Old(usual_ms),
-            (Self::OldAndDifferent, _) => MemberTimers::Old(any_ms),
         }
     }
 }
@@ -74,7 +61,7 @@ impl MemberTimers {
     pub(crate) fn apply(self, options: &mut Options) {
         match self {
             Self::Adaptive => options.adaptive_timeout = true,
-            Self::Fixed(ms) | Self::Old(ms) => options.election_timeout_ms.1 = ms,
+            Self::Fixed(ms) => options.election_timeout_ms.1 = ms,
         }
     }
 }

@@ -412,10 +412,6 @@ impl simulation::World for Environment {
         self.world.sync_time(self.id)
     }
 
-    fn is_old_release(&self) -> bool {
-        matches!(self.world.timers(self.id), MemberTimers::Old(_))
-    }
-
     fn missed_time(&self) -> Duration {
         let inner = self.world.0.lock();
         let frozen = inner.frozen.filter(|(id, _)| *id == self.id);

@@ -52,6 +52,11 @@ fn campaign_within_an_earlier_guarantee_is_found() {
 }
 
 #[test]
+fn lease_beyond_the_guarantee_of_a_follower_is_found() {
+    finds("GuaranteeIgnored", "--timers=different", "one lease");
+}
+
+#[test]
 fn leader_that_stays_although_its_entries_are_lost_is_found() {
     finds(
         "StarvingLeaderStays",

@@ -117,15 +117,7 @@ fn run_with_timers(timers: &str, seeds: &str) -> (bool, String) {
 }
 
 #[test]
-fn different_timers_and_upgrades_violate_no_property() {
-    for timers in ["different", "upgrade"] {
-        let (passed, output) = run_with_timers(timers, "2");
-        assert!(passed, "{timers}: {output}");
-    }
-}
-
-#[test]
-fn different_timers_without_guarantees_give_two_leases() {
-    let (passed, output) = run_with_timers("old-and-different", "50");
-    assert!(!passed && output.contains("one lease"), "{output}");
+fn different_timers_violate_no_property() {
+    let (passed, output) = run_with_timers("different", "4");
+    assert!(passed, "{output}");
 }

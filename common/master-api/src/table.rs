@@ -176,7 +176,6 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.raft.Raft/Vote", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/PreVote", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/SendSnapshot", MASTERS, Public, Open),
-    grpc("/caprock.raft.Raft/InstallSnapshot", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/TransferLeader", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/Presence", MASTERS, Public, Open),
     grpc("/caprock.raft.Raft/ReadIndex", MASTERS, Public, Open),

@@ -44,8 +44,6 @@ pub(crate) enum Heartbeat {
     Answered {
         /// The member was waiting for its disk.
         is_syncing: bool,
-        /// The member confirms the parts of a large message as they arrive.
-        confirms_pieces: bool,
     },
     Failed(String),
 }
@@ -174,10 +172,7 @@ impl Replica {
         }
         match self.heartbeat {
             _ if has_advanced || lag_entries == 0 => self.starved_for = Duration::ZERO,
-            Some(Heartbeat::Answered {
-                is_syncing: false,
-                confirms_pieces: true,
-            }) => {
+            Some(Heartbeat::Answered { is_syncing: false }) => {
                 self.starved_for += TICK;
             }
             Some(Heartbeat::Answered { .. }) => self.starved_for = Duration::ZERO,
@@ -520,16 +515,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn member_is_starved_only_while_its_link_delivers_nothing() {
         let replicas = Replicas::new(SILENCE_MAX);
-        let answer = |is_syncing, confirms_pieces| {
-            replicas.note_heartbeat(
-                2,
-                Heartbeat::Answered {
-                    is_syncing,
-                    confirms_pieces,
-                },
-            );
+        let answer = |is_syncing| {
+            replicas.note_heartbeat(2, Heartbeat::Answered { is_syncing });
         };
-        answer(false, true);
+        answer(false);
         for _ in 0..3 {
             states(&replicas, 4, 0, true).await;
             assert!(!replicas.is_starved(2), "the link is only slow");
@@ -538,16 +527,10 @@ mod tests {
         states(&replicas, 5, 0, true).await;
         assert!(replicas.is_starved(2));
 
-        answer(false, false);
-        states(&replicas, 30, 0, true).await;
-        assert!(
-            !replicas.is_starved(2),
-            "an older release reports no progress"
-        );
-
-        answer(true, true);
+        answer(true);
         replicas.note_progress(2, 4_096, true);
-        assert_eq!(states(&replicas, 30, 0, true).await, ["stalled"]);
+        let seen = states(&replicas, 30, 0, true).await;
+        assert_eq!(seen, ["catching_up", "stalled"]);
         assert!(!replicas.is_starved(2));
         assert_eq!(
             replicas.reports()[&2].reason,

@@ -36,12 +36,12 @@ pub(super) async fn open(
         flow: Flow::new(&peer.network.uplink, Instant::now()),
         peer,
         out,
-        takes_pieces: None,
+        has_responded: false,
         rest: Bytes::new(),
         unanswered: VecDeque::new(),
     };
-    // A large request waits for the response to an empty one, which shows whether the member takes
-    // pieces, and whether it can append the entries at all.
+    // A large request waits for the response to an empty one, which shows whether the member can
+    // append the entries at all.
     let has_preamble = batching::bytes_of(&first) > SMALL_BYTES_MAX;
     if has_preamble {
         sender.send(&Request {
@@ -77,8 +77,7 @@ struct Sender {
     /// The header, until the first message is sent.
     header: Option<pb::Header>,
     out: UnboundedSender<pb::AppendRequest>,
-    /// `None` until the member has responded.
-    takes_pieces: Option<bool>,
+    has_responded: bool,
     flow: Flow,
     /// The unsent part of the request that is being cut into pieces.
     rest: Bytes,
@@ -88,19 +87,14 @@ struct Sender {
 
 impl Sender {
     fn is_ready(&self) -> bool {
-        let has_room = match self.takes_pieces {
-            Some(true) => self.rest.is_empty() && self.flow.has_room(),
-            Some(false) => self.flow.has_room_for_whole(),
-            None => false,
-        };
-        has_room && !self.out.is_closed()
+        self.has_responded && self.rest.is_empty() && self.flow.has_room() && !self.out.is_closed()
     }
 
     fn send(&mut self, request: &Request) {
         let (mut message, stamp) = self.peer.append_message(request);
         self.unanswered.push_back(stamp);
         let bytes = message.encoded_len();
-        if self.takes_pieces == Some(true) && bytes > self.flow.piece_bytes(stamp.sent_at) {
+        if self.has_responded && bytes > self.flow.piece_bytes(stamp.sent_at) {
             self.rest = message.encode_to_vec().into();
             return self.send_pieces();
         }
@@ -199,7 +193,7 @@ impl Session {
     /// Handles a response, and returns the outcome that openraft is waiting for, if it has one.
     fn receive(&mut self, response: &pb::AppendResponse) -> Result<Option<Outcome>, Failure> {
         let sender = &mut self.sender;
-        sender.takes_pieces = Some(response.takes_pieces);
+        sender.has_responded = true;
         self.results += u64::from(response.result.is_some());
         let received = response.received_messages.max(self.results);
         let confirmed = sender.flow.confirm(received, Instant::now());
@@ -208,7 +202,7 @@ impl Session {
         if confirmed.bytes > 0 && !self.has_preamble {
             replicas.note_progress(target, confirmed.bytes, confirmed.is_bulk);
         }
-        if response.result.is_none() && response.takes_pieces {
+        if response.result.is_none() {
             return Ok(None);
         }
         let stamp = sender.unanswered.pop_front().ok_or(Failure::Closed)?;

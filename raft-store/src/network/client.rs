@@ -400,7 +400,6 @@ impl Peer {
             responses.message().await?;
             let heartbeat = Heartbeat::Answered {
                 is_syncing: response.is_syncing,
-                confirms_pieces: response.takes_pieces,
             };
             replicas.note_heartbeat(self.target, heartbeat);
             Ok(outcome)
@@ -447,7 +446,7 @@ impl NetSnapshot<TypeConfig> for Peer {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.network.check_not_paused()?;
         let start = pb::SnapshotStart {
@@ -455,7 +454,7 @@ impl NetSnapshot<TypeConfig> for Peer {
             vote: Some(vote_to_proto(&vote)),
             meta: Some(snapshot.snapshot.meta().clone()),
         };
-        let sent = send_snapshot(self, start, snapshot.snapshot, option.hard_ttl());
+        let sent = send_snapshot(self, start, snapshot.snapshot);
         tokio::select! {
             closed = cancel => Err(closed.into()),
             response = sent => {

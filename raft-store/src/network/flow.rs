@@ -33,7 +33,7 @@ const MEASUREMENT_LIFETIME: Duration = Duration::from_secs(1);
 /// The window shrinks only after every piece has been late for this long. A single late
 /// confirmation usually means that a CPU or a disk was busy, not that the link is full.
 const DELAY_PERIOD: Duration = Duration::from_millis(300);
-/// The lowest speed that is assumed for a member that confirms only whole messages.
+/// The lowest speed that is assumed for a message that is not cut into pieces.
 const WHOLE_BYTES_PER_SECOND_MIN: f64 = 64_000.0;
 
 /// The sender's state of one stream.
@@ -99,11 +99,6 @@ impl Flow {
     /// Returns whether another message may be sent.
     pub(super) fn has_room(&self) -> bool {
         self.in_flight < self.window() || faults::is(Fault::BulkUnpaced)
-    }
-
-    /// Returns whether another message may be sent to a member that takes no pieces.
-    pub(super) fn has_room_for_whole(&self) -> bool {
-        self.in_flight < WINDOW_MAX
     }
 
     pub(super) fn is_idle(&self) -> bool {

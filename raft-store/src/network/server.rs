@@ -147,7 +147,7 @@ impl Service {
             .merge(&header.cluster_id, header.epoch, acknowledged, voted);
         (self.differing).merge(&header.cluster_id, header.epoch, &header.differing);
         if self.differing.contains(header.from) {
-            // An older release keeps running, and must neither be elected nor send its snapshot.
+            // Until it has stopped, it must neither be elected nor send its snapshot.
             return Err(Status::permission_denied(format!(
                 "the state of member {} differs from that of the majority",
                 header.from
@@ -441,25 +441,24 @@ impl pb::raft_server::Raft for Service {
         let receipts = arrivals.receipts();
         let requests = decode_stream(first, messages, arrivals.clone(), self);
         let guaranteed_ms = self.timeouts.guaranteed_ms();
-        let takes_pieces = !self.timeouts.is_old_release();
         let syncs = self.syncs.clone();
         let results = self.raft.stream_append(requests).map(move |result| {
             Ok(pb::AppendResponse {
                 guaranteed_ms,
-                takes_pieces,
+                takes_pieces: true,
                 received_messages: arrivals.count(),
                 is_syncing: !wants_receipts && syncs.in_flight().is_some(),
                 keys: keys.take(),
                 ..append_response(result.map_err(stopped)?)
             })
         });
-        if !wants_receipts || !takes_pieces {
+        if !wants_receipts {
             return Ok(Response::new(results.boxed()));
         }
         let receipts = receipts.map(move |received_messages| {
             Ok(pb::AppendResponse {
                 guaranteed_ms,
-                takes_pieces,
+                takes_pieces: true,
                 received_messages,
                 ..pb::AppendResponse::default()
             })
@@ -511,27 +510,12 @@ impl pb::raft_server::Raft for Service {
         Ok(Response::new(vote_message(&response)))
     }
 
-    async fn install_snapshot(
-        &self,
-        request: Request<Streaming<pb::SnapshotRequest>>,
-    ) -> Result<Response<pb::SnapshotResponse>, Status> {
-        let mut messages = request.into_inner();
-        let installation = self.start_snapshot(&mut messages).await?;
-        let (meta, snapshots) = (installation.meta.clone(), self.snapshots()?);
-        let arrivals = Arrivals::default();
-        let snapshot = receive_snapshot(messages, meta, 0, snapshots, &arrivals).await?;
-        Ok(Response::new(installation.finish(snapshot).await?))
-    }
-
     type SendSnapshotStream = BoxStream<'static, Result<pb::SnapshotReceipt, Status>>;
 
     async fn send_snapshot(
         &self,
         request: Request<Streaming<pb::SnapshotRequest>>,
     ) -> Result<Response<Self::SendSnapshotStream>, Status> {
-        if self.timeouts.is_old_release() {
-            return Err(Status::unimplemented("unknown method"));
-        }
         let mut messages = request.into_inner();
         let installation = self.start_snapshot(&mut messages).await?;
         let (meta, snapshots) = (installation.meta.clone(), self.snapshots()?);

@@ -2,12 +2,11 @@
 //! travel as pieces at the pace of `flow`, and the receiver keeps the chunks after a break.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_proto::caprock::raft as pb;
 use futures::channel::mpsc;
-use futures::{SinkExt, StreamExt, stream};
+use futures::{StreamExt, stream};
 use prost::Message;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status, Streaming};
@@ -28,20 +27,13 @@ fn request(part: Part) -> pb::SnapshotRequest {
     pb::SnapshotRequest { part: Some(part) }
 }
 
-/// Sends a snapshot and waits until it is installed. `old_timeout` applies to older members.
+/// Sends a snapshot and waits until it is installed.
 pub(super) async fn send_snapshot(
     peer: &Peer,
     start: pb::SnapshotStart,
     snapshot: Arc<Generation>,
-    old_timeout: Duration,
 ) -> Result<pb::SnapshotResponse, Failure> {
-    let start = request(Part::Start(start));
-    let result = match send_in_pieces(peer, start.clone(), &snapshot).await {
-        Err(Failure::Status(status)) if status.code() == Code::Unimplemented => {
-            send_whole(peer, start, &snapshot, old_timeout).await
-        }
-        result => result,
-    };
+    let result = send_in_pieces(peer, request(Part::Start(start)), &snapshot).await;
     if matches!(&result, Err(Failure::Status(status)) if status.code() == Code::Aborted) {
         // The member may have found a wrong checksum, and would find it again in every attempt.
         snapshot.verify().await.map_err(Failure::Disk)?;
@@ -103,43 +95,6 @@ async fn send_in_pieces(
     }
 }
 
-/// Sends a snapshot to a member of 0.3.0 or older. HTTP/2's flow control is the only sign of
-/// progress.
-async fn send_whole(
-    peer: &Peer,
-    start: pb::SnapshotRequest,
-    snapshot: &Arc<Generation>,
-    limit: Duration,
-) -> Result<pb::SnapshotResponse, Failure> {
-    let (replicas, meta) = (&peer.network.replicas, snapshot.meta());
-    let mut client = peer.client(Lane::Snapshot)?;
-    let (mut out, requests) = mpsc::channel(0);
-    let feed = async move {
-        let mut next = 0;
-        replicas.note_snapshot(peer.target, Some((0, meta.byte_count)));
-        while next < meta.chunk_count {
-            let chunks = read(snapshot, &mut next).await?;
-            let bytes = chunks.encoded_len();
-            let sent = timeout(limit, out.send(request(Part::Chunks(chunks)))).await;
-            if sent.map_err(|_| Failure::Silent(limit))?.is_err() {
-                // The stream has ended, and its response has the reason.
-                break;
-            }
-            replicas.note_progress(peer.target, bytes, true);
-        }
-        drop(out);
-        tokio::time::sleep(limit).await;
-        Err(Failure::Silent(limit))
-    };
-    tokio::select! {
-        biased;
-        response = client.install_snapshot(stream::iter([start]).chain(requests)) => {
-            Ok(response?.into_inner())
-        }
-        failure = feed => failure,
-    }
-}
-
 /// Reads the chunks of one message from disk, and advances `next`.
 async fn read(snapshot: &Arc<Generation>, next: &mut u64) -> Result<pb::SnapshotChunks, Failure> {
     let (snapshot, first) = (snapshot.clone(), *next);
@@ -167,7 +122,7 @@ fn read_some(snapshot: &Generation, first: u64) -> anyhow::Result<Vec<Bytes>> {
 pub(super) fn start_of(request: pb::SnapshotRequest) -> Result<pb::SnapshotStart, ConvertError> {
     match request.part {
         Some(Part::Start(start)) => Ok(start),
-        Some(Part::Chunks(_) | Part::Piece(_)) | None => Err(ConvertError::Missing("start")),
+        Some(Part::Piece(_)) | None => Err(ConvertError::Missing("start")),
     }
 }
 
@@ -189,17 +144,12 @@ pub(super) async fn receive_snapshot(
     };
     let mut assembly = Assembly::default();
     while let Some(request) = requests.message().await? {
-        let chunks = match request.part {
-            Some(Part::Chunks(chunks)) => Some(chunks),
-            Some(Part::Piece(piece)) => {
-                arrivals.note(true);
-                let whole = assembly.add(&piece);
-                whole.map_err(|error| Status::invalid_argument(error.to_string()))?
-            }
-            Some(Part::Start(_)) | None => {
-                return Err(Status::invalid_argument("expected snapshot chunks"));
-            }
+        let Some(Part::Piece(piece)) = request.part else {
+            return Err(Status::invalid_argument("expected snapshot chunks"));
         };
+        arrivals.note(true);
+        let whole = assembly.add(&piece);
+        let chunks = whole.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let Some(pb::SnapshotChunks { chunks }) = chunks else {
             continue;
         };

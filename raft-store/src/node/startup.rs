@@ -244,7 +244,6 @@ fn config(options: &Options) -> Result<Config, OpenError> {
         heartbeat_interval: options.heartbeat_ms,
         election_timeout_min,
         election_timeout_max,
-        install_snapshot_timeout: options.install_snapshot_timeout_ms,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(compaction::staggered(
             options.snapshot_every_entries,
             options.member_id,

@@ -32,7 +32,7 @@ pub(crate) struct KeyReports {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The last answer of each member. That of an older release has no report.
+    /// The last answer of each member. A member without a key source sends no report.
     reports: BTreeMap<MemberId, Option<HeldKeys>>,
     /// What this leader tells the members that lack a key.
     verdicts: BTreeMap<MemberId, String>,

@@ -27,9 +27,6 @@ pub trait World: fmt::Debug + Send + Sync + 'static {
     /// Receives the member's disk once the member has opened it.
     fn disk_opened(&self, disk: Disk);
 
-    /// Returns whether the member acts as a release that neither sends nor reads timeouts.
-    fn is_old_release(&self) -> bool;
-
     /// Returns how much time the clock that measures the member's lease has missed, as on a virtual
     /// machine that was frozen.
     fn missed_time(&self) -> Duration;

@@ -38,10 +38,6 @@ impl World for Stalling {
 
     fn disk_opened(&self, _: Disk) {}
 
-    fn is_old_release(&self) -> bool {
-        false
-    }
-
     fn missed_time(&self) -> Duration {
         Duration::ZERO
     }

@@ -50,8 +50,6 @@ const HEARTBEATS_LATE: u32 = 2;
 #[derive(Debug)]
 pub(crate) struct Timeouts {
     is_adaptive: bool,
-    /// Whether a simulated member acts as a release that neither sends nor reads timeouts.
-    is_old_release: bool,
     /// The longest lease that this member holds or guarantees.
     lease: Duration,
     /// The silence after which a follower with fixed timers starts an election.
@@ -68,10 +66,8 @@ impl Timeouts {
     /// Creates the timeouts of a member whose previous process guaranteed a lease of `inherited`.
     pub(crate) fn new(options: &Options, inherited: Duration) -> Self {
         let lease = Duration::from_millis(options.lease_ms());
-        let world = options.world.as_ref();
         Self {
             is_adaptive: options.adaptive_timeout,
-            is_old_release: world.is_some_and(|world| world.is_old_release()),
             lease,
             fixed: lease + Duration::from_millis(options.heartbeat_ms) * HEARTBEATS_LATE,
             estimated_ms: AtomicU64::new(milliseconds(estimate::INITIAL)),
@@ -91,30 +87,22 @@ impl Timeouts {
 
     /// Returns the longest lease that this member guarantees as a follower, even across a restart.
     pub(crate) fn guaranteed_ms(&self) -> u64 {
-        match self.is_old_release {
-            true => 0,
-            false => milliseconds(self.lease),
-        }
+        milliseconds(self.lease)
     }
 
-    /// Returns the lease that one response gives a leader. A follower of an older release reports
-    /// no guarantee, and is assumed to have this member's `--election-timeout-max`. The lease is
-    /// shortened by a tenth, because the members' clocks may run at different speeds.
+    /// Returns the lease that one response gives a leader, which states 0 if its timers are fixed.
+    /// The lease is shortened by a tenth, because the members' clocks may run at different speeds.
     pub(crate) fn lease_from(&self, stated_ms: u64, guaranteed_ms: u64) -> Duration {
-        let limits = [stated_ms, guaranteed_ms].into_iter();
-        let limits = limits.filter(|ms| *ms != 0 && guaranteed_ms != 0 && !self.is_old_release);
+        let stated = (stated_ms != 0).then_some(stated_ms);
+        let guaranteed = (!faults::is(Fault::GuaranteeIgnored)).then_some(guaranteed_ms);
+        let limits = stated.into_iter().chain(guaranteed);
         let limits = limits.map(Duration::from_millis);
         limits.fold(self.lease, Duration::min) * 9 / 10
     }
 
-    /// Returns whether this is a simulated member that acts as an older release.
-    pub(crate) fn is_old_release(&self) -> bool {
-        self.is_old_release
-    }
-
     /// Returns the longest lease that this member can hold.
     pub(crate) fn longest_lease(&self) -> Duration {
-        self.lease_from(0, 0)
+        self.lease_from(0, self.guaranteed_ms())
     }
 
     /// Records a leader's message. Call it before openraft can acknowledge the message.
@@ -281,7 +269,7 @@ mod tests {
         assert_eq!(lease_ms(180, 100), 90);
         assert_eq!(lease_ms(0, 100), 90);
         assert_eq!(lease_ms(1_000, 4_000), 270);
-        assert_eq!(lease_ms(180, 0), 270, "an older release ignores the 180");
+        assert_eq!(lease_ms(180, 0), 0);
     }
 
     #[test]
