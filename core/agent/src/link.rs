@@ -46,6 +46,7 @@ impl Agent {
             cluster_id: self.identity.cluster_id.clone(),
             remembers_framework: true,
             has_leader: (self.attachment.as_ref()).is_some_and(|it| it.is_established()),
+            caprock_version: None,
         };
         self.send_to_master(link, from_agent::Message::Hello(hello));
     }

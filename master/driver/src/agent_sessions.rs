@@ -165,10 +165,12 @@ impl AgentService {
         let last_read = request.extensions().get::<LastRead>().cloned();
         let mut from_agent = request.into_inner();
         let first = from_agent.message().await?.and_then(|first| first.message);
-        let Some(from_agent::Message::Hello(hello)) = first else {
+        let Some(from_agent::Message::Hello(mut hello)) = first else {
             return Err(Status::invalid_argument("the first message must be Hello"));
         };
         access::check_agent(&self.access, origin.peer.as_ref(), &hello.agent_id)?;
+        let version = origin.version.as_deref().unwrap_or_default();
+        hello.caprock_version = (!origin.is_mesos).then(|| version.to_owned());
         let origin = Origin {
             _newer: self.compare_epochs(&hello)?,
             hostname: hello.hostname.as_str().into(),

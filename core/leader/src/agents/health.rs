@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use caprock_model::AgentId;
 use caprock_model::lending::Lending;
+use caprock_model::{AgentId, release};
 use caprock_proto::caprock::session::{Condition, Health};
 use caprock_registry::Map;
 
-use super::Agents;
+use super::{Agents, Link};
 use crate::context::StepContext;
 use crate::input::AgentSessionId;
 use crate::state::LeaderState;
@@ -45,6 +45,23 @@ impl Agents {
     }
 }
 
+impl Link {
+    /// Stores a report. An agent from before the previous release would misread new tasks, so it
+    /// gets a condition, which keeps them away and leaves its running tasks alone.
+    pub(super) fn note_health(&mut self, reported: &Health) {
+        let mut health = bounded(reported);
+        if self.is_outdated {
+            let oldest = release::PREVIOUS;
+            let outdated = Condition {
+                kind: "outdated".to_owned(),
+                message: format!("its version is older than {oldest}; upgrade it"),
+            };
+            health.conditions.insert(0, outdated);
+        }
+        self.health = (health != Health::default()).then(|| Arc::new(health));
+    }
+}
+
 impl LeaderState {
     pub(crate) fn health_reported(
         &mut self,
@@ -53,7 +70,7 @@ impl LeaderState {
         health: &Health,
     ) {
         if let Some(link) = self.agents.links.get_mut(&session) {
-            link.health = (*health != Health::default()).then(|| Arc::new(bounded(health)));
+            link.note_health(health);
         }
         if let Some(agent) = self.agents.attached_on(session).cloned() {
             self.apply_health(cx, session, &agent);

@@ -23,7 +23,9 @@ impl Agents {
     /// Records a notice that a follower has received. An empty ID withdraws the previous one.
     pub fn note_in_sync(&mut self, session: AgentSessionId, id: &str) {
         self.end_sync(session);
-        let Some(link) = self.links.get_mut(&session).filter(|_| !id.is_empty()) else {
+        // An outdated agent considers itself healthy, but must not be offered.
+        let link = self.links.get_mut(&session).filter(|it| !it.is_outdated);
+        let Some(link) = link.filter(|_| !id.is_empty()) else {
             return;
         };
         let agent = AgentId::from(id);

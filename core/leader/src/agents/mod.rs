@@ -26,7 +26,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use caprock_model::log_line::LogLine;
-use caprock_model::{AgentId, Millis, Resources};
+use caprock_model::{AgentId, Millis, Resources, release};
 use caprock_proto::caprock::session::{Attach, Fenced, Health, Hello, from_agent};
 use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::{Agent, JournalMark, Map, Operation, OperationUuid, Registry};
@@ -113,6 +113,8 @@ struct Link {
     waits: bool,
     /// Whether the stream was opened while this member was a follower.
     predates_election: bool,
+    /// Whether its agent is older than the previous release.
+    is_outdated: bool,
     /// The problems last reported on it.
     health: Option<Arc<Health>>,
     /// The agent that reported on it that it is in sync with the log.
@@ -291,10 +293,15 @@ impl Agents {
                 id => id.into(),
             };
             self.named.insert(Arc::clone(&name), session);
-            Link {
+            let version = hello.caprock_version.as_deref();
+            let mut link = Link {
                 name,
+                is_outdated: version.is_some_and(|it| !release::is_supported(it)),
                 ..Link::default()
-            }
+            };
+            // An agent without problems sends no report.
+            link.note_health(&Health::default());
+            link
         });
         !std::mem::replace(&mut link.waits, true)
     }

@@ -25,6 +25,7 @@ mod lives;
 mod offer_delay;
 mod operations;
 mod orphans;
+mod outdated_agents;
 mod quota;
 mod reconciliation;
 mod reconnects;
