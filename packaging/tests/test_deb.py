@@ -9,9 +9,11 @@ import pytest
 from common import check_documents
 from harness import debian
 from harness.host import Host, wait_until
+from harness.machine import Machine
 from harness.site import empty_site, on_each
 
 UNITS = ["caprock-master", "caprock-agent", "caprock-gateway"]
+MASTER_OVERRIDES = "/etc/systemd/system/caprock-master.service.d"
 
 
 class System(Host):
@@ -52,20 +54,60 @@ def check_installation(system: System, package: Path) -> None:
         assert system.attempt(["systemctl", "is-enabled", unit]).stdout == "disabled\n"
 
 
-def check_upgrade_keeps_settings(system: System) -> None:
+def make_newer_package(system: System) -> None:
     system.run("""
         dpkg-deb --raw-extract /package.deb /newer
         sed -i 's/^Version: .*/&+1/' /newer/DEBIAN/control
         echo '# new' >>/newer/etc/caprock/master.toml
-        dpkg-deb -Znone --build /newer /newer.deb
-        echo '# mine' >>/etc/caprock/master.toml""")
+        dpkg-deb -Znone --build /newer /newer.deb""")
+
+
+def check_upgrade_keeps_settings(system: System) -> None:
+    system.run("echo '# mine' >>/etc/caprock/master.toml")
     options = "-o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold"
     system.apt(f"install {options} /newer.deb")
     assert system.run("tail -n 1 /etc/caprock/master.toml") == "# mine"
 
 
+def check_low_pin_prevents_an_upgrade(system: System, package: Path) -> None:
+    version = Host().run(["dpkg-deb", "--field", package, "Version"])
+    for file, pin in [
+        ("/etc/caprock/master.toml", "pin-revision = 9"),
+        (f"{MASTER_OVERRIDES}/pin.conf", "Environment=CAPROCK_PIN_REVISION=8"),
+    ]:
+        system.run(f"mkdir -p {MASTER_OVERRIDES}; echo '{pin}' >>{file}")
+        refused = system.attempt("dpkg --force-confold --install /newer.deb")
+        assert refused.returncode != 0
+        assert f"{file} pins log revision" in refused.stderr
+        installed = system.run("dpkg-query --show --showformat='${Version} ${Status}' caprock")
+        assert installed == f"{version} install ok installed"
+        # The following upgrades show that a comment is no pin.
+        system.run(f"sed -i '$s/^/# /' {file}")
+
+
+def check_old_cluster_prevents_an_upgrade(master: Machine) -> None:
+    """Lets the script stand in for that of a later release, for which this cluster is too old."""
+    script = "/var/lib/dpkg/info/caprock.preinst"
+    master.run(f"sed 's/^floor=.*/floor=1000/' {script} >/tmp/later")
+    version = master.run("caprock --version").split()[1]
+    assert master.run(f"sh {script} upgrade {version} 2>&1") == ""
+    refusals = {
+        f"sh {script} upgrade 0.7.0": "the master runs 0.7.0",
+        f"sh /tmp/later upgrade {version}": "the cluster has log revision",
+    }
+    for command, reason in refusals.items():
+        refused = master.attempt(command)
+        assert refused.returncode != 0
+        assert reason in refused.stderr
+        assert "stop all masters" in refused.stderr
+    master.run("systemctl stop caprock-master")
+    for command in refusals:
+        master.run(command)
+
+
 def check_purge(system: System) -> None:
     system.run("mkdir -p /var/lib/caprock/agent")
+    system.run(f"rm -r {MASTER_OVERRIDES}")
     system.apt("purge caprock")
     search = "find /etc /usr /var/lib /lib -xdev -name '*caprock*' ! -path '*/deb-systemd-helper*'"
     assert system.run(search) == ""
@@ -80,6 +122,8 @@ def test_package_is_installed_upgraded_and_purged(system: System, package: Path)
     system.apt("update")
     system.apt("install /package.deb")
     check_installation(system, package)
+    make_newer_package(system)
+    check_low_pin_prevents_an_upgrade(system, package)
     check_upgrade_keeps_settings(system)
     check_purge(system)
 
@@ -119,3 +163,5 @@ def test_three_machines_form_a_cluster_whose_tasks_outlive_a_restart(package: Pa
         first.run("systemctl restart caprock-agent caprock-master; touch /tmp/restarted")
         assert steady.wait(first.deadline_seconds) == 0, "the task has exited with its agent"
         assert "resumed" in log.read_text()
+
+        check_old_cluster_prevents_an_upgrade(second)

@@ -37,6 +37,13 @@ async fn new_cluster_has_the_newest_revision_as_soon_as_it_serves() -> Result<()
     Ok(())
 }
 
+#[test]
+fn package_checks_the_floor_of_this_version() {
+    let script = include_str!("../../packaging/debian/caprock.preinst");
+    let previous = caprock_model::release::PREVIOUS;
+    assert!(script.contains(&format!("\nprevious={previous}\nfloor={OLDEST_REVISION}\n")));
+}
+
 #[tokio::test]
 async fn pin_must_be_a_revision_that_this_version_can_keep() -> Result<()> {
     for (value, expected) in [
