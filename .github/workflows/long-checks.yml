@@ -29,11 +29,8 @@ jobs:
           - script/chaos/soak 60
           - script/chaos/broken-promises
           - script/chaos/fuzz 300
-          - script/rolling-upgrade 1e90909
-          - script/rolling-upgrade f979f352
-          - script/rolling-upgrade adfa61a7
-          - script/rolling-upgrade b59d11f5
-          - script/rolling-upgrade f00affba
+          - script/rolling-upgrade
+          - script/suites/older-release f00affba
           - script/suites/cgroup2
           - script/test-systemd b59d11f5
           - DEBIAN_SUITE=trixie script/suites/cgroup2
@@ -43,13 +40,13 @@ jobs:
           - script/suites/matrix
           - script/suites/frameworks
           - script/suites/site
-          - script/suites/site --upgrade f00affba
+          - script/suites/site --upgrade af0a75d3
           - script/suites/examples
           - script/suites/packages cargo
     steps:
       - uses: actions/checkout@v4
         with:
-          # The rolling upgrades build earlier commits.
+          # The upgrades build earlier commits.
           fetch-depth: 0
       - uses: ./.github/actions/setup
       - run: ${{ matrix.command }}

@@ -139,17 +139,16 @@ struct RunFlags {
     /// Binary under test; by default the `caprock` next to this one
     #[arg(long, env = "CAPROCK")]
     caprock: Option<PathBuf>,
-    /// Upgrade all processes to this binary instead of injecting faults
+    /// Upgrade all processes to this binary instead of injecting faults. The masters then return to
+    /// the old binary, and are upgraded again
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["minutes", "nemesis"])]
+    #[arg(requires = "old_manual")]
     upgrade_to: Option<PathBuf>,
-    /// Return the masters to the old binary after the upgrade, and then upgrade them again
-    #[arg(long, requires = "upgrade_to")]
-    downgrade: bool,
     /// Directory with the old binary's manual and examples. Its job files, and commands of both
     /// CLIs, must give the same results as before the upgrade
     #[arg(long, value_name = "DIR", requires = "upgrade_to")]
     old_manual: Option<PathBuf>,
-    /// Pin this log revision during the first upgrade; implies --downgrade
+    /// Pin this log revision during the first upgrade
     #[arg(long, value_name = "REVISION", requires = "upgrade_to")]
     pin_revision: Option<u32>,
     /// Python interpreter with pymesos, for a third-party scheduler (not with --tls require)
@@ -221,10 +220,6 @@ impl RunFlags {
         }
         let upgrade_to = self.upgrade_to.map(|program| program.canonicalize());
         let (caprock, upgrade_to) = (caprock.canonicalize()?, upgrade_to.transpose()?);
-        let evictions = match &upgrade_to {
-            Some(new) if self.jobs => upgrade::can_evict(&caprock)? && upgrade::can_evict(new)?,
-            _ => self.jobs,
-        };
         std::fs::create_dir_all(&self.dir)?;
         Ok(Settings {
             dir: self.dir.canonicalize()?,
@@ -243,10 +238,8 @@ impl RunFlags {
             outage_seconds: self.outage_seconds.as_secs(),
             tls: self.tls,
             jobs: self.jobs,
-            evictions,
             caprock,
             upgrade_to,
-            downgrade: self.downgrade || self.pin_revision.is_some(),
             pin_revision: self.pin_revision,
             old_manual: self.old_manual,
             // pymesos does not support TLS.

@@ -164,9 +164,6 @@ impl Kind {
             Kind::CarelessClient if world.settings.requires_tls() => {
                 Some("its clients do not use TLS")
             }
-            Kind::CarelessClient if world.settings.upgrade_to.is_some() => {
-                Some("older releases do not survive it")
-            }
             Kind::AgentGone if world.settings.netns => Some("not supported with --netns"),
             Kind::OneWay
             | Kind::Bridge

@@ -28,15 +28,11 @@ pub struct Settings {
     pub tls: TlsMode,
     /// The workload includes batch jobs and services.
     pub jobs: bool,
-    /// The workload also includes gangs and evictions.
-    pub evictions: bool,
     /// The binary under test.
     pub caprock: PathBuf,
     /// The binary that replaces it, if the run is an upgrade.
     pub upgrade_to: Option<PathBuf>,
-    /// The upgrade is undone and then repeated.
-    pub downgrade: bool,
-    /// The log revision of the old binary, if the first of those upgrades is pinned.
+    /// The log revision of the old binary, if the first upgrade is pinned.
     pub pin_revision: Option<u32>,
     /// A directory with the manual and the examples of the old binary.
     pub old_manual: Option<PathBuf>,
@@ -76,10 +72,7 @@ pub enum TlsMode {
 impl Settings {
     /// Returns the number of additional agents for which jobs compete.
     pub fn shared_agents(&self) -> usize {
-        match self.evictions {
-            true => 2,
-            false => 0,
-        }
+        if self.jobs { 2 } else { 0 }
     }
 
     pub fn requires_tls(&self) -> bool {

@@ -17,7 +17,6 @@ use caprock_client::{Masters, Operator};
 use caprock_local_cluster::active_agents;
 use tokio::time::Instant;
 
-use self::cli::tool;
 use self::programs::Programs;
 use crate::nemesis::complain;
 use crate::work::sharing::upgrade::{await_eviction, release_gang, release_victims};
@@ -33,41 +32,15 @@ const POLL: Duration = Duration::from_millis(100);
 const COMPARISON: Duration = Duration::from_secs(60);
 /// The number of log indexes at which digests must be compared.
 const COMPARED: usize = 10;
-/// The commands that even the first release has. `programs` compares many more for later ones.
-const OLD_TOOLS: [&[&str]; 8] = [
-    &["quorum", "status", "-o", "json"],
-    &["agents", "-o", "json"],
-    &["frameworks", "-o", "json"],
-    &["tasks", "-o", "json"],
-    &["roles", "-o", "json"],
-    &["offers", "-o", "json"],
-    &["quota", "-o", "json"],
-    &["run", "--name", "old-tool", "--command", "echo done"],
-];
-
-/// Returns whether a binary has evictions, and with them gangs and lending.
-pub fn can_evict(program: &Path) -> Result<bool> {
-    let schema = std::process::Command::new(program)
-        .args(["job", "schema"])
-        .output()
-        .with_context(|| format!("cannot run {}", program.display()))?;
-    // A release without this command prints no schema.
-    Ok(String::from_utf8_lossy(&schema.stdout).contains("\"preemptible\""))
-}
 
 /// Upgrades the cluster to this binary.
 pub async fn run(world: &World, new: &Path) -> Result<()> {
     await_eviction(world).await?;
     let programs = Box::pin(Programs::record(world)).await?;
     Box::pin(programs.check_scripts(world, new, "before the upgrade")).await?;
-    if world.settings.downgrade {
-        Box::pin(round_trip::run(world, new, &programs)).await?;
-    } else {
-        Box::pin(replace_all(world, new, &programs)).await?;
-    }
+    Box::pin(round_trip::run(world, new, &programs)).await?;
     Box::pin(programs.check_scripts(world, new, "after the upgrade")).await?;
     Box::pin(programs.check_job_files(world, new)).await?;
-    old_tools_work(world).await;
     kill_leader(world).await?;
     tokio::time::sleep(WORK).await;
     release_gang(world)
@@ -161,9 +134,6 @@ async fn check_under_both_leaders(
     programs: &Programs,
     upgraded: &Slot,
 ) -> Result<()> {
-    if world.settings.old_manual.is_none() {
-        return Ok(());
-    }
     let old = world
         .slots()
         .into_iter()
@@ -244,19 +214,5 @@ async fn agents_are_back(world: &World) -> Result<()> {
             "only {active} agents are active"
         );
         tokio::time::sleep(POLL).await;
-    }
-}
-
-/// Calls the new cluster with the tools of the old version.
-async fn old_tools_work(world: &World) {
-    let file = world.settings.dir.join("old-tool.snapshot");
-    let save: &[&str] = &["snapshot", "save", &file.to_string_lossy()];
-    for arguments in OLD_TOOLS.into_iter().chain([save]) {
-        let problem = match tool(world, &world.settings.caprock, arguments).await {
-            Ok(printed) if !printed.is_empty() => continue,
-            Ok(_) => format!("`caprock {}` prints nothing", arguments.join(" ")),
-            Err(error) => format!("{error:#}"),
-        };
-        complain(world, &format!("the old version's {problem}"));
     }
 }

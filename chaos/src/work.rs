@@ -74,8 +74,7 @@ impl Work {
             let rounds = sharing::run(Arc::clone(world), Arc::clone(&stop));
             background.push(tokio::spawn(rounds));
         }
-        // Older releases may apply a retry twice.
-        if world.settings.jobs && world.settings.upgrade_to.is_none() {
+        if world.settings.jobs {
             background.extend(own_registers::start(world, &stop));
         }
         let python = match &world.settings.python {

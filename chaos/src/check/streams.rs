@@ -33,10 +33,6 @@ struct Causes<'a> {
     names: HashMap<&'a str, &'a str>,
     /// The times at which each process started and exited.
     lives: HashMap<&'a str, Vec<u64>>,
-    /// When each master first became the leader.
-    first_led: HashMap<&'a str, u64>,
-    /// When each process was replaced with a newer version.
-    upgraded: HashMap<&'a str, u64>,
     faults: Vec<Fault>,
 }
 
@@ -142,12 +138,6 @@ fn causes(records: &[Record]) -> Causes<'_> {
             What::Fault { kind, detail, .. } if kind == "full-disk" => {
                 causes.lives.entry(detail).or_default().push(record.at);
             }
-            What::Fault { kind, detail, .. } if kind == "upgrade" => {
-                causes.upgraded.entry(detail).or_insert(record.at);
-            }
-            What::Leads { .. } => {
-                causes.first_led.entry(&record.by).or_insert(record.at);
-            }
             _ => {}
         }
     }
@@ -164,20 +154,14 @@ impl Causes<'_> {
         })
     }
 
-    /// Returns whether the process at this address has exited, has a long outage, or is a leader of
-    /// an older version.
+    /// Returns whether the process at this address has exited, or has a long outage.
     fn explain(&self, address: &str, at: u64) -> bool {
         let Some(name) = self.names.get(address) else {
             return false;
         };
         let near = |then: u64| then <= at + EXPLAINS_NS && at <= then + EXPLAINS_NS;
         let lives = self.lives.get(name).map(Vec::as_slice).unwrap_or_default();
-        // Up to release 0.4.0, a master closes its streams when it stops leading.
-        let is_old_leader = self.first_led.get(name).is_some_and(|then| *then <= at)
-            && self.upgraded.get(name).is_some_and(|then| at <= *then);
-        is_old_leader
-            || self.suffers(address, at, &Kind::LONG)
-            || lives.iter().any(|then| near(*then))
+        self.suffers(address, at, &Kind::LONG) || lives.iter().any(|then| near(*then))
     }
 }
 
@@ -238,8 +222,8 @@ mod tests {
     }
 
     #[test]
-    fn leader_may_close_its_streams_only_before_its_upgrade() {
-        for (closed_at, violations) in [(50, 0), (150, 1)] {
+    fn upgrade_excuses_no_stream_that_a_running_leader_closes() {
+        for closed_at in [50, 150] {
             let mut history = opened("master-1");
             history.add(3, "master-1", What::Leads { term: 1, member: 1 });
             let fault = What::Fault {
@@ -250,7 +234,7 @@ mod tests {
             };
             history.add(100, "nemesis", fault);
             close(&mut history, closed_at, "ended");
-            assert_eq!(check(&history.done()).count, violations, "{closed_at}");
+            assert_eq!(check(&history.done()).count, 1, "{closed_at}");
         }
     }
 

@@ -15,7 +15,7 @@ use crate::world::World;
 
 const COMMANDS: &str = include_str!("commands.txt");
 
-/// The reference results. They are empty unless the run has the old release's manual.
+/// The reference results.
 #[derive(Debug, Default)]
 pub(super) struct Programs {
     script: Transcript,
@@ -27,9 +27,8 @@ impl Programs {
     /// Runs everything with the old release.
     pub async fn record(world: &World) -> Result<Self> {
         let mut programs = Self::default();
-        let Some(manual) = &world.settings.old_manual else {
-            return Ok(programs);
-        };
+        let manual = world.settings.old_manual.as_ref();
+        let manual = manual.context("an upgrade needs --old-manual")?;
         let old = &world.settings.caprock;
         std::fs::write(world.settings.dir.join("secret"), "password")?;
         programs.script = run_script(world, old, &programs.new_name()).await?;
@@ -58,9 +57,6 @@ impl Programs {
 
     /// Runs the commands with both CLIs, and reports each difference.
     pub async fn check_scripts(&self, world: &World, new: &Path, stage: &str) -> Result<()> {
-        if self.script.is_empty() {
-            return Ok(());
-        }
         let check = async |cli: &str, program: &Path| {
             let found = run_script(world, program, &self.new_name()).await?;
             let what = format!("{stage}, commands of the {cli} CLI");

@@ -64,7 +64,7 @@ pub(super) fn delayed_exit(world: &World) -> String {
 /// Waits until the old release runs the gang and has begun the eviction.
 pub async fn await_eviction(world: &World) -> Result<()> {
     let started = Instant::now();
-    while world.settings.evictions && !Stage::Evicting.file(world).exists() {
+    while world.settings.jobs && !Stage::Evicting.file(world).exists() {
         ensure!(
             started.elapsed() < START,
             "the old release has not begun an eviction"
@@ -87,6 +87,6 @@ pub fn release_gang(world: &World) -> Result<()> {
 }
 
 fn count(world: &World, what: &str) {
-    let (what, count) = (what.to_owned(), u64::from(world.settings.evictions));
+    let (what, count) = (what.to_owned(), u64::from(world.settings.jobs));
     world.history.fact(NAME, Fact::Count { what, count });
 }
