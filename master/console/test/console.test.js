@@ -58,6 +58,7 @@ test("an operator's day", async (context) => {
     await page.locator("form").getByRole("alert").waitFor();
     assert.equal(await page.getByLabel("Run as user").inputValue(), "nobody");
     await page.getByLabel("Run as user").fill(USER);
+    await page.getByLabel("Kind").selectOption("service");
     const loop = "for n in $(seq 9000); do echo tick $n; sleep 0.2; done";
     await page.getByLabel("Command").fill(`echo "$GREETING" | tee page.html; ${loop}`);
     await page.getByLabel("Environment").fill(`GREETING=${MARKUP}`);

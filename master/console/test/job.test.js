@@ -197,6 +197,7 @@ test("the page of a job", async (context) => {
     await viewer.getByRole("row", { name: /^web\[0\]/ }).waitFor();
     await follow(viewer, "Logs");
     await see(viewer, "The output is hidden");
+    await see(viewer, /You are a viewer in the team shop.*read the output/);
     await follow(viewer, "Versions");
     await see(viewer, "The values are hidden");
     await region(viewer, "versions").getByText("env", { exact: true }).waitFor();

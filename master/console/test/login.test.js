@@ -125,6 +125,19 @@ test("people and pipelines log in through a provider", async (context) => {
     },
   );
 
+  await step("a person without a team is told whom to ask, and gets in once added", async () => {
+    accounts.set("gus", []);
+    const stranger = await open(browser, consoleUrl, problems);
+    await stranger.getByRole("button", { name: "Log in with single sign-on" }).click();
+    await signIn(stranger, "gus");
+    await see(stranger, "You have no access to this cluster");
+    await see(stranger, "caprock team add TEAM oidc:gus");
+    assert.doesNotMatch(await stranger.locator("body").innerText(), /unavailable/);
+    await cluster.run("team add shop oidc:gus");
+    await stranger.getByLabel("Selected team").waitFor();
+    await stranger.close();
+  });
+
   await step("a pipeline deploys with its own token, and no other token does", async () => {
     await inPipeline(provider.token(PIPELINE), "job submit web.yaml --wait");
     for (const [change, reason] of /** @type {const} */ ([

@@ -42,6 +42,12 @@ test("long output is cut at its start", () => {
   }
 });
 
+test("a search keeps the matches of any amount of output", () => {
+  const screen = new Screen("warn").write("a \x1b[31mWA").write(`RN\n${"x\n".repeat(600_000)}`);
+  assert.equal(textOf(screen), "a WARN\n");
+  assert(!screen.isTruncated);
+});
+
 test("YAML quotes whatever it would read as something else", () => {
   const job = {
     command: "echo a: b # c",

@@ -3,23 +3,25 @@
 
 import { empty, link } from "./components/basics.js";
 import { connectionState, liveQuorum } from "./components/connection.js";
+import { closeDialogs } from "./components/dialog.js";
 import { applyTheme, SECTIONS, shell, showShortcuts } from "./components/shell.js";
+import { forgetUnanswered } from "./lib/api.js";
 import { cluster } from "./lib/cluster.js";
 import { patch } from "./lib/dom.js";
 import { saveEdits } from "./lib/drafts.js";
 import { installShortcuts } from "./lib/keyboard.js";
-import { finishRendering, leavePage } from "./lib/live.js";
+import { finishRendering, forgetAll, leavePage } from "./lib/live.js";
 import { onRedraw, redraw } from "./lib/redraw.js";
 import { currentRoute } from "./lib/router.js";
 import { watchServer } from "./lib/server.js";
-import { adoptLink, checkSession, resumeLogin, session } from "./lib/session.js";
+import { adoptLink, checkSession, followToken, resumeLogin, session } from "./lib/session.js";
 import { agentPage } from "./pages/agent.js";
 import { agentsPage } from "./pages/agents.js";
 import { eventsPage } from "./pages/events.js";
 import { frameworkPage, frameworksPage } from "./pages/frameworks.js";
 import { jobPage } from "./pages/job.js";
 import { jobsPage } from "./pages/jobs.js";
-import { loginPage } from "./pages/login.js";
+import { loginPage, noAccessPage } from "./pages/login.js";
 import { masterLogsPage } from "./pages/master-logs.js";
 import { mastersPage } from "./pages/masters.js";
 import { overviewPage } from "./pages/overview.js";
@@ -72,16 +74,29 @@ const notFound = () => ({
   body: empty("There is no such page", link("Go to the overview", [])),
 });
 
+/** Removes whatever one user has seen or typed, so that the next cannot read or submit it. */
+function forgetUser() {
+  cluster.quorum = undefined;
+  closeTerminal();
+  closeDialogs();
+  forgetAll();
+  forgetUnanswered();
+}
+
+/** @type {string | null | undefined} */
+let shownUser;
+
 /** @param {Route} route @returns {View} */
 function view(route) {
   const { info } = session;
-  if (!info || (!info.principal && (info.login_required || route.path[0] === "login"))) {
-    cluster.quorum = undefined;
-    closeTerminal();
-    return loginPage();
-  }
+  const needsLogin =
+    !info || (!info.principal && (info.login_required || route.path[0] === "login"));
+  if (needsLogin || info.principal !== shownUser) forgetUser();
+  shownUser = info?.principal;
+  if (needsLogin) return loginPage();
   const quorum = liveQuorum();
   cluster.quorum = quorum.data;
+  if (quorum.error?.status === 403) return noAccessPage(quorum.error.message);
   const pattern = route.path.map((segment, index) => (index === 0 ? segment : "*")).join("/");
   const { title, body, needsNoLeader } = (PAGES.get(pattern) ?? notFound)(route);
   return { title, body: shell(route, body, connectionState(quorum, needsNoLeader), quorum.data) };
@@ -97,6 +112,7 @@ export async function start() {
     if (path !== shownPath) {
       shownPath = path;
       leavePage();
+      forgetUnanswered();
       scrollTo(0, 0);
     }
     applyTheme();
@@ -108,7 +124,7 @@ export async function start() {
   addEventListener("hashchange", () => adoptLink().then(redraw));
   addEventListener("unauthenticated", checkSession);
   // Another tab has logged in or out, or has changed the theme.
-  addEventListener("storage", checkSession);
+  addEventListener("storage", followToken);
   document.addEventListener("visibilitychange", redraw);
   setInterval(() => document.hidden || redraw(), TICK_MS);
   installShortcuts(SECTIONS, showShortcuts);

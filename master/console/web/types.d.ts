@@ -54,6 +54,7 @@ interface Team {
   users: string[];
   members: TeamMember[];
   permissions: string | null;
+  revision?: string;
 }
 interface TeamList {
   enforced: boolean;
@@ -163,6 +164,8 @@ interface Quorum {
     submit_as: string | null;
     manage_members: boolean;
     set_secrets?: boolean;
+    /** It is set if the user is a viewer in the team. */
+    viewer?: { admins: string[] } | null;
   }[];
   member: number;
   leader: number | null;
@@ -355,6 +358,7 @@ interface JobVersion {
 }
 interface JobDetail extends Job {
   may_change?: boolean;
+  revision?: string;
   notes?: string[];
   timeline?: Attempt[];
   /** The host names of the agents in the timeline, by ID. */
@@ -393,13 +397,13 @@ interface JobDetail extends Job {
     service?: {
       stop_first?: boolean;
       routes?: ServiceRoute[];
-      health?: { tls?: boolean; port?: string };
+      health?: { http?: string; tls?: boolean; port?: string };
     };
     volumes?: { name?: string }[];
   };
   rollout?: { state: string; ready: number; desired: number };
   history?: JobVersion[];
-  /** The difference between the versions in the parameter `compare`. */
+  /** The difference between the versions in the parameter `compare`, or the effect of `rollback`. */
   changes?: Change[];
   schedule?: { paused: boolean; next_starts: number[] };
 }
@@ -522,8 +526,13 @@ interface OfferObstacles {
   refused: Reason[];
   suppressed: boolean;
   connected?: boolean;
+  would_get?: unknown[];
+  would_get_agents?: number;
 }
 interface Explanation {
+  about: string;
+  connected?: boolean;
+  offers?: { framework_id: string; framework_name: string }[];
   summary: string;
   roles?: (OfferObstacles & { role: string; share: number })[];
   frameworks?: (OfferObstacles & { framework_id: string; name: string; share: number })[];
@@ -544,7 +553,10 @@ interface Change {
 }
 interface Plan extends Owned {
   name: string;
+  id?: number;
   action: "create" | "update" | "unchanged";
+  kind?: string;
+  revision?: string;
   changes: Change[];
   starts: { tasks: number }[];
   stops: { tasks: number }[];

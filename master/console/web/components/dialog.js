@@ -1,6 +1,6 @@
 // Confirmations of actions, and the short messages that report their results.
 
-import { ApiError, getJson, messageOf } from "../lib/api.js";
+import { ApiError, forgetUnanswered, getJson, isOutdated, messageOf } from "../lib/api.js";
 import { h, patch, submitted } from "../lib/dom.js";
 import { refresh } from "../lib/live.js";
 import { withQuery } from "../lib/router.js";
@@ -17,8 +17,13 @@ export function toast(tone, text) {
   setTimeout(() => element.remove(), TOAST_MS);
 }
 
+/** Removes the open dialog, with whatever was typed into it, and the last message. */
+export function closeDialogs() {
+  for (const element of document.querySelectorAll("dialog, .toast")) element.remove();
+}
+
 /** Opens an empty modal dialog, which is removed when it closes. @param {string} title */
-export function openDialog(title) {
+function openDialog(title) {
   // A second click may arrive while the first one waits for the content of its dialog.
   document.querySelector("dialog")?.remove();
   const dialog = document.body.appendChild(document.createElement("dialog"));
@@ -26,6 +31,14 @@ export function openDialog(title) {
   dialog.onclose = () => dialog.remove();
   addEventListener("hashchange", () => dialog.close(), { once: true });
   return dialog;
+}
+
+/** Opens a dialog that only has a text. @param {string} title @param {Child} content @returns {undefined} */
+export function inform(title, content) {
+  const dialog = openDialog(title);
+  const close = button("Close", () => dialog.close());
+  patch(dialog, h("form", null, h("h2", null, title), content, h("footer", null, close)));
+  dialog.showModal();
 }
 
 /** @param {string} label @param {Child} control @param {string} [hint] */
@@ -52,6 +65,17 @@ export async function effectsOf(action) {
   }
 }
 
+const OUTDATED =
+  "Nothing was changed, because another change was made in the meantime. Close this dialog, and check the page.";
+
+/** @param {unknown} error */
+function problemOf(error) {
+  if (isOutdated(error)) return OUTDATED;
+  const isUnknown = error instanceof ApiError && [0, 502, 504].includes(error.status);
+  if (!isUnknown) return messageOf(error);
+  return `${messageOf(error)}. The change may have been applied. If you try again here, it is applied only once.`;
+}
+
 /**
  * Asks before an action. If it fails, the dialog stays open and shows why.
  * @param {object} action
@@ -61,9 +85,22 @@ export async function effectsOf(action) {
  * @param {string} action.done the message after it has succeeded
  * @param {boolean} [action.isDestructive]
  * @param {Child} [action.fields]
+ * @param {boolean} [action.isRetry] whether an equal request of an earlier dialog is the same change
+ * @param {() => Promise<void>} [action.askAgain] replaces the dialog if its condition has failed
  * @param {(values: Record<string, string>) => Promise<unknown>} action.run may return a `warning`
  */
-export function confirm({ title, text, verb, done, isDestructive, fields, run }) {
+export function confirm({
+  title,
+  text,
+  verb,
+  done,
+  isDestructive,
+  fields,
+  isRetry,
+  askAgain,
+  run,
+}) {
+  if (!isRetry) forgetUnanswered();
   const dialog = openDialog(title);
   const onsubmit = async (/** @type {Event} */ event) => {
     const values = submitted(event);
@@ -74,10 +111,10 @@ export function confirm({ title, text, verb, done, isDestructive, fields, run })
       if (warning) toast("warning", `${done} Warning: ${warning}`);
       else toast("ok", done);
     } catch (error) {
-      const isUnknown = error instanceof ApiError && error.status === 0;
-      const problem = messageOf(error) + (isUnknown ? ". The change may have been applied." : "");
-      if (dialog.open) draw(false, problem);
-      else toast("error", problem);
+      if (!dialog.open) toast("error", problemOf(error));
+      else if (isOutdated(error) && askAgain) {
+        await askAgain().catch((refusal) => draw(false, messageOf(refusal)));
+      } else draw(false, problemOf(error));
     }
     refresh();
   };

@@ -10,10 +10,11 @@ import { table } from "./table.js";
 const INTERVAL_MS = 10_000;
 
 /** @param {OfferObstacles} subject */
-function reasons({ refused, suppressed, connected }) {
+function reasons({ refused, suppressed, connected, would_get, would_get_agents }) {
   if (connected === false) return "Its scheduler is disconnected.";
   if (suppressed) return "It has suppressed offers.";
-  if (refused.length === 0) return muted("nothing");
+  const getsOffers = Boolean(would_get_agents ?? would_get?.length);
+  if (refused.length === 0) return getsOffers ? muted("nothing") : "No agent has free resources.";
   return refused.map(({ text, advice, agents, examples }) =>
     h(
       "p",
@@ -31,7 +32,7 @@ function reasons({ refused, suppressed, connected }) {
 const frameworkLink = ({ name, framework_id }) => link(name, ["frameworks", framework_id]);
 
 /** @param {Explanation} explanation */
-function details({ roles, frameworks, candidates }) {
+function details({ roles, frameworks, candidates, connected }) {
   const common = [
     { title: "Dominant share", cell: (/** @type {{share: number}} */ it) => percent(it.share) },
     { title: "What prevents more offers", kind: /** @type {const} */ ("wrap"), cell: reasons },
@@ -45,7 +46,7 @@ function details({ roles, frameworks, candidates }) {
         },
         ...common,
       ],
-      roles,
+      roles.map((role) => ({ ...role, connected })),
     );
   }
   if (frameworks?.length)
@@ -61,12 +62,27 @@ function details({ roles, frameworks, candidates }) {
   );
 }
 
+/** Names the frameworks to which an agent is offered. @param {Explanation} explanation */
+function holders({ about, offers = [] }) {
+  const names = new Map(offers.map((it) => [it.framework_id, it.framework_name]));
+  const links = [...names].map(([framework_id, name]) => frameworkLink({ name, framework_id }));
+  const text = h("span.links", null, "Unanswered offers are held by", links);
+  return about === "agent" && links.length > 0 && h("footer.pager", null, text);
+}
+
 /** @param {Query} subject parameters of `/explain` */
 export function explainCard(subject) {
   /** @type {import("../lib/live.js").Live<Explanation>} */
   const source = liveJson("explain", subject, { intervalMs: INTERVAL_MS });
   return card(
     "Why resources are offered, or not",
-    loaded(source, (answer) => [notice("info", answer.summary), details(answer)]),
+    // The allocator does not know a role that only the masters' --roles name.
+    subject.role && source.error?.status === 404
+      ? notice("info", "No framework has this role.")
+      : loaded(source, (answer) => [
+          notice("info", answer.summary),
+          details(answer),
+          holders(answer),
+        ]),
   );
 }

@@ -1,6 +1,6 @@
 // Shows the output of a program with its colours.
 
-import { PLAIN } from "../lib/ansi.js";
+import { contains, PLAIN } from "../lib/ansi.js";
 import { h, textIn } from "../lib/dom.js";
 import { muted } from "./basics.js";
 
@@ -30,22 +30,29 @@ function nodesOf(lines) {
   return [nodes, plain];
 }
 
-/** @param {Screen} screen @param {string} [search] keeps only the lines that contain it @param {string} [truncation] shown if earlier output is missing */
-export function screenText(screen, search = "", truncation = "") {
-  const key = `${screen.version} ${search}`;
+/**
+ * @param {Screen} screen
+ * @param {string} [search] keeps only the lines that contain it
+ * @param {string} [remedy] says how to get the output that is missing
+ * @param {boolean} [isSearching] whether the search has yet to reach the end of the log
+ */
+export function screenText(screen, search = "", remedy = "", isSearching = false) {
+  const key = `${screen.version} ${screen.isTruncated} ${isSearching} ${search}`;
   const known = views.get(screen);
   if (known?.key === key) return known.view;
-  const wanted = search.toLowerCase();
-  const textOf = (/** @type {Screen["lines"][0]} */ line) => line.map((it) => it.text).join("");
-  const lines = screen.lines.filter(
-    (line) => !wanted || textOf(line).toLowerCase().includes(wanted),
-  );
-  const nothing = screen.isEmpty ? "No output." : lines.length === 0 && "No line matches.";
+  const lines = screen.lines.filter((line) => contains(line, search));
+  const nothing = search
+    ? lines.length === 0 && "No line matches."
+    : screen.isEmpty && "No output.";
+  const missing = search
+    ? "Earlier output was not searched, or has too many matches."
+    : "Earlier output is not shown.";
   const view = h(
     "pre",
     null,
-    screen.isTruncated && truncation && muted(`${truncation}\n`),
-    nothing ? muted(nothing) : nodesOf(lines),
+    screen.isTruncated && remedy && muted(`${missing} ${remedy}\n`),
+    nothing ? !isSearching && muted(nothing) : nodesOf(lines),
+    isSearching && muted(`${nothing ? "" : "\n"}Searching…`),
   );
   views.set(screen, { key, view });
   return view;

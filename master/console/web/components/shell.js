@@ -1,14 +1,14 @@
 // The frame around every page: navigation, search, connection state and login.
 
 import { may } from "../lib/cluster.js";
-import { h, patch, submitted } from "../lib/dom.js";
+import { h, submitted } from "../lib/dom.js";
 import { redraw } from "../lib/redraw.js";
 import { href } from "../lib/router.js";
 import { logOut, session } from "../lib/session.js";
 import { store, stored } from "../lib/storage.js";
 import { teams } from "../lib/teams.js";
 import { button, link, muted } from "./basics.js";
-import { openDialog } from "./dialog.js";
+import { inform } from "./dialog.js";
 import { icon, logo } from "./icons.js";
 import { teamSwitcher } from "./teams.js";
 
@@ -59,33 +59,15 @@ export function showShortcuts() {
     ["[ ]", "Previous or next page"],
     ...shownSections().map(({ key, label }) => [`g ${key}`, `Go to ${label}`]),
   ];
-  const dialog = openDialog("Keyboard shortcuts");
-  patch(
-    dialog,
+  const rows = shortcuts.map(([keys, text]) => [
     h(
-      "form",
+      "dt",
       null,
-      h("h2", null, "Keyboard shortcuts"),
-      h(
-        "dl.shortcuts",
-        null,
-        shortcuts.map(([keys, text]) => [
-          h(
-            "dt",
-            null,
-            keys.split(" ").map((key) => h("kbd", null, key)),
-          ),
-          h("dd", null, text),
-        ]),
-      ),
-      h(
-        "footer",
-        null,
-        button("Close", () => dialog.close()),
-      ),
+      keys.split(" ").map((key) => h("kbd", null, key)),
     ),
-  );
-  dialog.showModal();
+    h("dd", null, text),
+  ]);
+  inform("Keyboard shortcuts", h("dl.shortcuts", null, rows));
 }
 
 /** Whether a narrow screen shows the navigation. */

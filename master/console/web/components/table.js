@@ -169,12 +169,13 @@ export function pager({ rows, offset, limit, matched }, note) {
  * @param {Child} options.advice what to do if there are none at all
  * @param {Column<Row>[] | ((rows: Row[]) => Child)} options.layout
  * @param {string} [options.team] the team that the list is limited to
+ * @param {boolean} [options.isPartial] whether the user's permissions may hide rows
  * @param {Child} [options.note]
  * @param {Child} [options.filters] more controls for the toolbar
  */
-export function list(source, { noun, advice, layout, team, note, filters }) {
+export function list(source, { noun, advice, layout, team, isPartial, note, filters }) {
   const reset = hrefWith({ q: undefined, state: undefined, offset: undefined });
-  const where = team ? ` in the team ${team}` : "";
+  const where = (team ? ` in the team ${team}` : "") + (isPartial ? " that you may see" : "");
   const body = loaded(source, (page) => {
     if (page.total === 0) return empty(`No ${noun}${where}`, advice);
     if (page.matched === 0) {

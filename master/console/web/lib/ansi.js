@@ -69,6 +69,13 @@ function restyled(before, parameters) {
   return style.color || style.background || style.classes.length > 0 ? style : PLAIN;
 }
 
+/** Whether a line contains a text, in any case. @param {Span[]} line @param {string} search */
+export function contains(line, search) {
+  if (!search) return true;
+  const text = line.map((it) => it.text).join("");
+  return text.toLowerCase().includes(search.toLowerCase());
+}
+
 /** The most recent output of a program. */
 export class Screen {
   /** @type {Span[][]} */
@@ -80,6 +87,11 @@ export class Screen {
   #style = PLAIN;
   #unfinished = "";
   #isAtLineStart = false;
+
+  /** @param {string} [search] finished lines that do not contain it are dropped */
+  constructor(search = "") {
+    this.search = search;
+  }
 
   get isEmpty() {
     return this.lines.length === 1 && this.lines[0].length === 0;
@@ -94,7 +106,7 @@ export class Screen {
     for (const { 0: code, 1: parameters, 2: command, index } of text.matchAll(CODE)) {
       this.#print(text.slice(done, index));
       done = index + code.length;
-      if (code === "\n") this.lines.push([]);
+      if (code === "\n") this.#finishLine();
       else if (code === "\r" || (command === "G" && Number(parameters) <= 1))
         this.#isAtLineStart = true;
       else if (code === "\b") this.#erase();
@@ -109,6 +121,11 @@ export class Screen {
 
   get #line() {
     return this.lines[this.lines.length - 1];
+  }
+
+  #finishLine() {
+    if (!contains(this.#line, this.search)) this.lines.pop();
+    this.lines.push([]);
   }
 
   /** @param {string} text */

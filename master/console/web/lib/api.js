@@ -97,21 +97,49 @@ export async function getJson(path, options) {
   return value;
 }
 
+/** The keys of the changes whose outcome is unknown, by request. @type {Map<string, string>} */
+const unanswered = new Map();
+
+/** From now on, a request is a new change even if it equals one that got no answer. */
+export const forgetUnanswered = () => unanswered.clear();
+
+/** The header that makes a change fail if its object has none of these revisions. @param {(string | undefined)[]} revisions */
+export const ifMatch = (...revisions) =>
+  revisions.length > 0 && revisions.every(Boolean)
+    ? { "If-Match": revisions.map((it) => `"${it}"`).join(", ") }
+    : undefined;
+
+/** Whether the condition of a change did not hold. @param {unknown} error */
+export const isOutdated = (error) => error instanceof ApiError && error.status === 412;
+
 /**
- * Requests a change. Its key lets a gateway repeat it across an election without applying it twice.
+ * Requests a change. Its key lets a gateway repeat it across an election, and the user after a lost
+ * response, without applying it twice.
  * @template T
  * @param {string} method
  * @param {string} path
  * @param {unknown} [body] a string is sent as it is, and everything else as JSON
+ * @param {Record<string, string>} [condition] headers
  * @returns {Promise<T>}
  */
-export async function send(method, path, body = {}) {
-  const key = [...crypto.getRandomValues(new Uint32Array(4))].map((n) => n.toString(16)).join("-");
+export async function send(method, path, body = {}, condition = {}) {
   const isRaw = typeof body === "string";
+  const text = isRaw ? body : toJson(body);
+  const identity = JSON.stringify([method, path, text, condition]);
+  const random = [...crypto.getRandomValues(new Uint32Array(4))].map((n) => n.toString(16));
+  const key = unanswered.get(identity) ?? random.join("-");
+  unanswered.set(identity, key);
   const type = isRaw ? "application/octet-stream" : "application/json";
-  const headers = { "Content-Type": type, "Caprock-Idempotency-Key": key };
-  const response = await request(path, { method, headers, body: isRaw ? body : toJson(body) });
-  return parseJson((await response.text()) || "null");
+  const headers = { ...condition, "Content-Type": type, "Caprock-Idempotency-Key": key };
+  const response = await request(path, { method, headers, body: text }).catch((error) => {
+    if (!error.isOutage) unanswered.delete(identity);
+    throw error;
+  });
+  const answer = await response.text().catch(() => {
+    throw new ApiError(0, "The response was interrupted");
+  });
+  unanswered.delete(identity);
+  return parseJson(answer || "null");
 }
 
 /** Sends a call of the operator API. @param {string} type @param {object} fields */

@@ -131,6 +131,9 @@ function drop(isDropped) {
 /** Forgets the data of the previous page. */
 export const leavePage = () => drop((slot) => !slot.isGlobal);
 
+/** Forgets all data, which belongs to the previous user. */
+export const forgetAll = () => drop(() => true);
+
 /** Stops polling whatever the last rendering did not ask for. */
 export function finishRendering() {
   drop((slot) => !slot.isUsed);

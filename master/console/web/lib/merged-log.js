@@ -3,7 +3,7 @@
 import { PLAIN, Screen } from "./ansi.js";
 
 /** @typedef {import("./ansi.js").Span} Span */
-/** @typedef {{prefix: Span, spans: Span[]}} Entry */
+/** @typedef {{source: Screen, prefix: Span, spans: Span[]}} Entry */
 
 const WEIGHT_MAX = 500_000;
 /** Every styled span is an element, which costs a browser as much as many characters. */
@@ -53,15 +53,29 @@ export class MergedLog {
     this.#versions.set(source, source.version);
     const finished = source.lines.splice(0, source.lines.length - 1);
     const lines = source.isEmpty ? finished : [...finished, source.lines[0]];
-    const fresh = lines.filter((it) => !this.#taken.has(it)).map((spans) => ({ prefix, spans }));
+    const entryOf = (/** @type {Span[]} */ spans) => ({ source, prefix, spans });
+    const fresh = lines.filter((it) => !this.#taken.has(it)).map(entryOf);
     this.#taken.add(lines.at(-1) ?? []);
     const kept = newest(fresh, WEIGHT_MAX / (streams + 1));
-    const gap = source.isTruncated || kept.length < fresh.length ? [{ prefix, spans: [GAP] }] : [];
+    const gap = source.isTruncated || kept.length < fresh.length ? [entryOf([GAP])] : [];
     source.isTruncated = false;
     const all = this.#entries.concat(gap, kept);
     this.#entries = newest(all, WEIGHT_MAX);
-    this.screen.isTruncated ||= this.#entries.length < all.length;
-    if (all.length > 0) this.screen.lines = this.#entries.map((it) => [it.prefix, ...it.spans]);
+    // A search hides the line that marks a gap.
+    const hasHiddenGap = gap.length > 0 && Boolean(source.search);
+    this.screen.isTruncated ||= this.#entries.length < all.length || hasHiddenGap;
+    this.#show();
+  }
+
+  /** Removes the lines of one stream. @param {Screen} source */
+  drop(source) {
+    this.#entries = this.#entries.filter((it) => it.source !== source);
+    this.#show();
+  }
+
+  #show() {
+    const lines = this.#entries.map((it) => [it.prefix, ...it.spans]);
+    this.screen.lines = lines.length > 0 ? lines : [[]];
     this.screen.version += 1;
   }
 }

@@ -8,6 +8,8 @@ import { withQuery } from "./router.js";
 const PIECE_BYTES = 256 * 1024;
 const PIECES_PER_POLL = 4;
 const TAIL_BYTES = 64 * 1024;
+/** The browser searches a log, so all of this is transferred for each search. */
+const SEARCHED_BYTES = 8 * MIB;
 /** A download passes through the memory of the page, because a link cannot carry the session. */
 const DOWNLOAD_BYTES_MAX = 256 * MIB;
 const DOWNLOAD_TIMEOUT_MS = 600_000;
@@ -29,6 +31,10 @@ export function logSource(frameworkId, { id, agent, has_sidecars }, stream, side
   return { agentId: agent.id, path: `${sandbox}/${stream}`, isRotated: true };
 }
 
+/** The numbers in the header `Content-Range`. @param {Response} response */
+const rangeOf = (response) =>
+  response.headers.get("Content-Range")?.match(/\d+/g)?.map(Number) ?? [0];
+
 /**
  * Reads part of a file. If no data is returned, `start` is the size of the file.
  * @param {Source} source
@@ -42,7 +48,7 @@ export async function readPiece({ agentId, path, isRotated }, offset, signal) {
     tolerate: 416,
     signal,
   });
-  const numbers = response.headers.get("Content-Range")?.match(/\d+/g)?.map(Number) ?? [0];
+  const numbers = rangeOf(response);
   const body = await response.arrayBuffer();
   const data = new Uint8Array(response.ok ? body : new ArrayBuffer(0));
   return { start: numbers[0], size: numbers.at(-1) ?? 0, data };
@@ -67,13 +73,14 @@ export async function sizeOf(source, signal) {
  * @param {Source} source
  * @param {AbortSignal} signal
  * @param {Log} [previous]
+ * @param {string} [search] a new log then starts much earlier, and keeps only the matching lines
  * @returns {Promise<Log>}
  */
-export async function followLog(source, signal, previous) {
+export async function followLog(source, signal, previous, search) {
   const decoder = new TextDecoder();
-  const log = previous ?? { screen: new Screen(), offset: 0, isBehind: true, decoder };
-  let offset = log.offset;
-  if (log.isBehind) offset = Math.max(offset, (await sizeOf(source, signal)) - TAIL_BYTES);
+  const log = previous ?? { screen: new Screen(search), offset: 0, isBehind: true, decoder };
+  const end = log.isBehind ? await sizeOf(source, signal) : 0;
+  let offset = Math.max(log.offset, end - (search ? SEARCHED_BYTES : TAIL_BYTES));
   for (let count = 0; count < PIECES_PER_POLL; count++) {
     const { start, size, data } = await readPiece(source, offset, signal);
     if (data.length === 0 && start < offset) {
@@ -81,13 +88,14 @@ export async function followLog(source, signal, previous) {
       Object.assign(log, { offset: 0, isBehind: true });
       break;
     }
-    log.isBehind = start + data.length < size;
+    // The size in a response is only the end of one rotated file.
+    log.isBehind = start + data.length < Math.max(size, end);
     if (data.length === 0) break;
     let shown = data;
     if (start > log.offset) {
       shown = data.subarray(data.subarray(0, -1).indexOf(10) + 1);
       const skipped = bytes(start - log.offset + data.length - shown.length);
-      if (!log.screen.isEmpty) log.screen.write(`\n[${skipped} not shown]\n`);
+      if (!log.screen.isEmpty && !search) log.screen.write(`\n[${skipped} not shown]\n`);
       else log.screen.isTruncated = true;
     }
     log.screen.write(log.decoder.decode(shown, { stream: true }));
@@ -97,19 +105,60 @@ export async function followLog(source, signal, previous) {
   return log;
 }
 
-/** Saves a file with the browser's download function. @param {Source} source */
-export async function download({ agentId, path }) {
-  const size = await sizeOf({ agentId, path });
+/**
+ * Reads a log across its rotated files. A line in the result marks what is missing.
+ * @param {Source} source
+ * @param {number} size
+ */
+async function readRotated({ agentId, path }, size) {
+  const url = onAgent(agentId, withQuery("files/download", { path, rotated: "true" }));
+  /** @type {BlobPart[]} */
+  const parts = [];
+  let [offset, missing] = [0, 0];
+  while (offset < size) {
+    const headers = { Range: `bytes=${Math.max(offset, size - DOWNLOAD_BYTES_MAX)}-${size - 1}` };
+    const response = await request(url, { headers, timeoutMs: DOWNLOAD_TIMEOUT_MS });
+    const [start] = rangeOf(response);
+    const data = await response.blob();
+    if (data.size === 0) throw new Error("The download was interrupted. Try again.");
+    if (start > offset) parts.push(`[${bytes(start - offset)} of output are missing here]\n`);
+    parts.push(data);
+    missing += start - offset;
+    offset = start + data.size;
+  }
+  return { parts, missing };
+}
+
+/** @param {Source} source @param {number} size */
+async function readFile({ agentId, path }, size) {
   if (size > DOWNLOAD_BYTES_MAX) {
     const limit = `The console downloads at most ${bytes(DOWNLOAD_BYTES_MAX)}`;
     throw new Error(`${limit}, and this file has ${bytes(size)}. Use caprock task cp.`);
   }
   const url = onAgent(agentId, withQuery("files/download", { path }));
   const response = await request(url, { timeoutMs: DOWNLOAD_TIMEOUT_MS });
+  return { parts: [await response.blob()], missing: 0 };
+}
+
+/**
+ * Saves a file with the browser's download function.
+ * @param {Source} source
+ * @returns {Promise<string | undefined>} a warning if the download is incomplete
+ */
+export async function download(source) {
+  const size = await sizeOf(source);
+  const read = source.isRotated && size > 0 ? readRotated : readFile;
+  const { parts, missing } = await read(source, size);
   // Use a generic type, because otherwise an HTML file could be opened with the console's origin.
-  const blob = new Blob([await response.blob()], { type: "application/octet-stream" });
+  const blob = new Blob(parts, { type: "application/octet-stream" });
   const link = document.createElement("a");
-  Object.assign(link, { href: URL.createObjectURL(blob), download: path.split("/").at(-1) });
+  Object.assign(link, { href: URL.createObjectURL(blob), download: source.path.split("/").at(-1) });
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+  if (missing === 0) return undefined;
+  const cause =
+    missing > size - DOWNLOAD_BYTES_MAX
+      ? "which the agent has deleted."
+      : `because the console downloads at most ${bytes(DOWNLOAD_BYTES_MAX)}. Use caprock task logs.`;
+  return `The download lacks ${bytes(missing)} of earlier output, ${cause}`;
 }

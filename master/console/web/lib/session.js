@@ -19,28 +19,45 @@ export const session = {
 };
 
 let isChecking = false;
+/** Whether `session.info` describes the holder of a token. */
+let hasToken = false;
 
 /** Asks the member for the current user's identity, and retries until it responds. */
 export async function checkSession() {
   if (isChecking) return;
   isChecking = true;
   await refreshIfDue();
-  const token = stored("session");
+  let token = stored("session");
   try {
     /** @type {Session} */
     const info = await getJson("console/session");
-    if (token && !info.principal && token === stored("session")) {
-      store("session", null);
-      session.notice ||= "Your session has expired. Log in again.";
+    // The answer about an earlier token must not undo a logout.
+    if (token === stored("session")) {
+      if (token && !info.principal) {
+        store("session", null);
+        session.notice ||= "Your session has expired. Log in again.";
+      }
+      token = stored("session");
+      hasToken = Boolean(token);
+      Object.assign(session, { info, outage: "" });
     }
-    Object.assign(session, { info, outage: "" });
   } catch (error) {
     session.outage = messageOf(error);
     setTimeout(checkSession, RETRY_MS);
   }
   isChecking = false;
   redraw();
-  if (stored("session") && stored("session") !== token) await checkSession();
+  if (stored("session") !== token) await checkSession();
+}
+
+/** Follows a change of the stored token. A logout takes effect without an answer from a master. */
+export function followToken() {
+  if (hasToken && !stored("session")) {
+    hasToken = false;
+    session.info &&= { ...session.info, principal: null, login_required: true };
+    redraw();
+  }
+  return checkSession();
 }
 
 /** @param {Record<string, string>} proof a principal and a password, or the code of `caprock ui` */
@@ -84,7 +101,7 @@ function replaceSession(token) {
 
 export function logOut() {
   replaceSession(null);
-  return checkSession();
+  return followToken();
 }
 
 /** Takes a `caprock ui` login code or another member's session token out of the URL. */

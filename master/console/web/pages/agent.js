@@ -1,5 +1,6 @@
 // One agent: its resources, its tasks, and draining it.
 
+import { restriction } from "../components/access.js";
 import {
   ago,
   badge,
@@ -149,6 +150,7 @@ function details(agent) {
         may().drain && !agent.drain_started_ms && button("Drain", () => drain(agent), "danger"),
       ],
     }),
+    may().drain === false && restriction("drain this agent"),
     condition(agent),
     h(
       "section.card",

@@ -1,5 +1,6 @@
 // The list of frameworks, and one framework.
 
+import { restriction } from "../components/access.js";
 import {
   ago,
   badge,
@@ -21,7 +22,7 @@ import { operatorCall } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { amount, number, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
-import { qualified, selectedTeam } from "../lib/teams.js";
+import { qualified, selectedTeam, teamOf } from "../lib/teams.js";
 import { taskList } from "./tasks.js";
 
 /** @param {Framework} framework */
@@ -92,6 +93,9 @@ function details(framework) {
         !removed_ms &&
         button("Tear down", () => tearDown(framework), "danger"),
     }),
+    framework.may_tear_down === false &&
+      !removed_ms &&
+      restriction("tear down this framework", teamOf(framework)),
     state === "disconnected" &&
       deadline_ms &&
       notice(

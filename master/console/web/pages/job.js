@@ -1,5 +1,6 @@
 // One job: its progress, why it waits, its tasks, its log, its timeline and its versions.
 
+import { restriction } from "../components/access.js";
 import {
   ago,
   badge,
@@ -36,7 +37,7 @@ import {
 import { isReadOnly, liveJson } from "../lib/live.js";
 import { href } from "../lib/router.js";
 import { instanceName } from "../lib/task-names.js";
-import { qualified, selectedTeam } from "../lib/teams.js";
+import { qualified, selectedTeam, teamOf } from "../lib/teams.js";
 import { actionsOf, retryTask } from "./job/actions.js";
 import { addresses, instancesOf, portLinks } from "./job/endpoints.js";
 import { jobLogsTab } from "./job/logs.js";
@@ -165,9 +166,40 @@ function volumes(job) {
   );
 }
 
+/**
+ * The state of a rollout is about the last update, and its numbers are about the current version.
+ * Describes that update, unless it is the one that deploys the current version.
+ * @param {JobDetail} job
+ */
+function otherUpdate({ rollout, history, state }) {
+  if (rollout?.state === "blocked" && state !== "blocked") return "An update is waiting";
+  if (rollout?.state !== "failed") return undefined;
+  const newest = history?.at(-1);
+  if (newest?.state === "rolled back") return `Version ${newest.version} was rolled back`;
+  return rollout.ready === rollout.desired ? "The last update has failed" : undefined;
+}
+
+/** @param {JobDetail} job */
+function rolloutCard(job) {
+  if (!job.rollout) return null;
+  const { state, ready, desired } = job.rollout;
+  const other = otherUpdate(job);
+  const bar = h("i", { class: other ? "ok" : toneOf(state), style: width(share(ready, desired)) });
+  return card(
+    other ? `Version ${job.version}` : `Rollout of version ${job.version}`,
+    h(
+      "div.padded.capacity",
+      null,
+      h("div.bar", null, bar),
+      h("div.legend", null, `${number(ready)} of ${plural(desired, "instance")} ready`),
+    ),
+    other ? muted(other) : badge(state),
+  );
+}
+
 /** @param {JobDetail} job */
 function progress(job) {
-  const { kind, rollout, version, ended_at, schedule } = job;
+  const { kind, ended_at, schedule } = job;
   const tasks = taskCounts(job);
   if (kind === "scheduled") {
     const starts = schedule?.paused ? [] : (schedule?.next_starts ?? []);
@@ -181,29 +213,7 @@ function progress(job) {
       kind === "service" ? "Instances" : "Progress",
       h("div.padded.capacity", null, stateBar(tasks), legend(tasks)),
     ),
-    rollout &&
-      !ended_at &&
-      card(
-        `Rollout of version ${version}`,
-        h(
-          "div.padded.capacity",
-          null,
-          h(
-            "div.bar",
-            null,
-            h("i", {
-              class: toneOf(rollout.state),
-              style: width(share(rollout.ready, rollout.desired)),
-            }),
-          ),
-          h(
-            "div.legend",
-            null,
-            `${number(rollout.ready)} of ${plural(rollout.desired, "instance")} ready`,
-          ),
-        ),
-        badge(rollout.state),
-      ),
+    !ended_at && rolloutCard(job),
   );
 }
 
@@ -224,12 +234,14 @@ function summaryTab(job, source, instances) {
 function details(job, source) {
   const { spec } = job;
   const instances = instancesOf(job);
+  const isBatch = job.kind === "batch";
   return [
     pageHeader(job.name, {
       parent: link("Jobs", ["jobs"]),
       status: badge(job.schedule?.paused && job.state === "scheduled" ? "paused" : job.state),
       actions: !isReadOnly() && actionsOf(job),
     }),
+    job.may_change === false && restriction("change this job", teamOf(job)),
     job.reason && notice(job.state === "failed" ? "error" : "warning", job.reason),
     job.notes?.map((note) => notice("info", note)),
     h(
@@ -250,7 +262,9 @@ function details(job, source) {
         ["Each task", resources({ cpus: spec.cpus, mem: spec.mem, disk: 0, gpus: spec.gpus ?? 0 })],
         ["Role", spec.role && link(spec.role, ["roles", spec.role])],
         ["User", job.user],
-        ["Submitted", [ago(job.submitted_at), job.principal && ` by ${job.principal}`]],
+        ["Submitted", [ago(job.submitted_at), isBatch && job.principal && ` by ${job.principal}`]],
+        // An update replaces the principal, but not the time.
+        ["Last submitted by", !isBatch && job.principal],
         ["Ended", job.ended_at && ago(job.ended_at)],
         ["Cancelled by", job.cancelled_by],
         [

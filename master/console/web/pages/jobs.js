@@ -1,9 +1,11 @@
 // The list of jobs, services and schedules.
 
+import { restriction } from "../components/access.js";
 import { ago, badge, clipped, code, link, muted, pageHeader } from "../components/basics.js";
 import { stateBar } from "../components/charts.js";
 import { list, listQuery } from "../components/table.js";
 import { TEAM_COLUMN } from "../components/teams.js";
+import { cluster } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { number, plural, relative, sum } from "../lib/format.js";
 import { isReadOnly, liveJson } from "../lib/live.js";
@@ -96,6 +98,7 @@ export function jobsPage({ query: { runs } }) {
     title: "Jobs",
     body: [
       pageHeader("Jobs", { actions }),
+      cluster.quorum && !maySubmit() && restriction("submit jobs", team),
       list(source, { noun: "jobs", advice, layout: JOB_COLUMNS, team, filters }),
     ],
   };

@@ -1,6 +1,6 @@
 // What a restore or a recovery holds back until an administrator decides.
 
-import { code, empty, link, loaded, pageHeader } from "../components/basics.js";
+import { code, empty, link, loaded, notice, pageHeader } from "../components/basics.js";
 import { table } from "../components/table.js";
 import { h } from "../lib/dom.js";
 import { liveJson } from "../lib/live.js";
@@ -29,11 +29,14 @@ const COLUMNS = [
   { title: "Why", kind: "wrap", cell: (it) => it.detail },
 ];
 
-/** @param {{held: HeldItem[]}} status */
-function content({ held }) {
+/** @typedef {{held: HeldItem[], warning?: string}} Status */
+
+/** @param {Status} status */
+function content({ held, warning }) {
   if (held.length === 0) return empty("Nothing is held", link("Go to the overview", []));
   const command = code("caprock restore resolve (ITEM... | --all) [--discard | --done]");
   return [
+    warning && notice("warning", `${warning[0].toUpperCase()}${warning.slice(1)}.`),
     h("p", null, "Decide with ", command, "."),
     h("section.card", null, table(COLUMNS, held)),
   ];
@@ -41,7 +44,7 @@ function content({ held }) {
 
 /** @returns {View} */
 export function restorePage() {
-  /** @type {import("../lib/live.js").Live<{held: HeldItem[]}>} */
+  /** @type {import("../lib/live.js").Live<Status>} */
   const source = liveJson("restore");
   return { title: "Held work", body: [pageHeader("Held work"), loaded(source, content)] };
 }

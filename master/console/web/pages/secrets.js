@@ -1,11 +1,12 @@
 // The secrets and the jobs that use them. No route returns a value.
 
+import { restriction } from "../components/access.js";
 import { ago, badge, button, code, link, muted, pageHeader } from "../components/basics.js";
 import { confirm, field } from "../components/dialog.js";
 import { list, listQuery } from "../components/table.js";
 import { TEAM_COLUMN } from "../components/teams.js";
 import { send } from "../lib/api.js";
-import { may } from "../lib/cluster.js";
+import { cluster, may } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
@@ -34,6 +35,9 @@ const COLUMNS = [
   { title: "Used by", kind: "wrap", cell: users },
 ];
 
+/** Removes the line break after a value of one line, as `caprock secret set` does. @param {string} value */
+const withoutLineBreak = (value) => value.replace(/^([^\n]*)\n$/, "$1");
+
 /** @param {string[]} choices the teams, of which a cluster without teams has none */
 function setSecret(choices) {
   const plain = { required: true, autocomplete: "off", spellcheck: "false" };
@@ -47,7 +51,7 @@ function setSecret(choices) {
       field(
         "Value",
         h("textarea", { name: "value", rows: 4, ...plain }),
-        "It cannot be shown again.",
+        "It cannot be shown again. A line break after a single line is removed.",
       ),
     ],
     verb: "Set",
@@ -56,7 +60,7 @@ function setSecret(choices) {
       // A browser resolves these names as parts of the path.
       if (/^\.{0,2}$/.test(name.trim())) throw new Error("Enter the name of a secret.");
       const path = withQuery(`secrets/${encodeURIComponent(name.trim())}`, { team });
-      return send("PUT", path, value.replaceAll("\r\n", "\n"));
+      return send("PUT", path, withoutLineBreak(value.replaceAll("\r\n", "\n")));
     },
   });
 }
@@ -75,9 +79,18 @@ export function secretsPage() {
   const team = selectedTeam();
   /** @type {import("../lib/live.js").Live<Page<Secret>>} */
   const source = liveJson("console/secrets", { ...listQuery(), team });
+  const actions = setButton(team);
+  const closed = teams().filter(
+    ({ name, viewer, set_secrets }) => viewer && !set_secrets && (team ?? name) === name,
+  );
+  const restrictions =
+    closed.length > 0
+      ? closed.map(({ name }) => restriction("see or set its secrets", name))
+      : cluster.quorum && !actions && restriction("set secrets", team);
   const content = list(source, {
     noun: "secrets",
-    advice: [
+    isPartial: Boolean(restrictions),
+    advice: actions && [
       "Create one with ",
       code(`caprock secret set NAME${team ? ` --team ${team}` : ""}`),
       ". You see those that you may use.",
@@ -86,5 +99,5 @@ export function secretsPage() {
     team,
     note: "Values are never shown. Tasks of other frameworks may use a secret too.",
   });
-  return { title: "Secrets", body: [pageHeader("Secrets", { actions: setButton(team) }), content] };
+  return { title: "Secrets", body: [pageHeader("Secrets", { actions }), restrictions, content] };
 }

@@ -1,9 +1,10 @@
 // Submits a job from a form or from a job file, or edits an existing one.
 
-import { button, empty, link, loaded, notice, pageHeader, tabs } from "../components/basics.js";
+import { restriction } from "../components/access.js";
+import { button, link, loaded, notice, pageHeader, tabs } from "../components/basics.js";
 import { field } from "../components/dialog.js";
 import { editor } from "../components/editor.js";
-import { getJson, messageOf, send } from "../lib/api.js";
+import { ApiError, getJson, messageOf, send } from "../lib/api.js";
 import { cluster } from "../lib/cluster.js";
 import { fieldValue, h, submitted } from "../lib/dom.js";
 import { draftOf } from "../lib/drafts.js";
@@ -15,6 +16,7 @@ import { DEFAULT_TEAM, hasTeams, selectedTeam, targets, teamOf } from "../lib/te
 import { definitionOf, review } from "./job/review.js";
 
 /** @typedef {import("../lib/drafts.js").Draft} Draft */
+/** @typedef {import("./job/review.js").Submission} Submission */
 
 const EXAMPLE = `name: web
 command: python3 -m http.server $PORT0
@@ -80,10 +82,50 @@ function jobOf({
   };
 }
 
+/** @param {string} text @returns {Promise<{jobs: Definition[], warnings?: string[]}>} */
+const parse = (text) => send("POST", "console/job-file", { text, user: "" });
+
+/** The label of each field that an error can name. @type {Record<string, string>} */
+const LABELS = {
+  name: "Name",
+  user: "Run as user",
+  command: "Command",
+  image: "Container image",
+  count: "Count",
+  cpus: "CPUs per task",
+  mem: "Memory per task",
+  ports: "Ports per task",
+  env: "Environment",
+  schedule: "Schedule",
+  service: "Health check path",
+};
+
+/**
+ * Reads the form as a job file, so that it gets the checks and messages of the CLI. Each field has
+ * its own line, by which the message finds its label.
+ * @param {Record<string, string>} values
+ */
+async function readFields(values) {
+  const fields = Object.entries(jobOf(values)).filter(([, value]) => value !== undefined);
+  const lines = fields.map(([name, value]) => `"${name}": ${JSON.stringify(value)}`);
+  const reword = (/** @type {string} */ message) => {
+    const [, line, text] = message.match(/^Job file:(\d*):? (.*?)(?: \(in '.*\))?$/s) ?? [];
+    if (!text) return message;
+    const [prefix = "", named] = text.match(/^(\w+)[\w.]*: /) ?? [];
+    if (named in LABELS) return `${LABELS[named]}: ${text.slice(prefix.length)}`;
+    // The first line also stands for the whole job.
+    return Number(line) > 1 ? `${LABELS[fields[Number(line) - 1][0]]}: ${text}` : text;
+  };
+  const { jobs, warnings } = await parse(`{${lines.join(",\n")}}`).catch((error) => {
+    throw new ApiError(error.status, reword(error.message));
+  });
+  return { jobs, warnings: warnings?.map(reword) };
+}
+
 /**
  * @param {Target} target
  * @param {Draft} draft
- * @param {(values: Record<string, string>) => Promise<{jobs: unknown, warnings?: string[]}>} read
+ * @param {(values: Record<string, string>) => Promise<Pick<Submission, "jobs" | "warnings" | "edited">>} read
  * @param {...Child} fields
  */
 function form({ team }, draft, read, ...fields) {
@@ -91,8 +133,7 @@ function form({ team }, draft, read, ...fields) {
     const values = submitted(event);
     rejection = "";
     try {
-      const { jobs, warnings } = await read(values);
-      await review(jobs, team, draft.discard, warnings);
+      await review({ ...(await read(values)), team, onAccepted: draft.discard });
     } catch (error) {
       rejection = messageOf(error);
     }
@@ -128,13 +169,13 @@ function fieldsForm(target, choices) {
   const numeric = (/** @type {string} */ name, /** @type {number} */ value, step = "1") =>
     input(name, { type: "number", min: 0, step, required: true, value });
   const kinds = [
-    ["service", "Service: keeps running"],
     ["batch", "Batch: runs to completion"],
+    ["service", "Service: keeps running"],
   ];
   return form(
     target,
     draft,
-    (values) => Promise.resolve({ jobs: jobOf(values) }),
+    readFields,
     h(
       "div.fields",
       null,
@@ -144,7 +185,7 @@ function fieldsForm(target, choices) {
         "Kind",
         h(
           "select",
-          { name: "kind", value: draft.values.kind ?? "service" },
+          { name: "kind", value: draft.values.kind ?? "batch" },
           kinds.map(([value, text]) => h("option", { value }, text)),
         ),
       ),
@@ -218,17 +259,22 @@ async function presentUser({ name, team, service, schedule }, target) {
   return found.find((it) => it.name === name && it.kind !== "batch")?.user;
 }
 
-/** @param {string} definition @param {Draft} draft @param {Target} target @param {Target[]} choices */
-function fileForm(definition, draft, target, choices) {
+/**
+ * @param {string} definition
+ * @param {Draft} draft
+ * @param {Target} target
+ * @param {Target[]} choices
+ * @param {Submission["edited"]} [edited]
+ */
+function fileForm(definition, draft, target, choices, edited) {
   const value = draft.values.text ?? definition;
   const wrongLine = Number(rejection.match(/^Job file:(\d+)/)?.[1] ?? 0);
   const onchange = (/** @type {Event} */ event) => openFile(event, draft);
   const user = defaultUser(target);
   const read = async (/** @type {Record<string, string>} */ { text }) => {
-    /** @type {{jobs: Definition[], warnings?: string[]}} */
-    const { jobs, warnings } = await send("POST", "console/job-file", { text, user: "" });
+    const { jobs, warnings } = await parse(text);
     for (const job of jobs) job.user ||= (await presentUser(job, target)) ?? user;
-    return { jobs, warnings };
+    return { jobs, warnings, edited };
   };
   const hint = `YAML or JSON, as for caprock job submit. New jobs without a user run as ${user}.`;
   return form(
@@ -242,10 +288,7 @@ function fileForm(definition, draft, target, choices) {
 }
 
 /** @param {string} [team] */
-const refusal = (team) =>
-  team && hasTeams()
-    ? empty(`You may not submit jobs in the team ${team}`, "Ask one of its administrators.")
-    : empty("You may not submit jobs", "Log in as a user who may.");
+const refusal = (team) => restriction("submit jobs", team);
 
 /** @param {string} [wanted] the team to use, unless one is selected */
 function newJob(wanted) {
@@ -265,7 +308,11 @@ function newJob(wanted) {
 function existingJob(job) {
   const target = targets(teamOf(job)).at(0);
   if (!target) return refusal(teamOf(job));
-  return fileForm(definitionOf(job), draftOf(`job ${job.id}`), target, [target]);
+  const draft = draftOf(`job ${job.id}`);
+  const { text, revision = job.revision } = draft.values;
+  // A draft can be older than the page.
+  if (text && revision && !draft.values.revision) draft.set("revision", revision);
+  return fileForm(definitionOf(job), draft, target, [target], { id: job.id, revision });
 }
 
 /** @param {Route} route @returns {View} */

@@ -1,11 +1,13 @@
 // One task: its state history, its use of resources, its logs and its files.
 
+import { restriction, whyNot } from "../components/access.js";
 import {
   ago,
   badge,
   button,
   card,
   code,
+  empty,
   facts,
   link,
   loaded,
@@ -27,6 +29,7 @@ import { h } from "../lib/dom.js";
 import { dateTime, duration, ranges, resources } from "../lib/format.js";
 import { isReadOnly, liveJson } from "../lib/live.js";
 import { taskName } from "../lib/task-names.js";
+import { teamOf } from "../lib/teams.js";
 import { endingOf } from "./job/timeline.js";
 import { filesTab } from "./task/files.js";
 import { logsTab } from "./task/logs.js";
@@ -96,12 +99,24 @@ function details(task) {
     task.may?.kill !== false &&
     !isReadOnly() &&
     ["starting", "running", "killing"].includes(task.state);
+  /** Links lead to these tabs, so they stay. @param {string} noun @param {(task: TaskDetail) => Child} show */
+  const ifReadable = (noun, show) => () =>
+    task.may?.read === false
+      ? h(
+          "section.card",
+          null,
+          empty(`The ${noun} are hidden`, whyNot(`read the ${noun}`, teamOf(task))),
+        )
+      : show(task);
   return [
     pageHeader(taskName(task), {
       parent: link("Tasks", ["tasks"]),
       status: [taskBadge(task), task.state === "running" && task.healthy && badge("healthy")],
       actions: canBeKilled && button("Kill", () => kill(task), "danger"),
     }),
+    task.may?.kill === false &&
+      !task.ended_ms &&
+      restriction(`kill this task${task.may.exec ? "" : " or open a terminal"}`, teamOf(task)),
     toneOf(task.state) === "error" && cause && notice("error", cause),
     task.state === "killed" && cause && notice("warning", cause),
     h(
@@ -126,8 +141,8 @@ function details(task) {
     tabs(
       {
         Summary: () => summaryTab(task),
-        Logs: task.may?.read !== false && (() => logsTab(task)),
-        Files: task.may?.read !== false && (() => filesTab(task)),
+        Logs: ifReadable("logs", logsTab),
+        Files: ifReadable("files", filesTab),
         Terminal: hasTerminal(task) && (() => terminalTab(task)),
         Events: () => eventCard({ task: task.id, framework: task.framework_id }),
       },

@@ -1,5 +1,6 @@
 // The list of teams, and one team with its members.
 
+import { restriction } from "../components/access.js";
 import {
   button,
   card,
@@ -15,7 +16,7 @@ import {
 import { confirm, field } from "../components/dialog.js";
 import { consumption, quotaTable } from "../components/quota.js";
 import { table } from "../components/table.js";
-import { send } from "../lib/api.js";
+import { ifMatch, isOutdated, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { amount, number, resourceName, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
@@ -23,7 +24,7 @@ import { session } from "../lib/session.js";
 import { DEFAULT_TEAM, teams } from "../lib/teams.js";
 
 const PERMISSIONS = {
-  viewer: "sees the team's work",
+  viewer: "sees the team's work, but not its output",
   submitter: "sees, runs and changes the team's work",
   admin: "a submitter who also manages the members",
 };
@@ -115,12 +116,22 @@ export function teamsPage() {
   return { title: "Teams", body: [pageHeader("Teams"), content] };
 }
 
-/** @param {"PUT" | "DELETE"} method @param {Team} team @param {string} principal @param {object} [body] */
-function changeMember(method, team, principal, body) {
+/** @param {Team} team @param {string} principal */
+function pathOf(team, principal) {
   // A browser would resolve these as segments of the path, and so address the team itself.
   if (/^\.{0,2}$/.test(principal)) throw new Error("Enter the name of a principal.");
-  const path = `teams/${team.name}/members/${encodeURIComponent(principal)}`;
-  return send(method, path, body);
+  return `teams/${team.name}/members/${encodeURIComponent(principal)}`;
+}
+
+/** @param {Team} team @param {string} principal @param {string} permissions */
+function addMember(team, principal, permissions) {
+  const sent = send("PUT", pathOf(team, principal), { permissions }, { "If-None-Match": "*" });
+  return sent.catch((error) => {
+    if (!isOutdated(error)) throw error;
+    throw new Error(
+      `${principal} is already a member, so nothing was changed. To set other permissions, use Change in the list.`,
+    );
+  });
 }
 
 /** @param {Team} team @param {TeamMember} [member] is absent for a new one */
@@ -146,7 +157,9 @@ function putMember(team, member) {
     verb: member ? "Change" : "Add",
     done: member ? `The permissions of ${member.principal} were changed.` : "The member was added.",
     run: ({ principal, permissions }) =>
-      changeMember("PUT", team, member?.principal ?? principal.trim(), { permissions }),
+      member
+        ? send("PUT", pathOf(team, member.principal), { permissions }, ifMatch(team.revision))
+        : addMember(team, principal.trim(), permissions),
   });
 }
 
@@ -159,15 +172,17 @@ function removeMember(team, { principal }) {
     verb: "Remove",
     isDestructive: true,
     done: `${principal} was removed from ${team.name}.`,
-    run: () => changeMember("DELETE", team, principal),
+    run: () => send("DELETE", pathOf(team, principal)),
   });
 }
 
 /** @param {Team} team */
+const isManagedByUser = (team) =>
+  teams().some(({ name, manage_members }) => name === team.name && manage_members);
+
+/** @param {Team} team */
 function membersCard(team) {
-  const mayManage = teams().some(
-    ({ name, manage_members }) => name === team.name && manage_members,
-  );
+  const mayManage = isManagedByUser(team);
   const actions = (/** @type {TeamMember} */ member) =>
     h(
       "span.links",
@@ -199,6 +214,7 @@ export function teamPage({ path: [, name] }) {
     return [
       pageHeader(name, { parent: link("Teams", ["teams"]) }),
       enforcement(list),
+      teams().length > 0 && !isManagedByUser(team) && restriction("change the members", name),
       h(
         "section.card",
         null,

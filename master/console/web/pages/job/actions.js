@@ -1,17 +1,24 @@
 // The actions on a job. They name it by ID, because another job may take its name.
 
-import { button } from "../../components/basics.js";
-import { confirm, field } from "../../components/dialog.js";
-import { send } from "../../lib/api.js";
+import { button, notice } from "../../components/basics.js";
+import { changeList } from "../../components/changes.js";
+import { confirm, field, inform } from "../../components/dialog.js";
+import { ApiError, getJson, ifMatch, messageOf, send } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { written } from "../../lib/durations.js";
 import { plural } from "../../lib/format.js";
-import { href } from "../../lib/router.js";
+import { href, withQuery } from "../../lib/router.js";
 import { instanceName } from "../../lib/task-names.js";
 import { qualified } from "../../lib/teams.js";
 
+/** These would overwrite, undo or promote a change that the user has not seen. */
+const CONDITIONAL = ["scale", "update", "rollback", "promote"];
+
 /** @param {JobDetail} job @param {string} action @param {object} [body] */
-const act = (job, action, body) => send("POST", `jobs/${job.id}/${action}`, body);
+function act({ id, revision }, action, body) {
+  const condition = CONDITIONAL.includes(action) ? ifMatch(revision) : undefined;
+  return send("POST", `jobs/${id}/${action}`, body, condition);
+}
 
 const KEPT = " Persistent volumes and their data are kept.";
 
@@ -74,14 +81,43 @@ function update(job) {
   });
 }
 
-/** @param {JobDetail} job @param {number} [version] by default, the previous one */
-export function rollBack(job, version) {
+/** @param {string} title @param {unknown} error */
+function refuseRollback(title, error) {
+  const isRefusal = error instanceof ApiError && error.status === 409;
+  inform(title, [
+    notice("error", messageOf(error)),
+    isRefusal && h("p", null, "The Versions tab lists the history, and restores a version."),
+  ]);
+}
+
+/** Shows what the leader would undo, and asks. @param {JobDetail} shown @param {number} [version] by default, it undoes the last change */
+export async function rollBack(shown, version) {
+  const title = `Roll back ${qualified(shown)}`;
+  const query = { id: shown.id, limit: 1, rollback: version ?? "last" };
+  /** @type {{job: JobDetail} | undefined} */
+  const preview = await getJson(withQuery("console/jobs", query)).catch((error) =>
+    refuseRollback(title, error),
+  );
+  if (!preview) return;
+  const { job } = preview;
+  const { changes = [] } = job;
   confirm({
-    title: `Roll back ${qualified(job)}`,
-    text: [
-      `A rolling update returns all instances to ${version ? `version ${version}` : "the last version that was fully deployed"}.`,
-      interruption(job),
-    ],
+    title,
+    text: h(
+      "div.stack",
+      null,
+      h(
+        "p",
+        null,
+        version ? `The service returns to version ${version}.` : "The last deployment is undone.",
+        job.changes &&
+          !changes.some(({ field }) => field === "count") &&
+          !job.spec.every_agent &&
+          ` The number of instances stays at ${job.spec.count}.`,
+        interruption(job),
+      ),
+      changes.length > 0 && h("div.card", null, changeList(changes)),
+    ),
     verb: "Roll back",
     done: `${qualified(job)} is being rolled back.`,
     run: () => act(job, "rollback", { version }),

@@ -36,14 +36,21 @@ export function instancesOf(job) {
 }
 
 /**
+ * Finds the port of a route or a health check, which has its name or its position.
+ * @param {{port?: string}} user
+ * @param {ServicePort[]} ports
+ */
+const portOf = ({ port = "0" }, ports) =>
+  ports.find(({ name }) => name === port) ?? ports[Number(port)];
+
+/**
  * Returns nothing if the routes show that a browser cannot use the port.
  * @param {JobDetail} job
  * @param {ServiceInstance} instance
  * @param {ServicePort} port
  */
 function urlOf({ spec }, { address, ports }, port) {
-  const isMeant = (/** @type {{port?: string}} */ it) =>
-    it.port ? [port.name, String(ports.indexOf(port))].includes(it.port) : port === ports[0];
+  const isMeant = (/** @type {{port?: string}} */ it) => portOf(it, ports) === port;
   const { routes = [], health } = spec.service ?? {};
   const own = routes.filter(isMeant);
   if (port.protocol === "udp" || (own.length > 0 && !own.some(isForBrowsers))) return undefined;
@@ -56,7 +63,8 @@ function urlOf({ spec }, { address, ports }, port) {
 export function portLinks(job, instance) {
   return instance.ports.map((port, position) => {
     const [url, text] = [urlOf(job, instance, port), String(port.number)];
-    return [position > 0 && ", ", url ? external(text, url) : text];
+    const label = instance.ports.length > 1 && port.name && `${port.name} `;
+    return [position > 0 && ", ", label, url ? external(text, url) : text];
   });
 }
 
@@ -68,8 +76,12 @@ export function portLinks(job, instance) {
 export function addresses(job, instances) {
   const ready = instances.find(({ state }) => state === "healthy");
   if (!ready) return undefined;
-  const routes = (job.spec.service?.routes ?? []).filter((it) => it.host && isForBrowsers(it));
-  const url = ready.ports.map((port) => urlOf(job, ready, port)).find(Boolean);
+  const { routes: all = [], health } = job.spec.service ?? {};
+  const routes = all.filter((it) => it.host && isForBrowsers(it));
+  // Other ports need not speak HTTP.
+  const users = [...(health?.http ? [health] : []), ...all.filter(isForBrowsers)];
+  const ports = [...users.flatMap((it) => portOf(it, ready.ports) ?? []), ...ready.ports];
+  const url = ports.map((port) => urlOf(job, ready, port)).find(Boolean);
   const links = [...routes.slice(0, 3).map(routeLink), url && external(url.split("/")[2], url)];
   return links.some(Boolean) && h("span.links.addresses", null, links);
 }

@@ -1,5 +1,6 @@
 // The output of a job's tasks in one log, as `caprock job logs --follow` prints it.
 
+import { whyNot } from "../../components/access.js";
 import { button, empty, loaded, muted, notice } from "../../components/basics.js";
 import { following, screenText } from "../../components/output.js";
 import { pager, searchField, stateFilter } from "../../components/table.js";
@@ -11,6 +12,7 @@ import { MergedLog } from "../../lib/merged-log.js";
 import { currentRoute, hrefWith } from "../../lib/router.js";
 import { followLog, logSource } from "../../lib/sandbox.js";
 import { instanceName } from "../../lib/task-names.js";
+import { teamOf } from "../../lib/teams.js";
 
 /** Each task costs two requests in every interval. */
 const TASKS_MAX = 10;
@@ -20,7 +22,7 @@ const READ_TIMEOUT_MS = 5000;
 const RETRY_MS = 5000;
 const NAME_CHARS_MAX = 24;
 const COLOURS = [4, 2, 3, 5, 6, 9, 12, 10, 11, 13].map((index) => PALETTE[index]);
-const TRUNCATION = "Earlier output is not shown. Use caprock job logs.";
+const REMEDY = "Use caprock job logs.";
 
 /**
  * One output of one attempt.
@@ -70,13 +72,15 @@ function streamsOf(job, runs, { stream, sidecar, previous }) {
 const versionOf = (job, { id, version }) =>
   version ?? job.timeline?.find((it) => it.id === id)?.version ?? job.version;
 
-/** @param {Stream & Progress} reader @param {AbortSignal} signal */
-async function read(reader, signal) {
+/** @param {Stream & Progress} reader @param {string} search @param {AbortSignal} signal */
+async function read(reader, search, signal) {
   const { source, hasStarted, hasEnded } = reader;
   const timeout = AbortSignal.any([signal, AbortSignal.timeout(READ_TIMEOUT_MS)]);
   try {
-    reader.log = await followLog(source, timeout, reader.log);
-    Object.assign(reader, { isDone: hasEnded && !reader.log.isBehind, problem: undefined });
+    const before = reader.log?.offset ?? 0;
+    reader.log = await followLog(source, timeout, reader.log, search);
+    // A read that has returned output may have stopped at the end of a rotated file.
+    Object.assign(reader, { isDone: hasEnded && reader.log.offset === before, problem: undefined });
   } catch (error) {
     const status = error instanceof ApiError ? error.status : 0;
     reader.isDenied = status === 403;
@@ -90,27 +94,32 @@ async function read(reader, signal) {
 
 /**
  * @param {Stream[]} streams
+ * @param {string} search
  * @param {AbortSignal} signal
  * @param {Logs} [known]
  * @returns {Promise<Logs>}
  */
-async function readAll(streams, signal, known) {
+async function readAll(streams, search, signal, known) {
   const { merged, readers } = known ?? { merged: new MergedLog(), readers: new Map() };
   const current = new Map(streams.map((stream) => [stream.source.path, stream]));
+  // The log shows the same attempts as it would after a reload.
+  for (const [path, { log }] of readers) {
+    if (current.has(path)) continue;
+    if (log) merged.drop(log.screen);
+    readers.delete(path);
+  }
   for (const [path, stream] of current) readers.set(path, { ...readers.get(path), ...stream });
   const isDue = (/** @type {Progress} */ { isDone, retryAt = 0 }) =>
     !isDone && retryAt <= Date.now();
   const due = [...readers.values()].filter(isDue);
   const waiting = due.values();
   const work = async () => {
-    for (const reader of waiting) if (!signal.aborted) await read(reader, signal);
+    for (const reader of waiting) if (!signal.aborted) await read(reader, search, signal);
   };
   // Two at a time leave connections for the rest of the page.
   await Promise.all([work(), work()]);
   const written = due.filter(({ log }) => log && !log.screen.isEmpty).length;
   for (const { log, prefix } of due) if (log) merged.take(log.screen, prefix, written);
-  // A task that was replaced has now been read for the last time.
-  for (const path of readers.keys()) if (!current.has(path)) readers.delete(path);
   return { merged, readers };
 }
 
@@ -166,14 +175,23 @@ function toolbars({ name, spec }, page) {
   ];
 }
 
+/** @param {Page<Run>} page */
+function whyNoStreams({ rows }) {
+  if (currentRoute().query.previous) return "There is no previous attempt.";
+  return rows.some((run) => run.attempts)
+    ? "The next attempt has not started. Choose “previous” for the last one."
+    : "No task has started.";
+}
+
 /** @param {JobDetail} job @param {Page<Run>} page @param {string} selection names the page */
 function mergedLog(job, page, selection) {
   const { query } = currentRoute();
+  const { q = "" } = query;
   const chosen = page.rows.filter((run) => String(run.index) === query.index);
   const streams = streamsOf(job, chosen.length > 0 ? chosen : page.rows, query);
-  const view = [selection, query.index, query.stream, query.sidecar, query.previous].join();
+  const view = [selection, query.index, query.stream, query.sidecar, query.previous, q].join();
   /** @type {import("../../lib/live.js").Live<Logs>} */
-  const logs = live(`log ${view}`, "", (signal, known) => readAll(streams, signal, known), {
+  const logs = live(`log ${view}`, "", (signal, known) => readAll(streams, q, signal, known), {
     intervalMs: INTERVAL_MS,
     isOptional: true,
     isResumable: true,
@@ -181,13 +199,14 @@ function mergedLog(job, page, selection) {
   const output = loaded(logs, (data) => {
     const { screen } = data.merged;
     const warnings = problems(data);
-    if (screen.isEmpty && streams.length === 0) return empty("No output", "No task has started.");
+    if (screen.isEmpty && streams.length === 0) return empty("No output", whyNoStreams(page));
     const readers = [...data.readers.values()];
     if (screen.isEmpty && readers.length > 0 && readers.every(({ isDenied }) => isDenied)) {
-      return empty("The output is hidden", "You may not read the sandboxes of these tasks.");
+      return empty("The output is hidden", whyNot("read the output", teamOf(job)));
     }
     if (screen.isEmpty && warnings.length > 0) return warnings;
-    return [warnings, following("Output of the tasks", screenText(screen, query.q, TRUNCATION))];
+    const isSearching = Boolean(q) && readers.some(({ log, problem }) => log?.isBehind && !problem);
+    return [warnings, following("Output of the tasks", screenText(screen, q, REMEDY, isSearching))];
   });
   return [
     toolbars(job, page),

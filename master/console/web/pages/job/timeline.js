@@ -59,8 +59,8 @@ async function readLastLines({ framework_id }, attempt, signal) {
 function lastOutput(job, attempt) {
   /** @type {import("../../lib/live.js").Live<import("../../lib/ansi.js").Screen>} */
   const { data, error } = live(
-    "last output",
-    attempt.id,
+    `last output of ${attempt.id}`,
+    "",
     async (signal, known) => known ?? readLastLines(job, attempt, signal),
     { isOptional: true },
   );
@@ -84,13 +84,15 @@ export function recentStops(job) {
       muted(ago(attempt.ended_at)),
       taskLink(job, attempt, "Output", { tab: "logs" }),
     );
+  const [newest, ...older] = stops.slice(-RECENT).toReversed().map(line);
   return (
     stops.length > 0 &&
     card(
       "Recent failures and stops",
       [
-        h("ul.feed", null, stops.slice(-RECENT).toReversed().map(line)),
+        h("ul.feed", null, newest),
         isExplained && isInTrouble && job.may_change !== false ? lastOutput(job, last) : null,
+        older.length > 0 && h("ul.feed", null, older),
       ],
       h("a", { href: hrefWith({ tab: "timeline" }) }, "All attempts"),
     )

@@ -50,7 +50,12 @@ function comparison(job, numbers) {
       h("select", { value: String(chosen), onchange }, options),
     );
   };
-  return card("Difference", difference(job, from, to), [choice("From", from), choice("To", to)]);
+  const note = muted("The count is left out, because a restored version gets the current one.");
+  return card(
+    "Difference",
+    [difference(job, from, to), h("footer.pager", null, note)],
+    [choice("From", from), choice("To", to)],
+  );
 }
 
 /** @param {JobDetail} job */

@@ -26,6 +26,7 @@ const PAGES = {
   schedule_stalled: ["jobs", { state: "scheduled" }],
   job_failed: ["jobs", { state: "failed", runs: 1 }],
   tasks_failed: ["tasks", { state: "failed,lost" }],
+  offers_unanswered: ["frameworks"],
   frameworks_disconnected: ["frameworks", { state: "disconnected" }],
 };
 

@@ -12,13 +12,17 @@ import { download, followLog, sizeOf } from "../../lib/sandbox.js";
 
 const INTERVAL_MS = 1000;
 const STARTUP_MS = 30_000;
-const TRUNCATION = "Earlier output is not shown. Download the log, or use caprock task logs.";
+const REMEDY = "Download the log, or use caprock task logs.";
 
 /** @param {import("../../lib/sandbox.js").Source} source */
 export const downloadButton = (source) =>
   button(
     "Download",
-    () => download(source).catch((error) => toast("error", messageOf(error))),
+    () =>
+      download(source).then(
+        (warning) => warning && toast("warning", warning),
+        (error) => toast("error", messageOf(error)),
+      ),
     "small",
   );
 
@@ -58,13 +62,13 @@ export function logsTab(task) {
 
 /** @param {TaskDetail} task @param {string} stream */
 function logOf(task, stream) {
-  const { q } = currentRoute().query;
+  const { q = "" } = currentRoute().query;
   const source = sourceOf(task, stream);
   /** @type {import("../../lib/live.js").Live<import("../../lib/sandbox.js").Log>} */
   const log = live(
-    `log ${source.path}`,
+    `log ${source.path} ${q}`,
     "",
-    (signal, previous) => followLog(source, signal, previous),
+    (signal, previous) => followLog(source, signal, previous, q),
     { intervalMs: INTERVAL_MS, isOptional: true, isResumable: true },
   );
   const chip = (/** @type {string} */ name) =>
@@ -80,7 +84,9 @@ function logOf(task, stream) {
           "The log is not available",
           "The agent has deleted the sandbox, or never created it.",
         );
-  const output = loaded(log, ({ screen }) => following(stream, screenText(screen, q, TRUNCATION)));
+  const output = loaded(log, ({ screen, isBehind }) =>
+    following(stream, screenText(screen, q, REMEDY, Boolean(q) && isBehind)),
+  );
   return h(
     "section.card",
     null,
