@@ -49,7 +49,7 @@ def check_installation(system: System, package: Path) -> None:
     check_documents(system.root / "usr")
     assert system.run("env LD_PRELOAD=/usr/lib/caprock/libcaprock_mesos.so true 2>&1") == ""
     system.run(["systemd-analyze", "verify", "--man=no", *(f"{it}.service" for it in UNITS)])
-    system.run("systemd-analyze verify --man=no caprock-tasks.service")
+    system.run("systemd-analyze verify --man=no caprock-tasks.service caprock-dns.service")
     for unit in UNITS:
         assert system.attempt(["systemctl", "is-enabled", unit]).stdout == "disabled\n"
 

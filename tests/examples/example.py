@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
-from harness import debian
+from harness import debian, names
 from harness.host import CHECKOUT, wait_until
 from harness.machine import Machine
 from harness.network import address
@@ -48,24 +48,23 @@ class Example:
 
     def prepare(self) -> None:
         on_each(self.site.machines.values(), lambda it: it.run(CHEAP_JAVA))
-        on_each((self.site.machines[it] for it in NAME_SERVERS), self._forward_names)
+        on_each((self.site.machines[it] for it in NAME_SERVERS), self._remove_reverse_records)
+        on_each(self.site.machines.values(), names.use_resolved)
         self.site.form_cluster(configure=self._configure)
+        on_each(self.site.machines.values(), names.follow_guide)
         if settings := self.blocks("toml"):
             on_each(self.site.servers, lambda it: self._reconfigure(it, "".join(settings)))
             self.site.wait_until_whole()
         self.site.laptop.run(["cp", "-r", CHECKOUT / "examples" / self._name, "example"])
 
-    def _forward_names(self, machine: Machine) -> None:
-        """Follows docs/guides/discovery.md, and removes the reverse records of the machines."""
-        lines = [f"server=/caprock/{it.address}#8600" for it in self.site.servers]
-        lines += [f"address=/{full_name(it)}/{address(NUMBERS[it])}" for it in NUMBERS]
-        machine.path("/etc/dnsmasq.conf").write_text("\n".join([*lines, "all-servers\n"]))
+    def _remove_reverse_records(self, machine: Machine) -> None:
+        lines = [f"address=/{full_name(it)}/{address(NUMBERS[it])}\n" for it in NUMBERS]
+        machine.path("/etc/dnsmasq.conf").write_text("".join(lines))
         machine.run(": >/etc/zone; systemctl restart dns")
 
     def _configure(self, machine: Machine) -> None:
-        machine.run(f"""
-            echo 'dns-listen = "0.0.0.0:8600"' >>/etc/caprock/master.toml
-            echo 'resources = "{SIZE}"' >>/etc/caprock/agent.toml""")
+        names.serve_names(machine)
+        machine.run(f"""echo 'resources = "{SIZE}"' >>/etc/caprock/agent.toml""")
 
     def _reconfigure(self, machine: Machine, settings: str) -> None:
         settings = settings.replace('resources = "', f'resources = "{SIZE};')
@@ -160,7 +159,7 @@ def processes(machine: Machine, pattern: str) -> list[str]:
 def running_example(name: str) -> Iterator[Example]:
     package = Path(os.environ["CAPROCK_TEST_DEB"])
     programs = Path(os.environ["CAPROCK_TEST_PROGRAMS"])
-    packages = [*debian.SITE, "openjdk-17-jre-headless"]
+    packages = [*debian.RESOLVED, "openjdk-17-jre-headless"]
     with empty_site(package, packages=packages, programs=programs) as site:
         example = Example(site, name)
         try:

@@ -19,6 +19,7 @@ SITE = [
     *("busybox", "haproxy", "sudo"),
     *("curl", "dnsmasq-base", "iproute2", "iptables", "procps", "python3"),
 ]
+RESOLVED = [*SITE, "systemd-resolved"]
 
 
 def system(packages: list[str]) -> Path:

@@ -27,7 +27,8 @@ Before=network-online.target
 
 [Service]
 Type=forking
-ExecStart=/usr/sbin/dnsmasq --no-resolv --no-hosts --addn-hosts=/etc/zone --local=/#/
+ExecStart=/usr/sbin/dnsmasq --no-resolv --no-hosts --addn-hosts=/etc/zone --local=/#/ \\
+  --interface=eth0 --bind-interfaces
 ExecReload=kill -HUP $MAINPID
 """
 
