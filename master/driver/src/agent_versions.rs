@@ -1,11 +1,11 @@
 //! What connected agents send as their HTTP user agent: their Caprock version, whether they limit
 //! the memory of every task, and which parts of the confinement they provide.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use caprock_model::Confinement;
 use caprock_model::job_task::slurm;
+use caprock_model::{Confinement, release};
 use caprock_proto::caprock::session::FromMaster;
 use caprock_proto::caprock::session::from_master::Message;
 use caprock_proto::caprock::session::order::Order;
@@ -61,24 +61,10 @@ impl AgentVersions {
         let bits = value_in(&text, "confines=").and_then(|it| it.parse().ok());
         Some(bits.map_or(Confinement::NONE, Confinement::from_bits))
     }
-
-    /// Returns whether the agent at an address can rename a volume. Agents up to 0.5.0 would look
-    /// for its data under the new name.
-    pub fn renames_volumes(&self, address: &str) -> bool {
-        self.at(address)
-            .is_some_and(|version| is_at_least(&version, [0, 6]))
-    }
-
-    /// Returns the addresses of the connected agents that cannot extend the time limit of a task.
-    pub fn with_fixed_time_limits(&self) -> BTreeSet<String> {
-        let is_old = |it: &Weak<str>| it.upgrade().is_some_and(|it| !is_at_least(&it, [0, 7]));
-        let versions = self.0.lock();
-        let old = versions.iter().filter(|(_, version)| is_old(version));
-        old.map(|(address, _)| address.clone()).collect()
-    }
 }
 
-/// Adds the shell code of batch scripts to a launch, unless an agent of this version has it.
+/// Adds the shell code of batch scripts to a launch, unless an agent of this version has it. A
+/// Mesos agent has no version.
 pub(crate) fn adapt(mut sent: FromMaster, version: Option<&str>) -> FromMaster {
     let Some(Message::Order(order)) = &mut sent.message else {
         return sent;
@@ -91,16 +77,11 @@ pub(crate) fn adapt(mut sent: FromMaster, version: Option<&str>) -> FromMaster {
         }
         _ => return sent,
     };
-    if !version.is_some_and(|it| is_at_least(it, [0, 7])) {
+    if !version.is_some_and(release::is_supported) {
         let containers = tasks.iter_mut().filter_map(|it| it.container.as_mut());
         containers.for_each(slurm::fill);
     }
     sent
-}
-
-fn is_at_least(version: &str, release: [u32; 2]) -> bool {
-    let numbers = version.split('.').map_while(|it| it.parse::<u32>().ok());
-    numbers.take(2).ge(release)
 }
 
 fn value_in<'a>(user_agent: &'a str, prefix: &str) -> Option<&'a str> {
@@ -136,11 +117,11 @@ mod tests {
     }
 
     #[test]
-    fn only_older_agents_receive_the_shell_code_of_scripts() {
+    fn only_mesos_and_outdated_agents_receive_the_shell_code_of_scripts() {
         for (version, expected) in [
             (None, slurm::FILES[0].1),
             (Some("0.6.0 (confines=0)"), slurm::FILES[0].1),
-            (Some("0.7.0 (confines=0)"), slurm::PLACEHOLDER),
+            (Some(release::PREVIOUS), slurm::PLACEHOLDER),
         ] {
             assert_eq!(adapt(launch(slurm::PLACEHOLDER), version), launch(expected));
         }

@@ -223,9 +223,7 @@ impl Planned<Request> {
             }
             Request::Move(name) => {
                 let to = (jobs.find_to_change(name)?, super::full_queue::TEAM);
-                Ok(vec![
-                    jobs.move_to(now, to, &edit.precondition, &|_| true)?.id,
-                ])
+                Ok(vec![jobs.move_to(now, to, &edit.precondition)?.id])
             }
             Request::Act(name, action) => {
                 let id = jobs.find_to_change(name)?;

@@ -13,6 +13,8 @@ use crate::context::StepContext;
 use crate::input::AgentSessionId;
 use crate::state::LeaderState;
 
+/// The kind of the condition that the leader gives an agent from before the previous release.
+const OUTDATED: &str = "outdated";
 /// Bounds on what the leader keeps of one report.
 const CONDITIONS_MAX: usize = 16;
 const FILES_MAX: usize = 16;
@@ -43,6 +45,11 @@ impl Agents {
     pub fn conditions(&self, agent: &AgentId) -> &[Condition] {
         self.health.get(agent).map_or(&[], |it| &it.conditions)
     }
+
+    /// Returns whether an agent is from before the previous release.
+    pub fn is_outdated(&self, id: &AgentId) -> bool {
+        self.conditions(id).iter().any(|it| it.kind == OUTDATED)
+    }
 }
 
 impl Link {
@@ -53,7 +60,7 @@ impl Link {
         if self.is_outdated {
             let oldest = release::PREVIOUS;
             let outdated = Condition {
-                kind: "outdated".to_owned(),
+                kind: OUTDATED.to_owned(),
                 message: format!("its version is older than {oldest}; upgrade it"),
             };
             health.conditions.insert(0, outdated);

@@ -168,6 +168,7 @@ impl<'a> Cluster<'a> {
                 (_, false) => AgentState::Inactive,
                 (_, true) => AgentState::Active,
             },
+            is_legacy: agent.is_mesos() || self.agents.is_outdated(&agent.id),
             conditions: conditions.map(|it| it.kind.clone()).collect(),
             launch_problems: health.map_or_else(Vec::new, |it| it.launch_problems.clone()),
             missing_features: health.map_or_else(Vec::new, |it| it.missing_features.clone()),

@@ -59,11 +59,14 @@ pub struct Stock {
     /// All of its resources, in unallocated form.
     pub total: Resources,
     pub state: AgentState,
+    /// Whether it runs Mesos, or a release before the previous one. Such an agent knows no orders
+    /// that Caprock has added, such as to rename a volume or to extend a time limit.
+    pub is_legacy: bool,
     /// The kinds of the conditions that it reports.
     pub conditions: Vec<String>,
     /// The kinds of container that it cannot start.
     pub launch_problems: Vec<LaunchProblem>,
-    /// What it is not set up for. An older agent does not say.
+    /// What it is not set up for.
     pub missing_features: Vec<MissingFeature>,
     /// Whether it may be offered or claimed now.
     pub is_offerable: bool,

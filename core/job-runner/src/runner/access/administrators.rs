@@ -3,9 +3,9 @@
 //! An owner cannot extend a running task, because a short limit may have let it pass other jobs.
 
 use caprock_jobs::JobId;
-use caprock_model::{AgentId, Millis};
+use caprock_model::Millis;
 
-use super::{Edit, Judge};
+use super::Judge;
 use crate::runner::{Action, Jobs};
 
 impl Jobs {
@@ -15,7 +15,6 @@ impl Jobs {
         now: Millis,
         (id, action): (JobId, Action),
         judge: Judge<'_>,
-        edit: &Edit,
     ) -> Option<&'static str> {
         let job = &self.jobs[&id];
         match action {
@@ -25,11 +24,7 @@ impl Jobs {
                 None
             }
             Action::Update(amendment) if amendment.time_limit.is_some() => {
-                self.extend_tasks(now, id, |agent| {
-                    let known = judge.registry.agent(&AgentId::from(agent.id.as_str()));
-                    known.is_some_and(|it| it.is_mesos())
-                        || edit.old_agents.contains(&agent.address)
-                })
+                self.extend_tasks(now, id)
             }
             _ => None,
         }

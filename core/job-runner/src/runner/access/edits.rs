@@ -1,8 +1,6 @@
 //! The requests that change jobs. Each is authorized and carried out in one step of the runner, so
 //! nothing can change in between.
 
-use std::collections::BTreeSet;
-
 use caprock_access::Action as AclAction;
 use caprock_jobs::JobId;
 use caprock_jobs::api::{Affected, Cancelled, Precondition, Submitted};
@@ -26,8 +24,6 @@ pub struct Edit {
     pub key: String,
     /// The job whose token the request has.
     pub sender: Option<JobId>,
-    /// The addresses of the agents whose release cannot extend a time limit.
-    pub old_agents: BTreeSet<String>,
     /// Whether the updates of a submission stop instances before their successors have room.
     pub is_forced: bool,
 }
@@ -167,7 +163,7 @@ impl Guarded<'_> {
             }
         }
         if !is_retry && judge.manages_queue() {
-            let warning = jobs.act_as_administrator(now, (id, action), judge, edit);
+            let warning = jobs.act_as_administrator(now, (id, action), judge);
             answer.warning = warning.map(str::to_owned);
         }
         if matches!(action, Action::Update(it) if it.time_limit.is_some()) {
@@ -236,7 +232,6 @@ impl Guarded<'_> {
         now: Millis,
         (id, team): (JobId, &str),
         precondition: &Precondition,
-        renames_volumes: &dyn Fn(&str) -> bool,
     ) -> Result<Affected, Rejection> {
         let principal = self.judge().rights.principal();
         let cause = Cause::requested(EndReason::Update, principal);
@@ -246,7 +241,7 @@ impl Guarded<'_> {
         jobs.preconditions().check_change(id, precondition, "")?;
         let next = jobs.jobs.next_deployment(id);
         let versions = jobs.jobs[&id].version_numbers();
-        jobs.move_job(now, id, moved, renames_volumes)?;
+        jobs.move_job(now, id, moved)?;
         jobs.jobs[&id].note_redeployment(versions, cause);
         jobs.jobs[&id].note_author(next, versions.1, principal);
         Ok(Affected {

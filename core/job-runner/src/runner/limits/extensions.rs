@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use caprock_jobs::record::Key;
-use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, LeaderView};
 use caprock_model::{DurationMs, Millis, TaskId};
@@ -30,12 +29,7 @@ impl Run {
 impl Jobs {
     /// Gives the running tasks of a job its present limit, if that is longer than theirs. Returns a
     /// warning if the order may not reach all of them.
-    pub(crate) fn extend_tasks(
-        &mut self,
-        now: Millis,
-        id: JobId,
-        is_too_old: impl Fn(&Agent) -> bool,
-    ) -> Option<&'static str> {
+    pub(crate) fn extend_tasks(&mut self, now: Millis, id: JobId) -> Option<&'static str> {
         let job = &mut self.jobs[&id];
         let (limit, mut warning) = (job.spec.time_limit?.0, None);
         for (index, run) in Index::all().zip(&mut job.runs) {
@@ -45,10 +39,11 @@ impl Jobs {
             let Some(own) = task.time_limit.filter(|own| *own < limit) else {
                 continue;
             };
+            let host = self.hosts.get(&task.agent.id);
             if task.killed.is_some() || task.ran_for(now) >= own {
                 warning = Some("a task that is already stopping cannot get more time");
-            } else if is_too_old(&task.agent) {
-                warning = Some("an agent runs an older release that cannot give a task more time");
+            } else if host.is_some_and(|it| it.stock.is_legacy) {
+                warning = Some("a Mesos agent or an outdated one cannot give a task more time");
             } else {
                 if !task.has_contact() {
                     warning = Some("an agent without contact keeps the old limit until it returns");

@@ -52,13 +52,7 @@ impl Services {
 }
 
 impl VolumeBindings {
-    fn obstacle_of_volumes(
-        &self,
-        hosts: &Hosts,
-        job: &Job,
-        role: &str,
-        renames_volumes: &dyn Fn(&str) -> bool,
-    ) -> Option<String> {
+    fn obstacle_of_volumes(&self, hosts: &Hosts, job: &Job, role: &str) -> Option<String> {
         let bindings = self.of(&job.spec.qualified_name());
         let mut bindings = bindings.filter(|_| job.is_service());
         bindings.find_map(|(key, binding)| {
@@ -71,9 +65,9 @@ impl VolumeBindings {
                      agent, or detach the instance if its data is lost"
                 ));
             };
-            if !renames_volumes(&host.stock.address) {
+            if host.stock.is_legacy {
                 return Some(format!(
-                    "the agent {agent} runs a release that cannot move volumes; upgrade it first"
+                    "the agent {agent} runs Mesos, which cannot move volumes; migrate it first"
                 ));
             }
             let mut volumes = binding.volumes_on(host, key);
@@ -184,15 +178,8 @@ impl Jobs {
         })
     }
 
-    /// Gives a job the definition from [`Self::moved_spec`]. `renames_volumes` tells whether the
-    /// agent at an address can do that.
-    pub(crate) fn move_job(
-        &mut self,
-        now: Millis,
-        id: JobId,
-        spec: Spec,
-        renames_volumes: &dyn Fn(&str) -> bool,
-    ) -> Result<(), Refusal> {
+    /// Gives a job the definition from [`Self::moved_spec`].
+    pub(crate) fn move_job(&mut self, now: Millis, id: JobId, spec: Spec) -> Result<(), Refusal> {
         self.mode.require_enabled()?;
         let job = &self.jobs[&id];
         if job.spec.team() == spec.team() {
@@ -202,7 +189,7 @@ impl Jobs {
         let (volumes, role) = (&self.services.volumes, self.roles.role_of(&spec));
         let obstacle = self.services.obstacle_to_move(&self.jobs, job, &spec);
         let obstacle = obstacle
-            .or_else(|| volumes.obstacle_of_volumes(&self.hosts, job, role, renames_volumes))
+            .or_else(|| volumes.obstacle_of_volumes(&self.hosts, job, role))
             .or_else(|| self.obstacle_to_successors(job, &spec));
         if let Some(obstacle) = obstacle {
             let text = format!("cannot move '{}': {obstacle}", spec.name);

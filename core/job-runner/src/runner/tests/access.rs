@@ -107,7 +107,7 @@ fn repeated_move_says_that_the_job_has_moved() {
     let id = submit(&mut world, "ops", in_team("blog", web("ok 9000", 1))).unwrap();
     by(&mut world, "ops", |jobs, now| {
         assert_eq!(jobs.find_to_move("web@blog", "shop").ok(), Some(id));
-        let moved = jobs.move_to(now, (id, "shop"), &Precondition::None, &|_| true);
+        let moved = jobs.move_to(now, (id, "shop"), &Precondition::None);
         assert_eq!(moved.unwrap().deployment, Some(2));
     });
     for (principal, expected) in [

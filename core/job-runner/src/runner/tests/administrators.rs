@@ -73,17 +73,15 @@ fn extension_is_sent_immediately_and_whenever_the_agent_has_attached() {
 }
 
 #[test]
-fn older_agent_causes_a_warning_and_nothing_new_is_stored() {
+fn legacy_agent_causes_a_warning_and_nothing_new_is_stored() {
     let (mut world, id) = running_job();
-    let edit = Edit {
-        old_agents: ["a1:5051".to_owned()].into(),
-        ..Edit::default()
-    };
+    world.agent("a1").is_legacy = true;
+    world.run(1);
     let answer = by(&mut world, "ops", |jobs, now| {
-        jobs.act(now, id, time_limit(300), &edit)
+        jobs.act(now, id, time_limit(300), &Edit::default())
     });
     let warning = answer.unwrap().warning.unwrap();
-    assert!(warning.contains("an agent runs an older release"));
+    assert!(warning.contains("cannot give a task more time"));
     let job = &world.jobs.jobs[&id];
     assert_eq!((&job.held_by, job.runs[0].extension), (&None, None));
 }

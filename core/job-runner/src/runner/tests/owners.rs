@@ -59,7 +59,7 @@ fn with_port(name: &str, port: u16) -> Spec {
 fn move_to(world: &mut World, id: JobId, team: &str) -> Result<(), Refusal> {
     world.jobs.set_teams(&teams(&[], &[]));
     let spec = world.jobs.moved_spec(id, team)?;
-    world.jobs.move_job(world.now, id, spec, &|_| true)?;
+    world.jobs.move_job(world.now, id, spec)?;
     world.apply_effects();
     Ok(())
 }
@@ -114,6 +114,16 @@ fn service_on_every_agent_keeps_its_port_through_a_restart() {
         );
     }
     assert_eq!((world.starts("shared"), world.starts("rival")), (2, 0));
+}
+
+#[test]
+fn service_with_volumes_on_a_mesos_agent_does_not_move() {
+    let mut world = World::new(&[2]);
+    let id = deploy(&mut world, stateful("ok 90000", 3));
+    world.agent("a1").is_legacy = true;
+    world.run(20);
+    let refusal = move_to(&mut world, id, "shop").unwrap_err().to_string();
+    assert!(refusal.contains("cannot move volumes"), "{refusal}");
 }
 
 #[test]
@@ -192,7 +202,7 @@ fn service_moves_with_a_host_name_or_a_port_of_its_former_team() {
         world.jobs.set_teams(&teams(&["example.com"], &["100"]));
         let id = deploy(&mut world, of_team("shop", spec));
         let moved = world.jobs.moved_spec(id, "blog").unwrap();
-        (world.jobs.move_job(world.now, id, moved, &|_| true)).unwrap();
+        (world.jobs.move_job(world.now, id, moved)).unwrap();
         assert!(world.jobs.warning_after_move(id).is_some());
         world.run(60);
         assert_eq!((world.serving("web").len(), world.starts("web")), (1, 2));

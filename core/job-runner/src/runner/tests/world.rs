@@ -50,6 +50,7 @@ pub struct Host {
     pub volumes: Resources,
     pub attributes: BTreeMap<String, String>,
     pub state: AgentState,
+    pub is_legacy: bool,
     pub conditions: Vec<String>,
     pub launch_problems: Vec<LaunchProblem>,
     pub missing_features: Vec<MissingFeature>,
@@ -302,6 +303,7 @@ impl World {
         Stock {
             state: host.state,
             maintenance: host.maintenance,
+            is_legacy: host.is_legacy,
             conditions: host.conditions.clone(),
             launch_problems: host.launch_problems.clone(),
             missing_features: host.missing_features.clone(),

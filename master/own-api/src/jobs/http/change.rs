@@ -79,10 +79,8 @@ impl Request {
         };
         let (name, target) = (self.qualify(job), team.clone());
         let id = (self.ask(move |jobs, _| jobs.find_to_move(&name, &target))).await?;
-        let agents = self.master.agent_versions.clone();
         self.change(move |jobs, now| {
-            let renames_volumes = |address: &str| agents.renames_volumes(address);
-            let answer = jobs.move_to(now, (id, &team), &precondition, &renames_volumes)?;
+            let answer = jobs.move_to(now, (id, &team), &precondition)?;
             Ok((
                 vec![Audited::job("moved", id, &format!(" to {team}"))],
                 answer,
@@ -93,12 +91,9 @@ impl Request {
 
     /// Carries out an action. The caller is authorized before an invalid body is reported.
     async fn act(&self, Target { job, precondition }: Target, action: Answer<Action>) -> Acted {
-        let mut edit = self.edit(precondition);
+        let edit = self.edit(precondition);
         let id = self.job_to_change(job).await?;
         let action = action?;
-        if matches!(action, Action::Update(_)) {
-            edit.old_agents = self.master.agent_versions.with_fixed_time_limits();
-        }
         self.change(move |jobs, now| {
             let answer = jobs.act(now, id, action, &edit)?;
             Ok((vec![Audited::action(action, id)], answer))
