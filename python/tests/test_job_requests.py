@@ -36,7 +36,7 @@ def test_wait_blocks_on_the_latest_tag_across_a_lost_connection() -> None:
     assert set(play.urls[1:]) == {"http://m:1/jobs/7?wait=9"}
 
 
-def test_wait_polls_an_older_leader() -> None:
+def test_wait_pauses_between_answers_that_come_immediately() -> None:
     play = Play([job("queued"), job("running"), job("succeeded")])
     play.run(requests(play).wait(7, None))
     assert play.pauses == [POLL_SECONDS] * 2
@@ -73,19 +73,26 @@ def test_timeout_of_a_large_array_has_all_tasks() -> None:
     assert len(timeout.value.status["runs"]) == 99
 
 
-def test_wait_polls_the_whole_array_once_an_older_leader_has_refused() -> None:
-    running, refusal = array("running", 99), Answer(400, {}, b"unknown parameter 'runs'")
-    play = Play([running, refusal, running, running, array("succeeded", 99)])
-    assert len(play.run(requests(play).wait(7, None))["runs"]) == 99
-    assert play.urls[3:] == ["http://m:1/jobs/7?wait=9"] * 2
+def version(release: str) -> Answer:
+    return Answer(200, {}, json.dumps({"caprock_version": release}).encode())
 
 
-def test_filter_that_an_older_leader_ignores_is_an_error() -> None:
-    play = Play([Answer(200, {}, b"[]")] * 2)
-    assert play.run(requests(play).summaries(True)) == []
-    with pytest.raises(CaprockError, match="ignores filters"):
+def test_older_master_gets_no_filter_and_no_team() -> None:
+    play = Play([version("0.7.0")] * 2)
+    with pytest.raises(CaprockError, match=r"runs Caprock 0\.7\.0"):
         play.run(requests(play).summaries(False, {"run": "17"}))
-    assert play.urls == ["http://m:1/jobs?all", "http://m:1/jobs?label=run%3D17"]
+    in_team = JobRequests(Masters("m:1"), None, 30, play.clock, "shop")
+    with pytest.raises(CaprockError, match=r"runs Caprock 0\.7\.0"):
+        play.run(in_team.delete_secret("pw"))
+    assert play.urls == ["http://m:1/version"] * 2
+
+
+def test_release_is_checked_once() -> None:
+    play = Play([version("0.10.0"), *[Answer(200, {}, b"[]")] * 2])
+    client = requests(play)
+    for _ in range(2):
+        assert play.run(client.summaries(False, {"run": "17"})) == []
+    assert play.urls[1:] == ["http://m:1/jobs?label=run%3D17"] * 2
 
 
 def test_wait_outlasts_absent_masters_and_does_not_blame_the_job() -> None:

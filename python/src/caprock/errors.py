@@ -40,7 +40,7 @@ class BadAnswer(CaprockError):
 class Refused(CaprockError):
     """A call received an error response.
 
-    `code` is the stable name of the error. Mesos APIs and older masters send none.
+    `code` is the stable name of the error. Mesos APIs send none.
     """
 
     def __init__(self, address: str, status: int, text: str, code: str | None = None) -> None:

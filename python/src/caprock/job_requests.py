@@ -42,6 +42,8 @@ CURRENT_SECONDS = 1
 # A wait polls a batch job without its tasks if it has more than this many.
 POLLED_RUNS_MAX = 50
 DEFAULT_TEAM = "default"
+# The oldest release whose masters this client supports.
+PREVIOUS_RELEASE = (0, 8)
 KEY_HEADER = "Caprock-Idempotency-Key"
 
 # An ID, or a name, which means the newest job with that name.
@@ -83,7 +85,7 @@ class JobRequests:
         self._patience_seconds = patience_seconds
         self._clock = clock
         self._team = team
-        self._team_exists = team in (None, DEFAULT_TEAM)
+        self._is_release_checked = False
         self._waits = Waits(clock, self._unfinished_batch_jobs)
         self._answered_at = -math.inf
         # By job, the deployment of this client's last change, until a wait has reported on it.
@@ -166,10 +168,9 @@ class JobRequests:
         label = [f"{key}={value}" for key, value in (labels or {}).items()]
         query = _query(label=label, **filters)
         parts = "&".join(filter(None, ["all" if finished else "", query]))
-        answer = yield from self._exchange("GET", f"/jobs?{parts}" if parts else "/jobs")
-        if query and "etag" not in answer.headers:
-            raise CaprockError("the leader runs an older release that ignores filters: upgrade it")
-        return list(_decode(answer))
+        if query:
+            yield from self._check_release()
+        return list((yield from self._send("GET", f"/jobs?{parts}" if parts else "/jobs")))
 
     def status(self, job: JobRef) -> Steps[JobStatus]:
         status: JobStatus = yield from self._send("GET", _path("jobs", job))
@@ -237,7 +238,7 @@ class JobRequests:
                 raise WaitTimeout(status, timeout_seconds)
             try:
                 if omits_runs:
-                    omits_runs = yield from self._watch_array(status, answer, deadline)
+                    yield from self._watch_array(status, answer, deadline)
                     # The caller gets all tasks, also with a failure or a timeout.
                     path, patience = _path("jobs", status["id"]), self._wait_patience(deadline)
                     answer = yield from self._deliver("GET", path, lane="wait", patience=patience)
@@ -250,23 +251,15 @@ class JobRequests:
             if answer.status != 304:
                 status = _decode(answer)
 
-    def _watch_array(self, status: JobStatus, answer: Answer, deadline: float) -> Steps[bool]:
-        """Updates a status, except for its tasks, until the job finishes or the deadline passes.
-
-        Returns False if the leader runs an older release, which cannot omit the tasks.
-        """
+    def _watch_array(self, status: JobStatus, answer: Answer, deadline: float) -> Steps[None]:
+        """Updates a status, except for its tasks, until the job finishes or the deadline passes."""
         asked = self._clock()
         while True:
-            try:
-                answer, asked = yield from self._poll(status["id"], answer, asked, deadline, runs=0)
-            except Refused as error:
-                if error.status == 400:
-                    return False
-                raise
+            answer, asked = yield from self._poll(status["id"], answer, asked, deadline, runs=0)
             if answer.status != 304:
                 _update_except_tasks(cast("dict[str, object]", status), _decode(answer))
             if is_finished(status) or self._clock() >= deadline:
-                return True
+                return
 
     def _poll(
         self, job: int, last: Answer, asked: float, deadline: float, runs: int | None = None
@@ -277,7 +270,6 @@ class JobRequests:
         """
         read_at = self._clock()
         yield Pause(max(0, asked + POLL_SECONDS - read_at))
-        # An older leader sends no tag, and responds immediately.
         tag = last.headers.get("etag")
         headers = {} if tag is None else {"If-None-Match": tag}
         is_held = yield from self._waits.until_due(job, read_at, deadline)
@@ -342,8 +334,8 @@ class JobRequests:
         try:
             response = yield from self._look_up(path)
         except Refused as error:
-            # A master of an older release responds with 404 too, but does not name the service.
-            if error.status == 404 and name in error.text:
+            # Masters of 0.8.0 send the general code.
+            if error.code in ("service_not_found", "not_found"):
                 return []
             raise
         return list(response["instances"])
@@ -395,13 +387,22 @@ class JobRequests:
         return None
 
     def _usual_team(self) -> Steps[str]:
-        try:
-            return str(_decode((yield from self._deliver("GET", "/teams")))["current"])
-        except Refused as error:
-            # An older master has no teams.
-            if error.status == 404:
-                return DEFAULT_TEAM
-            raise
+        return str(_decode((yield from self._deliver("GET", "/teams")))["current"])
+
+    def _check_release(
+        self, lane: Lane | None = "call", patience: float | None = None
+    ) -> Steps[None]:
+        """Refuses an older master, which would silently ignore a team or a filter."""
+        if self._is_release_checked:
+            return
+        answer = yield from self._deliver("GET", "/version", lane=lane, patience=patience)
+        release = _decode(answer)["caprock_version"]
+        if tuple(map(int, release.split(".")[:2])) < PREVIOUS_RELEASE:
+            raise CaprockError(
+                f"a master or gateway runs Caprock {release}, which is too old for this client: "
+                "use the client of that release, or upgrade the cluster"
+            )
+        self._is_release_checked = True
 
     def _send(
         self,
@@ -433,10 +434,8 @@ class JobRequests:
         if self._team is None:
             return (yield from self._deliver(method, path, body, headers, lane, patience))
         selection = f"team={quote(self._team, safe='')}"
-        if not self._team_exists and not _needs_no_leader(path):
-            # An older master would ignore the selection, and change the default team's objects.
-            yield from self._deliver("GET", f"/teams?{selection}", lane=lane)
-            self._team_exists = True
+        if self._team != DEFAULT_TEAM:
+            yield from self._check_release(lane, patience)
         path += ("&" if "?" in path else "?") + selection
         return (yield from self._deliver(method, path, body, headers, lane, patience))
 
@@ -482,11 +481,6 @@ def _update_except_tasks(status: dict[str, object], excerpt: Mapping[str, object
     tasks = {key: status[key] for key in ("runs", "timeline") if key in status}
     status.clear()
     status.update(excerpt, **tasks)
-
-
-def _needs_no_leader(path: str) -> bool:
-    parts = path.partition("?")[0].split("/")
-    return parts[1] == "services" or parts[3:] == ["logs"]
 
 
 def _decode(answer: Answer) -> Any:

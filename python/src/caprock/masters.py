@@ -104,9 +104,7 @@ class Masters:
 
     def is_own(self, url: str, answer: Answer) -> bool:
         """Whether an answer is from this cluster. Another one may reuse a learned address."""
-        # Older masters name their cluster only in the epoch.
-        of_epoch = answer.headers.get("caprock-epoch", "").partition("/")[0]
-        cluster_id = _discovery(answer).get("cluster") or of_epoch or None
+        cluster_id = _discovery(answer).get("cluster")
         return self.is_given(url) or cluster_id == self._known.cluster_id
 
     def member_at(self, url: str) -> str:

@@ -13,8 +13,8 @@ from .masters import Masters
 from .steps import Answer, Open, Pending, Read, Request, Steps
 
 LOST = b"lost\n"
-# The shortest time between two watches, and the longest wait for the start of one. An older master
-# ends a watch immediately.
+# The shortest time between two watches, and the longest wait for the start of one. A server
+# without watches, such as a Mesos master, answers immediately.
 INTERVAL_SECONDS = 1
 
 
