@@ -128,7 +128,6 @@ interface Member {
   reachable: boolean | null;
   lag_entries: number | null;
   last_contact_ms: number | null;
-  /** Masters up to 0.7.0 lack the optional fields. */
   is_spare?: boolean;
   /** What distinguishes it from an ordinary voter, such as `is a spare`. */
   seat?: string | null;
@@ -137,7 +136,7 @@ interface Member {
   status: {
     role: string;
     term: number;
-    serving?: boolean;
+    serving: boolean;
     isolated?: boolean;
     agents?: number | null;
     frameworks?: number | null;
@@ -158,7 +157,7 @@ interface Allowed {
 }
 interface Quorum {
   cluster: string | null;
-  may?: Allowed;
+  may: Allowed;
   teams?: {
     name: string;
     submit_as: string | null;

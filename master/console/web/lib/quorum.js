@@ -2,8 +2,7 @@
 
 /** A member that was elected but lacks a majority does not count. @param {Quorum} quorum */
 export function leaderOf({ members }) {
-  // Masters up to 0.7.0 do not report `serving`.
-  const leaders = members.filter(({ status }) => status?.serving ?? status?.role === "leader");
+  const leaders = members.filter(({ status }) => status?.serving);
   return leaders.sort((a, b) => (b.status?.term ?? 0) - (a.status?.term ?? 0)).at(0);
 }
 

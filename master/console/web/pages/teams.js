@@ -32,7 +32,7 @@ const PERMISSIONS = {
 /** @returns {import("../lib/live.js").Live<TeamList>} */
 const liveTeams = () => liveJson("teams");
 
-/** What each team has, and its quotas. Older masters do not report them. */
+/** What each team has, and its quotas. */
 function liveShares() {
   /** @type {import("../lib/live.js").Live<Allocation>} */
   const { data } = liveJson("allocation", { limit: 0 }, { isOptional: true, isResumable: true });
