@@ -53,7 +53,7 @@ export function eventTable(filter) {
     return [
       events.length > 0
         ? h("div.events", null, table(COLUMNS, events.toReversed()))
-        : empty("No events", "Nothing that matches has been recorded."),
+        : empty("No events", "None of the events that you may see matches."),
       h(
         "footer.pager",
         null,

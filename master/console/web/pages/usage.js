@@ -155,7 +155,8 @@ export function usagePage() {
   const byUser = report("team,user");
   const body = [
     pageHeader("Usage", {
-      subtitle: "Who has resources now, and what the tasks of jobs have used. Days are in UTC.",
+      subtitle:
+        "Who has resources now, and what the jobs that you may see have used. Days are in UTC.",
     }),
     nowCard(),
     card("By day", loaded(report("day"), plots), h("div.chips", null, RANGES.map(chip))),

@@ -211,6 +211,9 @@ function mergedLog(job, page, selection) {
   return [
     toolbars(job, page),
     job.spec.output && notice("info", `The tasks write their output to ${job.spec.output}.`),
+    q &&
+      page.matched > TASKS_MAX &&
+      notice("info", `The filter searches only the tasks on this page, of ${page.matched} in all.`),
     h("div.merged", { key: view }, output),
     page.matched > TASKS_MAX && pager(page, muted(`The log merges ${TASKS_MAX} tasks at a time.`)),
   ];

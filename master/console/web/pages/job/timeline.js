@@ -12,6 +12,8 @@ import { instanceName } from "../../lib/task-names.js";
 
 const RECENT = 3;
 const LAST_LINES = 8;
+/** The masters keep this many attempts of a job. */
+const ATTEMPTS_MAX = 100;
 /** The reasons for which an attempt counts as failed. */
 const FAILURES = [
   "exit",
@@ -125,12 +127,14 @@ export function timelineTab(job) {
     { title: "Message", kind: "wrap", cell: (it) => it.message },
     { title: "Output", cell: (it) => taskLink(job, it, "Logs", { tab: "logs" }) },
   ];
+  const limit = `Only ${ATTEMPTS_MAX} attempts are kept. The successful ones are dropped first, and then the oldest.`;
   return h(
     "section.card",
     { "aria-label": "timeline" },
     attempts.length > 0
       ? table(columns, attempts)
       : empty("No finished attempts", "A task appears here when it has exited or was stopped."),
+    attempts.length >= ATTEMPTS_MAX && h("footer.pager", null, muted(limit)),
   );
 }
 

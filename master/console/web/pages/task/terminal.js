@@ -119,7 +119,7 @@ export function terminalTab(task) {
   };
   const advice = isOpen
     ? "Leaving this tab ends the session. Shift+Tab moves the focus out of the terminal."
-    : `Runs a program in the task's container, as user ${task.user}.`;
+    : `Runs a program in the task's container, as user ${task.user}. Spaces separate its arguments, also in quotes.`;
   return h(
     "section.card",
     { "aria-label": "terminal" },
