@@ -168,3 +168,19 @@ async fn secrets_appear_in_no_response_or_log() -> Result<()> {
     assert_eq!(leaks, [""; 0]);
     Ok(())
 }
+
+#[tokio::test]
+async fn misspelled_or_repeated_filter_is_rejected() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    for (path, status) in [
+        ("/audit?what=job&team=default&team=default", 200),
+        ("/audit?waht=job", 400),
+        ("/audit?what=job&what=secret", 400),
+        ("/allocation?limt=1", 400),
+        ("/explain?role=a&agnet=b", 400),
+    ] {
+        let answer = wire::get(&cluster.addresses(), path).await?;
+        assert_eq!(answer.status, status, "{path}: {}", answer.text());
+    }
+    Ok(())
+}

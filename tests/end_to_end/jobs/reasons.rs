@@ -141,3 +141,18 @@ fn port_number_in_the_ports_flag_gets_a_hint() {
         assert!(stderr(&output).contains("named_ports"), "{ports}");
     }
 }
+
+#[test]
+fn submission_with_json_output_prints_its_warnings_into_a_pipe() {
+    let schedule = "--schedule=0 0 3 * * *";
+    let output = caprock(&[
+        "job",
+        "submit",
+        "--dry-run",
+        "--command=x",
+        schedule,
+        "-ojson",
+    ]);
+    assert!(output.status.success(), "{output:?}");
+    assert!(stderr(&output).contains("has six fields"), "{output:?}");
+}
