@@ -139,11 +139,7 @@ impl Admin {
         member_id: u64,
         force: bool,
     ) -> Result<Vec<Member>, ClientError> {
-        let request = PromoteMemberRequest {
-            member_id,
-            lag_entries_max: 0,
-            force,
-        };
+        let request = PromoteMemberRequest { member_id, force };
         let call = |mut client: Client| async move { client.promote_member(request).await };
         Ok(self.call_leader(call).await?.members)
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// Media type of a SUBSCRIBE with the scheduler's view (`caprock.gateway.TrackedSubscribe`).
 pub const TRACKED_SUBSCRIBE: &str = "application/x-caprock-tracked-subscribe";
-/// The same with a summarized view, which older leaders must not take for a whole one.
+/// The same with a summarized view, which a leader must not take for a whole one.
 pub const SUMMARIZED_SUBSCRIBE: &str = "application/x-caprock-summarized-subscribe";
 
 /// How a message is encoded in a body.

@@ -119,7 +119,7 @@ async fn show(word: Option<&str>, query: &QueryFlags) -> anyhow::Result<ExitCode
             }),
             Err(error) => {
                 let cause = match is_not_found(&error) {
-                    true => "the agent or a master needs an upgrade for that".to_owned(),
+                    true => "a Mesos agent or an outdated one cannot do that".to_owned(),
                     false => error.to_string(),
                 };
                 let text = format!("cannot measure the disk of {hostname}: {cause}");

@@ -68,8 +68,8 @@ pub fn term(headers: &HeaderMap) -> Option<u64> {
     text(headers, &TERM)?.parse().ok()
 }
 
-/// Renames an `Idempotency-Key` header, so that all later code and older leaders see one name. It
-/// replaces a key under Caprock's name, which an older gateway may have generated.
+/// Renames an `Idempotency-Key` header, so that all later code sees one name. It replaces a key
+/// under Caprock's name.
 pub fn adopt_standard_key(headers: &mut HeaderMap) {
     let Some(value) = headers.remove(STANDARD_KEY) else {
         return;

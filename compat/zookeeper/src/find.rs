@@ -16,7 +16,7 @@ pub enum NoMaster {
 }
 
 /// Returns the `host:port` of each master, oldest first. Every server is queried, because a
-/// gateway or an older master that emulates ZooKeeper lists only itself.
+/// gateway that emulates ZooKeeper lists only itself.
 ///
 /// # Errors
 /// Returns the last error if no server reported a master.

@@ -23,9 +23,6 @@ pub(crate) struct Over {
     pub launch_index: u64,
     /// The terminal status, or `None` if the task is only known to have disappeared.
     pub status: Option<TaskStatus>,
-    /// Whether the framework is partition-aware. It is stored only for earlier versions, which do
-    /// not read it from the repeated launch.
-    partition_aware: bool,
     sequence: u64,
 }
 
@@ -50,7 +47,6 @@ impl Finished {
             task_id: task.to_string(),
             launch_index: over.launch_index,
             status: over.status.clone(),
-            partition_aware: over.partition_aware,
             sequence: over.sequence,
         })
     }
@@ -68,7 +64,6 @@ impl Finished {
             Over {
                 launch_index: record.launch_index,
                 status: record.status,
-                partition_aware: record.partition_aware,
                 sequence: record.sequence,
             },
         );
@@ -111,10 +106,6 @@ impl Agent {
         launch_index: u64,
         status: Option<TaskStatus>,
     ) {
-        let partition_aware = self
-            .frameworks
-            .get(framework)
-            .is_some_and(|f| f.capabilities.partition_aware);
         let sequence = self.finished.next_sequence();
         let status = status.map(|mut status| {
             status.data = None;
@@ -123,7 +114,6 @@ impl Agent {
         let over = Over {
             launch_index,
             status,
-            partition_aware,
             sequence,
         };
         self.finished

@@ -182,7 +182,6 @@ pub(crate) fn info(
         warn_before: Warning::of(spec).map(|it| it.before),
         stop_delay: spec.stop_delay().map(|it| it.0),
         secret_stamps,
-        group_resources: (!spec.sidecars.is_empty()).then(|| group::total(resources)),
         ..shared_facts(spec)
     };
     let health = spec

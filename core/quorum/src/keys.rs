@@ -72,7 +72,7 @@ pub struct MissingKey {
 pub struct Keys {
     /// The keys that the leader's state needs.
     pub needed: Vec<Key>,
-    /// The last report of each member. Members of older releases send none.
+    /// The last report of each member.
     pub held: BTreeMap<MemberId, HeldKeys>,
 }
 

@@ -290,9 +290,7 @@ impl Admin for AdminService {
         &self,
         request: Request<PromoteMemberRequest>,
     ) -> Result<Response<MembersResponse>, Status> {
-        let PromoteMemberRequest {
-            member_id, force, ..
-        } = request.into_inner();
+        let PromoteMemberRequest { member_id, force } = request.into_inner();
         if let Err(error) = self.store.promote(member_id, force).await {
             return Err(member_error(&self.with_mismatch(error).await));
         }

@@ -68,10 +68,10 @@ struct MemberRow {
     last_contact_ms: Option<u64>,
     cluster_id: Option<String>,
     version: Option<String>,
-    /// Unknown for members that are down, and up to 0.6.0.
+    /// Unknown for members that are down.
     log_revision: Option<upgrade::Revisions>,
     serving: bool,
-    /// The result of `/ready`; unknown for members that are down or of an older version.
+    /// The result of `/ready`; unknown for members that are down.
     ready: Option<bool>,
     not_ready_reason: Option<String>,
     /// The member stopped because its disk was rolled back.

@@ -130,13 +130,6 @@ fn sidecar_task(
     }
 }
 
-/// Formats the resources of a whole group.
-pub(super) fn total(resources: &Resources) -> String {
-    let total = resources.counts();
-    let total = total.iter().map(|(name, it)| format!("{name}:{it}"));
-    total.collect::<Vec<_>>().join(";")
-}
-
 fn plain() -> ContainerInfo {
     ContainerInfo {
         r#type: container_info::Type::Mesos as i32,

@@ -15,7 +15,6 @@ const WARN_BEFORE: &str = "caprock_warn_before_ms";
 const PRIORITY: &str = "caprock_priority";
 const STOP_DELAY: &str = "caprock_stop_delay";
 const SECRETS: &str = "caprock_job_secrets";
-const RESOURCES: &str = "caprock_job_resources";
 const ROUTES: &str = "caprock_job_routes";
 const START_ORDER: &str = "caprock_start_order";
 
@@ -43,8 +42,6 @@ pub struct JobTask {
     pub stop_delay: Option<DurationMs>,
     /// One stamp for each secret of an instance, which identifies its value at the launch.
     pub secret_stamps: Vec<String>,
-    /// The resources of a task with its sidecars, such as `cpus:1;mem:64`, for older leaders.
-    pub group_resources: Option<String>,
     /// The routes of an instance at its launch, as JSON, for masters that have lost its job.
     pub routes: Option<String>,
 }
@@ -73,7 +70,6 @@ impl JobTask {
             eviction_priority: get(PRIORITY).and_then(|it| it.parse().ok()),
             stop_delay: get(STOP_DELAY).and_then(|it| parse_duration(it).ok()),
             secret_stamps: list(get(SECRETS)).map(str::to_owned).collect(),
-            group_resources: get(RESOURCES).map(str::to_owned),
             routes: get(ROUTES).map(str::to_owned),
         }
     }
@@ -105,7 +101,7 @@ impl JobTask {
     }
 
     /// Returns every label of this type, with its value if it is set.
-    fn fields(self) -> [Field; 12] {
+    fn fields(self) -> [Field; 11] {
         let Self {
             team,
             version,
@@ -117,7 +113,6 @@ impl JobTask {
             eviction_priority,
             stop_delay,
             secret_stamps,
-            group_resources,
             routes,
         } = self;
         let flag = |is_set: bool| is_set.then(|| "true".to_owned());
@@ -133,7 +128,6 @@ impl JobTask {
             (PRIORITY, eviction_priority.map(|it| it.to_string())),
             (STOP_DELAY, stop_delay.map(|it| format!("{}ms", it.0))),
             (SECRETS, stamps),
-            (RESOURCES, group_resources),
             (ROUTES, routes),
         ]
     }
