@@ -23,6 +23,9 @@ async fn greeted(client: &Terminal, greeting: &str) {
 fn every_example_has_a_test() -> Result<()> {
     for entry in std::fs::read_dir(repository("examples"))? {
         let name = entry?.file_name().to_string_lossy().replace('-', "_");
+        if name == "README.md" {
+            continue;
+        }
         let is_run = include_str!("main.rs").contains(&format!("mod {name};"));
         // script/suites/examples runs those whose programs take long to install.
         let long_tests = include_str!("../../python/tests/batch_examples.py");
