@@ -155,11 +155,10 @@ pub fn verbs_meant_by(word: &str) -> impl Iterator<Item = &'static str> {
     rows.flat_map(|verbs| verbs.iter().copied())
 }
 
-/// Returns a tip for a value that a flag, given as `--timeout <DURATION>`, has rejected.
+/// Returns a tip for a value that a flag, given as `--listen <IP:PORT>`, has rejected.
 pub fn value_tip(flag: &str, value: &str) -> Option<&'static str> {
     match flag.split_once(' ').unwrap_or((flag, "")) {
         ("<COUNT>", _) => Some("write the number last: 'caprock job scale web 3'"),
-        (_, "<DURATION>") => Some("write a number with one unit, such as 30s, 90m, 12h or 7d"),
         ("--output", _) if matches!(value, "yaml" | "wide") => Some("'-o json' has every field"),
         ("--listen", _) => Some("write an IP address and a port, such as 0.0.0.0:5050"),
         _ => None,
