@@ -77,9 +77,9 @@ const MISTAKES: &[(&str, &str)] = &[
     ("master start", "'caprock dev'"),
     ("quota set db cpus:8", "--limits"),
     // Units and addresses
-    ("events --since 10", "such as 30s"),
-    ("run --command true --deadline 01:00:00", "such as 30s"),
-    ("run --command true --mem 1gig", "512Mi or 2GB"),
+    ("events --since 10", "such as 90s"),
+    ("run --command true --deadline 01:00", "HH:MM:SS"),
+    ("run --command true --mem 1gig", "512MB or 2Gi"),
     ("run --command true --cpus 50%", "0.5 or 500m"),
     ("status --masters 5050", "such as 10.0.0.1:5050"),
     ("master --listen 5050", "0.0.0.0:5050"),
