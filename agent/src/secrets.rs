@@ -132,12 +132,7 @@ async fn ask(
     let channel = connector.with_timeout(CONNECT_TIMEOUT).channel(endpoint);
     let channel = channel.await.map_err(unreachable)?;
     let mut client = SecretsClient::new(channel).max_decoding_message_size(RESPONSE_MAX_BYTES);
-    let wants_identity = request.identity.is_some();
-    let response = client.resolve(request).await?.into_inner();
-    match wants_identity && response.identity.is_none() {
-        true => Err(Status::unimplemented("it is too old to issue tokens")),
-        false => Ok(response),
-    }
+    Ok(client.resolve(request).await?.into_inner())
 }
 
 fn substitute(message: &mut impl HasSecrets, values: &Values) -> Result<(), Error> {

@@ -14,8 +14,8 @@ use caprock_proto::caprock::access::{
 };
 use caprock_proto::caprock::session::agent_session_server::{AgentSession, AgentSessionServer};
 use caprock_proto::caprock::session::{
-    Acknowledge, Attach, Attached, FromAgent, FromMaster, Launch, Order, Standing, StatusUpdate,
-    from_agent, from_master, order,
+    Acknowledge, Attach, AttachFully, Attached, FromAgent, FromMaster, Launch, Order, Standing,
+    StatusUpdate, from_agent, from_master, order,
 };
 use caprock_proto::mesos::v1::{
     AgentId, CommandInfo, FrameworkId, FrameworkInfo, TaskId, TaskInfo, TaskState,
@@ -79,6 +79,9 @@ impl AgentSession for Service {
                             ping_timeout_ms: 15_000,
                             ..Standing::default()
                         }))
+                    }
+                    from_agent::Message::Confirm(_) => {
+                        Some(from_master::Message::AttachFully(AttachFully {}))
                     }
                     from_agent::Message::Attach(_) => {
                         Some(from_master::Message::Attached(Attached {

@@ -52,7 +52,7 @@ pub struct Agent {
     pub(crate) attachment: Option<Attachment>,
     /// The epoch whose log has everything that this agent runs, if followers may rely on that.
     pub(crate) in_sync_with: Option<u64>,
-    /// The leader's applied index at the last attachment, if the leader reported it.
+    /// The leader's applied index at the last attachment.
     pub(crate) attached_at_index: Option<u64>,
     pub(crate) frameworks: BTreeMap<FrameworkId, Framework>,
     pub(crate) owners: BTreeMap<ContainerId, ContainerOwner>,

@@ -76,14 +76,13 @@ impl Agent {
         let Some((leadership, link)) = candidates.max() else {
             return;
         };
-        let found = self.links.get(&link).cloned().unwrap_or_default();
         let pause = self.config.registration_backoff_factor;
         let again_at = self.after(pause);
         self.attachment = Some(Attachment {
             link,
             leadership,
             state: State::Asked {
-                fully: !found.takes_digest || self.identity.agent_id.is_empty(),
+                fully: self.identity.agent_id.is_empty(),
                 pause,
                 again_at,
                 exits: Vec::new(),

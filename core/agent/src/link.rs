@@ -16,8 +16,6 @@ use crate::input::LinkId;
 pub(crate) struct Link {
     /// The leadership that the master at the other end claims.
     pub leadership: Option<Leadership>,
-    /// Whether the master supports digests.
-    pub takes_digest: bool,
     /// The framework of the last launch, which the leader need not send again.
     pub last_framework: Option<FrameworkInfo>,
     /// Whether `HasUpdates` was sent since the agent was last attached.
@@ -143,7 +141,6 @@ impl Agent {
         let leads = standing.is_leader && self.admit(link, sender);
         self.set_leadership(link, leads.then_some(leadership));
         if let Some(found) = self.links.get_mut(&link) {
-            found.takes_digest = standing.takes_digest;
             let follows = !standing.is_leader && !standing.cluster_id.is_empty();
             found.follower_epoch = follows.then_some(leadership.epoch);
             // The follower may have been the leader in the meantime, which discards all notices.

@@ -43,12 +43,11 @@ impl Agent {
         }
     }
 
-    /// Records the log index at which a leader accepted the agent. An older leader sends none, so
-    /// its resent launches cannot be told from new ones.
+    /// Records the log index at which a leader accepted the agent, which tells resent launches from
+    /// new ones.
     pub(crate) fn note_attached_index(&mut self, index: u64) {
-        self.attached_at_index = (index > 0).then_some(index);
-        let defers = self.attached_at_index.is_some();
-        if std::mem::replace(&mut self.identity.defers_launch_syncs, defers) != defers {
+        self.attached_at_index = Some(index);
+        if !std::mem::replace(&mut self.identity.defers_launch_syncs, true) {
             self.mark(Key::Identity);
         }
     }

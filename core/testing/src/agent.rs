@@ -10,8 +10,8 @@ use caprock_agent_core::{
 };
 use caprock_model::{ContainerId, Millis, Resources};
 use caprock_proto::caprock::session::{
-    Acknowledge, Attach, Attached, FromMaster, Kill, Launch, LaunchGroup, Order, Ping, Standing,
-    StatusUpdate, from_agent, from_master, order,
+    Acknowledge, Attach, AttachFully, Attached, FromMaster, Kill, Launch, LaunchGroup, Order, Ping,
+    Standing, StatusUpdate, from_agent, from_master, order,
 };
 use caprock_proto::mesos::v1::executor::{self, Call, Event, call};
 use caprock_proto::mesos::v1::{
@@ -199,6 +199,15 @@ impl AgentRig {
         let term = self.term;
         self.master(LINK, term, standing(true));
         self.answer_attach(LINK)
+    }
+
+    /// Answers a digest by asking for the full report, and returns that.
+    pub fn full_report(&mut self, link: LinkId) -> Attach {
+        let request = from_master::Message::AttachFully(AttachFully {});
+        let effects = self.master(link, self.term, request);
+        let (sent_on, report) = attaches(&effects).remove(0);
+        assert_eq!(sent_on, link);
+        report
     }
 
     pub fn answer_attach(&mut self, link: LinkId) -> Effects {
@@ -504,6 +513,14 @@ pub fn attaches(effects: &Effects) -> Vec<(LinkId, Attach)> {
             _ => None,
         });
     attaches.collect()
+}
+
+/// Counts the requests to attach, whether with a full report or with a digest.
+pub fn attach_requests(effects: &Effects) -> usize {
+    use from_agent::Message::{Attach, Confirm};
+    let sent = to_masters(effects).into_iter();
+    sent.filter(|(_, it)| matches!(it, Attach(_) | Confirm(_)))
+        .count()
 }
 
 pub fn launches(effects: &Effects) -> Vec<LaunchSpec> {

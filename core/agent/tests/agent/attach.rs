@@ -17,7 +17,7 @@ fn agent_greets_all_masters_but_attaches_only_to_the_leader() {
         to_masters(&effects)[..],
         [(LINK, from_agent::Message::Hello(_))]
     ));
-    assert!(attaches(&rig.master(LINK, 1, standing(false))).is_empty());
+    assert_eq!(attach_requests(&rig.master(LINK, 1, standing(false))), 0);
     let effects = rig.master(LINK, 1, standing(true));
     let (link, attach) = attaches(&effects).remove(0);
     assert_eq!((link, attach.agent_id.as_str()), (LINK, ""));
@@ -47,8 +47,9 @@ fn new_leader_receives_the_pending_updates() {
     rig.started(&container);
     let other = LinkId(1);
     rig.step(Input::LinkUp(other));
-    let (link, attach) = attaches(&rig.master(other, 2, standing(true))).remove(0);
-    assert_eq!(link, other);
+    rig.term = 2;
+    rig.master(other, 2, standing(true));
+    let attach = rig.full_report(other);
     assert_eq!(attach.agent_id, AGENT);
     let reported = &attach.tasks[0];
     assert_eq!(
@@ -63,7 +64,6 @@ fn new_leader_receives_the_pending_updates() {
         attach.executors.is_empty(),
         "command executors are not reported"
     );
-    rig.term = 2;
     let effects = rig.answer_attach(other);
     assert_eq!(states(&statuses(&effects)), [TaskState::TaskStarting]);
     assert_eq!(to_masters(&effects)[0].0, other);
@@ -74,11 +74,11 @@ fn attach_is_retried_until_answered() {
     let mut rig = AgentRig::new();
     rig.step(Input::LinkUp(LINK));
     rig.master(LINK, 1, standing(true));
-    assert_eq!(attaches(&rig.advance(1000)).len(), 1);
-    assert_eq!(attaches(&rig.advance(1999)).len(), 0);
-    assert_eq!(attaches(&rig.advance(1)).len(), 1);
+    assert_eq!(attach_requests(&rig.advance(1000)), 1);
+    assert_eq!(attach_requests(&rig.advance(1999)), 0);
+    assert_eq!(attach_requests(&rig.advance(1)), 1);
     rig.answer_attach(LINK);
-    assert_eq!(attaches(&rig.advance(2900)).len(), 0);
+    assert_eq!(attach_requests(&rig.advance(2900)), 0);
 }
 
 #[test]
@@ -86,8 +86,8 @@ fn silent_leader_makes_the_agent_reattach() {
     let mut rig = AgentRig::attached();
     rig.advance(70_000);
     rig.ping(true);
-    assert!(attaches(&rig.advance(74_999)).is_empty());
-    assert_eq!(attaches(&rig.advance(1)).len(), 1);
+    assert_eq!(attach_requests(&rig.advance(74_999)), 0);
+    assert_eq!(attach_requests(&rig.advance(1)), 1);
 }
 
 #[test]
@@ -98,9 +98,10 @@ fn pings_are_answered_and_may_ask_to_attach_again() {
         to_masters(&effects)[..],
         [(LINK, from_agent::Message::Pong(_))]
     ));
-    assert_eq!(attaches(&rig.ping(false)).len(), 1);
-    assert!(
-        attaches(&rig.ping(false)).is_empty(),
+    assert_eq!(attach_requests(&rig.ping(false)), 1);
+    assert_eq!(
+        attach_requests(&rig.ping(false)),
+        0,
         "one Attach is in flight"
     );
 }
@@ -124,7 +125,7 @@ fn master_of_another_cluster_is_ignored() {
     };
     standing.cluster_id = "another".to_string();
     let effects = rig.master(other, 9, from_master::Message::Standing(standing));
-    assert!(attaches(&effects).is_empty());
+    assert_eq!(attach_requests(&effects), 0);
     assert_eq!(rig.agent.view().highest_term, 1);
 }
 
@@ -143,7 +144,7 @@ fn refusal_with_shutdown_stops_the_agent() {
         .iter()
         .any(|e| matches!(e, Effect::Exit { error: Some(_) }));
     assert!(exits, "{effects:?}");
-    assert!(!rig.timers.contains_key(&TimerKey::Attach) || attaches(&effects).is_empty());
+    assert!(!rig.timers.contains_key(&TimerKey::Attach) || attach_requests(&effects) == 0);
 }
 
 fn members(addresses: &[&str]) -> from_master::Message {
@@ -200,15 +201,6 @@ fn agent_connects_to_a_leader_named_by_a_follower() {
     }
 }
 
-/// Builds the standing of a leader that accepts digests.
-fn leads() -> from_master::Message {
-    from_master::Message::Standing(Standing {
-        is_leader: true,
-        takes_digest: true,
-        ..Standing::default()
-    })
-}
-
 fn confirms(effects: &Effects) -> Vec<Confirm> {
     let messages = to_masters(effects).into_iter();
     let confirms = messages.filter_map(|(_, message)| match message {
@@ -228,7 +220,7 @@ fn next_leader(rig: &mut AgentRig) -> (LinkId, Effects) {
     let other = LinkId(1);
     rig.step(Input::LinkUp(other));
     rig.term += 1;
-    let effects = rig.master(other, rig.term, leads());
+    let effects = rig.master(other, rig.term, standing(true));
     (other, effects)
 }
 
@@ -236,7 +228,7 @@ fn next_leader(rig: &mut AgentRig) -> (LinkId, Effects) {
 fn new_agent_sends_a_full_report() {
     let mut rig = AgentRig::new();
     rig.step(Input::LinkUp(LINK));
-    let effects = rig.master(LINK, 1, leads());
+    let effects = rig.master(LINK, 1, standing(true));
     assert_eq!(attaches(&effects).len(), 1);
     assert!(confirms(&effects).is_empty());
     rig.answer_attach(LINK);

@@ -363,7 +363,8 @@ fn unenforceable_task_limits_are_rejected() {
 
 fn attached_tasks(rig: &mut AgentRig) -> Vec<caprock_proto::caprock::session::ReportedTask> {
     rig.step(Input::LinkUp(LINK));
-    let (_, attach) = attaches(&rig.master(LINK, 1, standing(true))).remove(0);
+    rig.master(LINK, 1, standing(true));
+    let attach = rig.full_report(LINK);
     rig.answer_attach(LINK);
     attach.tasks
 }
@@ -420,8 +421,8 @@ fn exit_during_attachment_is_reported_afterwards() {
     rig.subscribe("e", 1);
     rig.step(Input::LinkDown(LINK));
     rig.step(Input::LinkUp(LINK));
-    let effects = rig.master(LINK, 1, standing(true));
-    assert_eq!(attaches(&effects)[0].1.executors.len(), 1);
+    rig.master(LINK, 1, standing(true));
+    assert_eq!(rig.full_report(LINK).executors.len(), 1);
     assert!(reported_exits(&rig.exited(&container, 9)).is_empty());
     assert_eq!(reported_exits(&rig.answer_attach(LINK)), [9]);
     assert!(reported_exits(&rig.answer_attach(LINK)).is_empty(), "once");

@@ -74,9 +74,9 @@ fn the_fence_survives_a_restart() {
     rig.restart(alive);
     rig.step(Input::LinkUp(LINK));
     let effects = rig.master(LINK, 8, standing(true));
-    assert!(attaches(&effects).is_empty());
+    assert_eq!(attach_requests(&effects), 0);
     let effects = rig.master(LINK, 9, standing(true));
-    assert_eq!(attaches(&effects).len(), 1);
+    assert_eq!(attach_requests(&effects), 1);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn higher_epoch_outranks_any_term() {
     // The cluster was recovered and its terms restarted, but part of the old quorum is still
     // running.
     let effects = rig.master_in(recovered, (7, 1), standing(true));
-    assert_eq!(attaches(&effects).len(), 1);
+    assert_eq!(attach_requests(&effects), 1);
     let effects = order_in(&mut rig, LINK, 99, "old");
     assert!(launches(&effects).is_empty());
     let (_, message) = to_masters(&effects).remove(0);
@@ -120,9 +120,12 @@ fn the_epoch_of_the_fence_survives_a_restart() {
         panic!("{effects:?}")
     };
     assert_eq!((hello.highest_epoch, hello.highest_term), (7, 2));
-    assert!(attaches(&rig.master_in(LINK, (1, 50), standing(true))).is_empty());
     assert_eq!(
-        attaches(&rig.master_in(LINK, (7, 2), standing(true))).len(),
+        attach_requests(&rig.master_in(LINK, (1, 50), standing(true))),
+        0
+    );
+    assert_eq!(
+        attach_requests(&rig.master_in(LINK, (7, 2), standing(true))),
         1
     );
 }
@@ -132,12 +135,15 @@ fn master_without_epochs_is_accepted_until_an_epoch_is_seen() {
     let mut rig = AgentRig::new();
     rig.step(Input::LinkUp(LINK));
     assert_eq!(
-        attaches(&rig.master_in(LINK, (0, 3), standing(true))).len(),
+        attach_requests(&rig.master_in(LINK, (0, 3), standing(true))),
         1
     );
     assert_eq!(
-        attaches(&rig.master_in(LINK, (1, 3), standing(true))).len(),
+        attach_requests(&rig.master_in(LINK, (1, 3), standing(true))),
         1
     );
-    assert!(attaches(&rig.master_in(LINK, (0, 4), standing(true))).is_empty());
+    assert_eq!(
+        attach_requests(&rig.master_in(LINK, (0, 4), standing(true))),
+        0
+    );
 }

@@ -138,10 +138,9 @@ fn pods_survive_a_restart() {
     }
     assert_eq!(rig.stored().len(), 2);
     rig.restart(alive);
-    let (_, attach) = {
-        rig.step(Input::LinkUp(LINK));
-        attaches(&rig.master(LINK, 1, standing(true))).remove(0)
-    };
+    rig.step(Input::LinkUp(LINK));
+    rig.master(LINK, 1, standing(true));
+    let attach = rig.full_report(LINK);
     assert_eq!((attach.tasks.len(), attach.executors.len()), (2, 1));
     rig.answer_attach(LINK);
     let effects = rig.exited(&pair[0], 0);

@@ -125,13 +125,13 @@ fn executors_resubscribe_before_the_agent_attaches() {
     rig.restart(alive);
     assert_eq!(rig.agent.view().phase, Phase::Recovering);
     rig.step(Input::LinkUp(LINK));
-    assert!(attaches(&rig.master(LINK, 1, standing(true))).is_empty());
+    assert_eq!(attach_requests(&rig.master(LINK, 1, standing(true))), 0);
     let unavailable = Reply::Unavailable("Agent has not finished recovery".to_string());
     let effects = rig.update("e", status("t", TaskState::TaskFinished, 2));
     assert_eq!(replies(&effects), [unavailable]);
     let effects = rig.subscribe("e", 5);
-    assert_eq!(attaches(&effects).len(), 1);
-    let (_, attach) = attaches(&effects).remove(0);
+    assert_eq!(attach_requests(&effects), 1);
+    let attach = rig.full_report(LINK);
     assert_eq!((attach.tasks.len(), attach.executors.len()), (1, 1));
 }
 
@@ -159,7 +159,7 @@ fn executors_that_do_not_resubscribe_are_destroyed() {
     rig.master(LINK, 1, standing(true));
     let effects = rig.advance(2000);
     assert_eq!(signals(&effects), [(container.clone(), Signal::Kill)]);
-    assert_eq!(attaches(&effects).len(), 1);
+    assert_eq!(attach_requests(&effects), 1);
     rig.answer_attach(LINK);
     let seen = statuses(&rig.exited(&container, 9));
     assert_eq!(states(&seen), [TaskState::TaskLost]);
@@ -191,10 +191,9 @@ fn executors_of_frameworks_without_checkpoint_are_destroyed() {
     rig.started(&container);
     let effects = rig.restart(alive);
     assert_eq!(signals(&effects), [(container.clone(), Signal::Kill)]);
-    let (_, attach) = {
-        rig.step(Input::LinkUp(LINK));
-        attaches(&rig.master(LINK, 1, standing(true))).remove(0)
-    };
+    rig.step(Input::LinkUp(LINK));
+    rig.master(LINK, 1, standing(true));
+    let attach = rig.full_report(LINK);
     assert!(attach.tasks.is_empty() && attach.frameworks.is_empty());
     assert_eq!(
         rig.stored().len(),

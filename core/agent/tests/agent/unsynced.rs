@@ -13,7 +13,7 @@ fn is_synced(effects: &Effects) -> bool {
     matches!(&effects[0], Effect::Checkpoint(writes) if writes.iter().any(|it| it.outlasts_power))
 }
 
-/// Attaches to a leader that has applied this index. An older leader reports 0.
+/// Attaches to a leader that has applied this index.
 fn attach_at(rig: &mut AgentRig, applied_index: u64) {
     let answer = Attached {
         agent_id: AGENT.to_owned(),
@@ -89,24 +89,11 @@ fn erased_task_is_gone_and_not_dropped() {
 }
 
 #[test]
-fn launches_of_an_older_leader_are_in_doubt_until_its_first_ping() {
+fn launches_are_in_doubt_only_until_the_first_ping() {
     let mut rig = after_power_loss();
-    settle(&mut rig, 0);
-    assert!(launches(&launch(&mut rig, "t", 10, true)).is_empty());
+    settle(&mut rig, 10);
+    assert!(launches(&launch(&mut rig, "t", 9, true)).is_empty());
     rig.ping(true);
-    assert_eq!(launches(&launch(&mut rig, "new", 11, true)).len(), 1);
-}
-
-#[test]
-fn launches_are_synced_and_survive_a_reboot_under_an_older_leader() {
-    let mut rig = with_executor(0);
-    assert!(is_synced(&rig.launch_of(
-        framework(),
-        custom_task("e", "t"),
-        false
-    )));
-    rig.restart_with(Vec::new(), true);
-    settle(&mut rig, 0);
     assert_eq!(launches(&launch(&mut rig, "late", 10, true)).len(), 1);
 }
 
