@@ -31,7 +31,7 @@ pub(crate) struct LaunchRequest {
     pub launch_index: u64,
     pub new_executor: bool,
     pub group: bool,
-    /// The leader's decision, unless it is too old to make one.
+    /// The leader's decision. Without one, the task gets the protections of a team's default.
     pub confinement: Option<Confinement>,
 }
 

@@ -362,7 +362,7 @@ pub struct RunRecord {
     /// Added in log revision 6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eviction: Option<EvictionRecord>,
-    /// Added in log revision 7. Older leaders drop it, and it then follows from the run's tasks.
+    /// Added in log revision 7. Without it, it follows from the run's tasks.
     #[serde(skip_serializing_if = "is_default")]
     pub joined: u32,
     /// Added in log revision 7: the tasks up to this number are in the totals, except `uncounted`.
@@ -393,7 +393,7 @@ pub struct EvictionRecord {
     pub reason: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub for_job: Option<JobId>,
-    /// Older leaders ignore this field, which only changes how the eviction is described.
+    /// This only changes how the eviction is described.
     #[serde(default, skip_serializing_if = "is_default")]
     pub for_role: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]

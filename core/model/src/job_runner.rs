@@ -1,8 +1,8 @@
 //! Decides which framework is the job runner.
 //!
 //! The registry and the agents ask once, when they learn a framework's info, and keep the answer in
-//! their record of the framework. The answer cannot be a field of the info, because older masters
-//! pass on whatever a scheduler puts there.
+//! their record of the framework. The answer cannot be a field of the info, because a stored info
+//! may contain whatever a scheduler has put there.
 
 use caprock_proto::mesos::v1::FrameworkInfo;
 

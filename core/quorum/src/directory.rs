@@ -33,7 +33,7 @@ pub struct Membership {
 pub struct Announcement {
     pub membership: Membership,
     pub ends: Ends,
-    /// The ID of that master. Older releases do not send it.
+    /// The ID of that master, if it has named one.
     pub member: Option<crate::MemberId>,
 }
 

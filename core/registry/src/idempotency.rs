@@ -120,9 +120,9 @@ impl Idempotency {
         }
     }
 
-    /// Removes keys older than `window` according to the entries' timestamps, as leaders running
-    /// older versions expect. Leaders' clocks differ, so an old entry may remain for a while behind
-    /// one with a later timestamp.
+    /// Removes keys older than `window` according to the entries' timestamps, for stored entries
+    /// without `forget_keys_to`. Leaders' clocks differ, so an old entry may remain for a while
+    /// behind one with a later timestamp.
     pub fn expire(&mut self, now: Millis, window: DurationMs) {
         while self
             .iter()

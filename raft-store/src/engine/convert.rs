@@ -75,7 +75,6 @@ pub(crate) fn membership_to_proto(membership: &Membership) -> pb::Membership {
             .nodes()
             .map(|(id, node)| (*id, node.addr.clone()))
             .collect(),
-        // Without intents, the entry is what older releases write.
         intents: membership
             .nodes()
             .filter(|(_, node)| node.intent != Intent::default())

@@ -1,7 +1,7 @@
 //! The shell code that the task of a batch script finds in its sandbox.
 //!
 //! The log has only a placeholder for each file. The agent fills it in, or the master that sends
-//! the task to an agent of an older release.
+//! the task to a Mesos agent.
 
 use caprock_proto::mesos::v1::ContainerInfo;
 

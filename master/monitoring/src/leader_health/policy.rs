@@ -51,7 +51,7 @@ impl Cause {
 pub struct Candidate {
     pub id: MemberId,
     pub reading: Reading,
-    /// Unknown for members of older releases.
+    /// Unknown if the member has not reported it.
     pub agent_sessions: Option<u64>,
 }
 

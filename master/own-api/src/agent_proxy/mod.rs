@@ -379,8 +379,8 @@ impl Proxied<'_> {
     fn pass_on(&self, response: Response<Incoming>) -> Result<Reply, Refusal> {
         if response.status() == StatusCode::FORBIDDEN && response.body().is_end_stream() {
             let text = format!(
-                "the --acls of agent {} do not allow this request, and its version knows no teams: \
-                 upgrade the agent, or ask an administrator to allow the request in its --acls",
+                "the --acls of agent {} do not allow this request, and it knows no teams: \
+                 ask an administrator to allow the request in its --acls",
                 self.agent
             );
             return Err(reply::text(StatusCode::FORBIDDEN, text).into());

@@ -100,8 +100,7 @@ impl Notice {
     /// Builds a separate audit record for the event, attributed to the current request if there is
     /// one.
     pub fn record(mut self, principal: Option<&str>) -> AuditRecord {
-        // The message is stored in the record's text, which members keep even during an upgrade
-        // from 0.2.0.
+        // Stored records have the message in their text.
         let text = std::mem::take(&mut self.details.message);
         AuditRecord {
             kind: format!("{KIND_PREFIX}{}", self.history),

@@ -1,10 +1,9 @@
 //! Divides the operations of an ACCEPT into runs, each of which becomes one log entry. Consecutive
 //! LAUNCH operations share a run until it is full.
 //!
-//! The numbers of the runs are part of idempotency keys, so leaders of different versions must
-//! understand each other's. Older ones write one entry for each block of 4 MB, or for all
-//! consecutive launches. A call is therefore divided into blocks first, and the first run of a
-//! block has the number of that block.
+//! The numbers of the runs are part of idempotency keys, and a stored key may stand for a whole
+//! block of 4 MB, or for all consecutive launches. A call is therefore divided into blocks first,
+//! and the first run of a block has the number of that block.
 
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_proto::mesos::v1::scheduler::call::Accept;

@@ -23,7 +23,7 @@ struct Candidate {
     /// Whether it gives up the proven version when it joins. It stays in the old set until the new
     /// one can start, so that a crash in the meantime does not leave it down.
     is_final: bool,
-    /// A leader of an earlier release starts the new version without storing the set.
+    /// A stored rollout of an earlier release may have started the new version without a set.
     has_started: bool,
 }
 
