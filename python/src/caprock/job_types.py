@@ -365,7 +365,7 @@ class JobStatus(_JobStatus, total=False):
     reason: str
     """Why it is waiting or has failed, or what else needs attention."""
     revision: str
-    """Identifies the definition, for `If-Match`. Updates and actions change it, and the state of tasks does not. It is absent until all masters support conditional changes."""
+    """Identifies the definition, for `If-Match`. Updates and actions change it, and the state of tasks does not."""
     rollout: Rollout
     schedule: Schedule
     """The state of this schedule, or of the schedule that started this job."""
@@ -488,10 +488,14 @@ class Plan(_Plan, total=False):
     """The preemptible jobs that would lose tasks."""
     id: int
     """The ID of the service or schedule that would be updated."""
+    kind: str
+    """`batch`, `service` or `scheduled`."""
     previous_count: int
     """The current count of the service, if the submission would change it."""
     reason: str
     """The reason why those tasks cannot start."""
+    revision: str
+    """With this in `If-Match`, the submission fails if the service or schedule was created, changed or cancelled since the plan. It is absent for a batch job, and for hidden changes."""
     team: str
     """Absent for the default team."""
 
