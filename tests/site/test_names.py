@@ -12,6 +12,7 @@ from harness.site import Site, empty_site, on_each
 
 # systemd-resolved waits 5 seconds for a silent server.
 DELAY_SECONDS = 4
+OTHER_LINKS = "[Match]\nType=ether\nName=!eth0\n[Network]\nDHCP=yes\n"
 
 
 def look_up(machine: Machine, name: str) -> set[str]:
@@ -84,10 +85,13 @@ def test_only_caprock_names_go_to_the_masters_and_follow_them(package: Path) -> 
         for disturbance in [
             "systemctl restart systemd-resolved",
             "resolvectl revert caprock-dns",
+            "ip link set caprock-dns down",
+            "ip address flush dev caprock-dns",
             "ip link delete caprock-dns",
             "kill -KILL $(cat /run/caprock-dns/pid)",
         ]:
-            laptop.run(disturbance)
+            # The pause outlasts a cached answer.
+            laptop.run(f"{disturbance}; sleep 2")
             wait_until(disturbance, lambda: look_up(laptop, "leader.caprock."))
 
         m3.power_on()
@@ -98,6 +102,11 @@ def test_only_caprock_names_go_to_the_masters_and_follow_them(package: Path) -> 
         laptop.reboot()
         assert look_up(laptop, "master.caprock") == {it.address for it in masters}
         check_no_delay(site)
+
+        # A boot would wait for each link that systemd-networkd configures.
+        laptop.path("/etc/systemd/network/10-all.network").write_text(OTHER_LINKS)
+        laptop.run("systemctl start systemd-networkd")
+        laptop.retry("test $(networkctl list 'caprock-dns*' | grep -c unmanaged) = 2")
 
         laptop.run("dpkg --remove caprock")
         assert not laptop.succeeds("ip link show caprock-dns")
