@@ -87,6 +87,23 @@ test("the console does not mislead", async (context) => {
     assert.equal((await status("web")).spec.command, "sleep 912");
   });
 
+  await step(
+    "a plan says that a job with another name does not replace the edited one",
+    async () => {
+      const editor = page.getByLabel("Definition");
+      await follow(page, "Edit");
+      await editor.fill((await editor.inputValue()).replace("name: web", "name: site"));
+      await press("Review and submit");
+      await dialog.getByText("does not change or replace web").waitFor();
+      await close();
+      await press("Discard changes");
+      const { id } = await status("noisy");
+      await go(`submit?from=${id}`);
+      await page.getByRole("heading", { name: `Submit job #${id} again` }).waitFor();
+      await go("jobs/web");
+    },
+  );
+
   await step("a rollback shows what it changes, and applies only to that state", async () => {
     await cluster.run("job wait web");
     await submit({ ...WEB, command: "sleep 913", count: 2 });
@@ -110,6 +127,7 @@ test("the console does not mislead", async (context) => {
     const card = page.getByRole("region", { name: "Version 1", exact: true });
     await card.getByText("Version 2 was rolled back").waitFor();
     assert.doesNotMatch(await card.innerText(), /failed/);
+    await see(page, "flaky[0] of version 2: ");
     await press("Roll back");
     await dialog.getByText("already back on version 1").waitFor();
     assert.match(await dialog.innerText(), /Versions tab/);
@@ -121,7 +139,10 @@ test("the console does not mislead", async (context) => {
     await go("submit?team=default");
     await page.getByLabel("Name", { exact: true }).fill("hello");
     await page.getByLabel("Run as user").fill(USER);
+    await press("Review and submit");
+    await see(page, "Enter a command or a container image.");
     await page.getByLabel("Command").fill("echo hello");
+    await page.getByLabel("Memory per task").fill("0.0625Gi");
     for (const [label, value, message] of [
       ["Environment", "DEBUG", "Environment: 'DEBUG' has no value: write DEBUG=value"],
       ["Schedule", "daily", /^Schedule: invalid cron expression 'daily'/],
@@ -149,6 +170,7 @@ test("the console does not mislead", async (context) => {
     /** @type {{name: string}[]} */
     const jobs = await json("job list --all");
     assert.equal(jobs.filter(({ name }) => name === "hello").length, 1);
+    await see(page, "64 MiB memory");
   });
 
   await step("adding a member changes no level, and a change adds no member", async () => {
@@ -166,6 +188,36 @@ test("the console does not mislead", async (context) => {
     await dialog.getByText("Nothing was changed").waitFor();
     await close();
     assert.equal(await levels(), before);
+  });
+
+  await step("a dialog warns before a team loses its only admin", async () => {
+    for (const name of ["Change", "Remove"]) {
+      await page.getByRole("row", { name: /^sam/ }).getByRole("button", { name }).click();
+      await dialog.getByText("sam is the team's only admin").waitFor();
+      await close();
+    }
+  });
+
+  await step("an empty list of all teams does not claim to be complete", async () => {
+    await go("volumes");
+    await see(page, "No volumes that you may see");
+  });
+
+  await step("a retry of an unfinished job says that it includes later failures", async () => {
+    await submit({ name: "half", command: "test $CAPROCK_JOB_INDEX = 1 && sleep 915", count: 2 });
+    await go("jobs/half");
+    await press("Retry");
+    await dialog.getByText("1 failed task again, and any other that fails").waitFor();
+    await close();
+    await cluster.run("job cancel half");
+  });
+
+  await step("a terminal says that it could not load its files", async () => {
+    const { framework_id, runs } = await status("ports");
+    await page.route("**/xterm.css", (route) => route.abort());
+    await go(`tasks/${framework_id}/${runs[0].id}?tab=terminal`);
+    await press("Connect");
+    await see(page, "The terminal could not load its files.");
   });
 
   await step("a secret of one line loses its line break, as in the CLI", async () => {
@@ -223,6 +275,8 @@ test("the console does not mislead", async (context) => {
     assert.doesNotMatch(await page.locator("main").innerText(), /REVIVE/);
     await go("roles/eng");
     await see(page, /use only subroles.*reached a limit of its quota/);
+    await go("roles/eng%2Fdev");
+    await see(page, "counts towards any quota of eng");
   });
 
   await step("a framework that holds all offers is named", async () => {

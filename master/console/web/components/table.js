@@ -3,6 +3,7 @@
 import { fieldValue, h, textIn } from "../lib/dom.js";
 import { number, sum } from "../lib/format.js";
 import { currentRoute, hrefWith, setQuery } from "../lib/router.js";
+import { session } from "../lib/session.js";
 import { empty, loaded, muted, ordered, toneOf } from "./basics.js";
 import { icon } from "./icons.js";
 
@@ -169,13 +170,15 @@ export function pager({ rows, offset, limit, matched }, note) {
  * @param {Child} options.advice what to do if there are none at all
  * @param {Column<Row>[] | ((rows: Row[]) => Child)} options.layout
  * @param {string} [options.team] the team that the list is limited to
- * @param {boolean} [options.isPartial] whether the user's permissions may hide rows
+ * @param {boolean} [options.isPartial] whether the user's permissions may hide rows of that team
  * @param {Child} [options.note]
  * @param {Child} [options.filters] more controls for the toolbar
  */
 export function list(source, { noun, advice, layout, team, isPartial, note, filters }) {
   const reset = hrefWith({ q: undefined, state: undefined, offset: undefined });
-  const where = (team ? ` in the team ${team}` : "") + (isPartial ? " that you may see" : "");
+  // The masters do not say whether they have left out the objects of other teams and users.
+  const mayHide = isPartial || (!team && session.info?.principal);
+  const where = (team ? ` in the team ${team}` : "") + (mayHide ? " that you may see" : "");
   const body = loaded(source, (page) => {
     if (page.total === 0) return empty(`No ${noun}${where}`, advice);
     if (page.matched === 0) {

@@ -59,6 +59,13 @@ export function rolesPage() {
   return { title: "Roles", body: [pageHeader("Roles and quotas"), content] };
 }
 
+/** Only a top-level role can have a quota. @param {Role} role */
+function quotaCard(role) {
+  const [top] = role.name.split("/");
+  const note = muted("counts towards any quota of ", link(top, ["roles", top]));
+  return card("Quota", quotaTable(role), top !== role.name && note);
+}
+
 /** @param {Role} role */
 function details(role) {
   return [
@@ -74,7 +81,7 @@ function details(role) {
         ["Reserved", resources(role.reserved)],
       ]),
     ),
-    card("Quota", quotaTable(role)),
+    quotaCard(role),
     explainCard({ role: role.name }),
   ];
 }

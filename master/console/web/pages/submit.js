@@ -12,7 +12,8 @@ import { live } from "../lib/live.js";
 import { redraw } from "../lib/redraw.js";
 import { setQuery, withQuery } from "../lib/router.js";
 import { session } from "../lib/session.js";
-import { DEFAULT_TEAM, hasTeams, selectedTeam, targets, teamOf } from "../lib/teams.js";
+import { DEFAULT_TEAM, hasTeams, qualified, selectedTeam, targets, teamOf } from "../lib/teams.js";
+import { isUpdatable } from "./job/actions.js";
 import { definitionOf, review } from "./job/review.js";
 
 /** @typedef {import("../lib/drafts.js").Draft} Draft */
@@ -67,6 +68,7 @@ function jobOf({
   env,
 }) {
   if (health && kind !== "service") throw new Error("Only a service can have a health check.");
+  if (!command.trim() && !image.trim()) throw new Error("Enter a command or a container image.");
   return {
     name: name.trim(),
     user: user.trim(),
@@ -312,16 +314,17 @@ function existingJob(job) {
   const { text, revision = job.revision } = draft.values;
   // A draft can be older than the page.
   if (text && revision && !draft.values.revision) draft.set("revision", revision);
-  return fileForm(definitionOf(job), draft, target, [target], { id: job.id, revision });
+  const edited = isUpdatable(job) ? { id: job.id, name: qualified(job), revision } : undefined;
+  return fileForm(definitionOf(job), draft, target, [target], edited);
 }
 
 /** @param {Route} route @returns {View} */
 export function submitPage({ query: { from, team } }) {
-  const header = pageHeader(from ? `Edit job #${from}` : "Submit a job", {
-    parent: link("Jobs", ["jobs"]),
-  });
-  if (!cluster.quorum) return { title: "Submit", body: header };
-  if (!from) return { title: "Submit", body: [header, newJob(team)] };
+  const header = (/** @type {string} */ text) =>
+    pageHeader(text, { parent: link("Jobs", ["jobs"]) });
+  if (!cluster.quorum || !from) {
+    return { title: "Submit", body: [header("Submit a job"), cluster.quorum && newJob(team)] };
+  }
   // The definition is loaded once, because an update would overwrite the user's edits.
   /** @type {import("../lib/live.js").Live<{job: JobDetail}>} */
   const source = live(
@@ -330,8 +333,7 @@ export function submitPage({ query: { from, team } }) {
     async (signal, previous) =>
       previous ?? getJson(withQuery("console/jobs", { id: from, limit: 1 }), { signal }),
   );
-  return {
-    title: "Edit",
-    body: [header, loaded(source, ({ job }) => existingJob(job))],
-  };
+  const isCopy = source.data && !isUpdatable(source.data.job);
+  const title = isCopy ? `Submit job #${from} again` : `Edit job #${from}`;
+  return { title, body: [header(title), loaded(source, ({ job }) => existingJob(job))] };
 }

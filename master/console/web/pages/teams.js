@@ -134,6 +134,16 @@ function addMember(team, principal, permissions) {
   });
 }
 
+/** Warns before a team loses its last administrator. @param {Team} team @param {string} [principal] */
+function lastAdmin({ members }, principal) {
+  const admins = members.filter(({ permissions }) => permissions === "admin");
+  return (
+    admins.length === 1 &&
+    admins[0].principal === principal &&
+    ` ${principal} is the team's only admin. Without one, only an administrator of the cluster can change its members.`
+  );
+}
+
 /** @param {Team} team @param {TeamMember} [member] is absent for a new one */
 function putMember(team, member) {
   const choices = Object.entries(PERMISSIONS).map(([value, text]) =>
@@ -141,7 +151,10 @@ function putMember(team, member) {
   );
   confirm({
     title: member ? `Change ${member.principal} in ${team.name}` : `Add a member to ${team.name}`,
-    text: "The permissions apply immediately, also to open sessions.",
+    text: [
+      "The permissions apply immediately, also to open sessions.",
+      lastAdmin(team, member?.principal),
+    ],
     fields: [
       !member &&
         field(
@@ -168,7 +181,10 @@ function removeMember(team, { principal }) {
   const who = principal === session.info?.principal ? "You lose" : `${principal} loses`;
   confirm({
     title: `Remove ${principal} from ${team.name}`,
-    text: `${who} the permissions of this membership immediately, also in open sessions. The team's jobs keep running.`,
+    text: [
+      `${who} the permissions of this membership immediately, also in open sessions. The team's jobs keep running.`,
+      lastAdmin(team, principal),
+    ],
     verb: "Remove",
     isDestructive: true,
     done: `${principal} was removed from ${team.name}.`,

@@ -158,7 +158,8 @@ const acceptsRetry = ({ kind, state, spec, ended_at, may_change, details_expired
 function retry(job) {
   const { failed } = job.tasks;
   if (!acceptsRetry(job) || !(failed > 0 || job.state === "failed" || job.unneeded)) return null;
-  const some = `Runs ${plural(failed, "failed task")} again. The others keep their results.`;
+  const later = job.ended_at ? "" : ", and any other that fails before you confirm";
+  const some = `Runs ${plural(failed, "failed task")} again${later}. The others keep their results.`;
   const all = job.spec.gang ? "Runs all tasks of the gang again." : some;
   return button("Retry", () =>
     confirm({
@@ -214,14 +215,16 @@ function simple(job, action) {
   );
 }
 
+/** Whether a submission with the job's name changes it, instead of creating another. @param {JobDetail} job */
+export const isUpdatable = (job) => !job.ended_at && job.kind !== "batch";
+
 /** @param {JobDetail} job */
 export function actionsOf(job) {
   if (job.may_change === false || job.details_expired) return null;
-  const isUpdatable = !job.ended_at && job.kind !== "batch";
   const edit = h(
     "a.button",
     { href: href(["submit"], { from: job.id }) },
-    isUpdatable ? "Edit" : "Submit again",
+    isUpdatable(job) ? "Edit" : "Submit again",
   );
   if (job.ended_at || job.state === "cancelling") return [retry(job), edit];
   return [

@@ -50,7 +50,7 @@ function describe(plan) {
  * @property {string} [team] is absent in a cluster without teams
  * @property {() => void} onAccepted
  * @property {string[]} [warnings] are about the file that the jobs come from
- * @property {{id: number, revision?: string}} [edited] the job as it was when the user began to edit it
+ * @property {{id: number, name: string, revision?: string}} [edited] the service or schedule as it was when the user began to edit it
  */
 
 /**
@@ -70,6 +70,9 @@ export async function review(submission, isRepeated = false) {
       ? "Nothing was submitted, because another change was made after the last plan. This is the new plan."
       : plans.some(isOvertaken) &&
         "The job was changed after you began to edit it. Check that this plan does not undo that change.",
+    edited &&
+      !plans.some(({ id }) => id === edited.id) &&
+      `This submission does not change or replace ${edited.name}, which you began to edit.`,
     ...warnings,
   ].map((text) => text && notice("warning", text));
   const lasting = plans.filter(({ kind }) => kind !== "batch");

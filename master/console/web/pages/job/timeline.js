@@ -77,12 +77,15 @@ export function recentStops(job) {
   const last = stops.at(-1);
   const isExplained = last?.started_at && FAILURES.includes(last.reason);
   const isInTrouble = job.state === "failed" || job.state === "degraded";
+  const nameOf = (/** @type {Attempt} */ { index, version }) =>
+    instanceName(job.name, index) +
+    (version && version !== job.version ? ` of version ${version}` : "");
   const line = (/** @type {Attempt} */ attempt) =>
     h(
       "li",
       { key: attempt.id },
       reasonBadge(attempt),
-      h("span.message", null, `${instanceName(job.name, attempt.index)}: ${attempt.message}`),
+      h("span.message", null, `${nameOf(attempt)}: ${attempt.message}`),
       muted(ago(attempt.ended_at)),
       taskLink(job, attempt, "Output", { tab: "logs" }),
     );

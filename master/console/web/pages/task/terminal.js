@@ -38,9 +38,13 @@ addEventListener("hashchange", closeTerminal);
 /** Loads xterm.js, which is larger than the rest of the console. */
 async function loadLibrary() {
   const url = (/** @type {string} */ name) => new URL(name, import.meta.url).href;
-  const styles = new Promise((onload, onerror) => {
+  const styles = new Promise((onload, reject) => {
     const link = document.createElement("link");
     if (document.getElementById("xterm")) return onload(null);
+    const onerror = () => {
+      link.remove();
+      reject(new Error("The terminal could not load its files. Reload the page."));
+    };
     const attributes = { id: "xterm", rel: "stylesheet", href: url("xterm.css"), onload, onerror };
     document.head.append(Object.assign(link, attributes));
   });
