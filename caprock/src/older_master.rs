@@ -15,8 +15,11 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A master's reason for rejecting a request, without its address and the HTTP status.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Rejection(pub String);
+#[error("{text}")]
+pub struct Rejection {
+    pub status: u16,
+    pub text: String,
+}
 
 #[derive(Deserialize)]
 struct Version {

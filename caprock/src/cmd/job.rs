@@ -348,10 +348,10 @@ fn plain(error: ClientError) -> anyhow::Error {
     match error {
         _ if error.access_problem().is_some() => error.into(),
         ClientError::Status {
-            status: 400..500,
+            status: status @ 400..500,
             text,
             ..
-        } if !text.is_empty() => Rejection(text).into(),
+        } if !text.is_empty() => Rejection { status, text }.into(),
         other => other.into(),
     }
 }

@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use caprock_client::ClientError;
 use caprock_jobs::api::Affected;
 use http::{HeaderValue, Method};
 use serde_json::Value;
@@ -11,6 +10,7 @@ use super::{Client, path_of, wait};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::cli::job::{Condition, WaitFlags};
+use crate::older_master::Rejection;
 use crate::output::{self, Format};
 
 /// One request, and how to report it.
@@ -29,10 +29,7 @@ pub struct Action<'a> {
 
 /// Adds the commands to the refusal of a rollback, whose text also appears in the console.
 fn with_advice(action: &Action<'_>, error: anyhow::Error) -> anyhow::Error {
-    let is_conflict = matches!(
-        error.downcast_ref(),
-        Some(ClientError::Status { status: 409, .. })
-    );
+    let is_conflict = matches!(error.downcast_ref(), Some(Rejection { status: 409, .. }));
     if action.name != "rollback" || !is_conflict {
         return error;
     }
