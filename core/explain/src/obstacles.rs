@@ -51,7 +51,8 @@ fn agents_above<'a>(
     role: &Role,
     applies: impl Fn(Scalar) -> bool,
 ) -> Vec<&'a AgentId> {
-    let limits = cluster.roles.get(role.top_level());
+    // As in Mesos, a limit does not restrict the offers to subroles.
+    let limits = cluster.roles.get(role);
     let Some(quota) = limits.and_then(|it| it.quota.as_ref()) else {
         return Vec::new();
     };

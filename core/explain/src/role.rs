@@ -43,10 +43,11 @@ pub(crate) fn explain(cluster: &ClusterView, role: &Role) -> Option<RoleAnswer> 
         .iter()
         .find_map(|(id, _)| watched(cluster, role, id));
     let quota = quota_line(cluster, role);
+    let offered = Vec::from_iter((!members.is_empty()).then_some(role));
     Some(RoleAnswer {
         role: role.to_string(),
         summary: summary(&frameworks, within)
-            + obstacles::quota_remark(cluster, &[role])
+            + obstacles::quota_remark(cluster, &offered)
             + &waiting_jobs(cluster, role),
         weight,
         share: explained.as_ref().map_or_else(

@@ -217,6 +217,27 @@ fn exhausted_quota_is_the_reason_whether_or_not_the_rest_was_declined() {
 }
 
 #[test]
+fn quota_is_not_blamed_for_the_offers_to_a_subrole() {
+    let mut cluster = cluster();
+    let mut subrole = cluster.roles.remove("web").unwrap();
+    subrole.charged = Quantities::parse("cpus:0.3").unwrap();
+    cluster.roles.insert("eng/web".into(), subrole);
+    cluster.roles.entry("eng".into()).or_default().quota = Some(Quota {
+        guarantees: Quantities::new(),
+        limits: BTreeMap::from([("cpus".into(), 0.3.into())]),
+    });
+    let web = cluster.frameworks.get_mut("f-web").unwrap();
+    web.roles = BTreeMap::from([("eng/web".into(), false)]);
+    web.demands = BTreeMap::from([("eng/web".into(), FrameworkDemand::default())]);
+    let answer = framework(&cluster, "f-web");
+    let mut refused = answer.roles[0].refused.iter();
+    assert!(refused.all(|it| it.reason != "QUOTA_LIMIT"), "{answer:?}");
+    for summary in [answer.summary, role(&cluster, "eng").summary] {
+        assert!(!summary.contains("quota"), "{summary}");
+    }
+}
+
+#[test]
 fn framework_that_holds_all_offers_is_named_unless_it_is_hidden() {
     let mut cluster = cluster();
     for (id, agent) in &mut cluster.agents {

@@ -260,9 +260,9 @@ test("the console does not mislead", async (context) => {
     await follow(page, "Explain");
   };
 
-  await step("an exhausted quota is named, also on the page of the parent role", async () => {
+  await step("an exhausted quota is named, and a parent role is explained", async () => {
     await cluster.run("quota set eng --limits cpus:0.3");
-    startFramework("limited", "--role eng/dev --count 5");
+    startFramework("limited", "--role eng --count 5");
     await eventually(async () => {
       const { roles } = await json("framework explain limited");
       assert.equal(roles[0].refused[0].reason, "QUOTA_LIMIT");
@@ -274,9 +274,14 @@ test("the console does not mislead", async (context) => {
     await page.getByRole("cell", { name: /has reached the limits of its quota/ }).waitFor();
     assert.doesNotMatch(await page.locator("main").innerText(), /REVIVE/);
     await go("roles/eng");
-    await see(page, /use only subroles.*reached a limit of its quota/);
-    await go("roles/eng%2Fdev");
-    await see(page, "counts towards any quota of eng");
+    await see(page, /reached a limit of its quota/);
+    startFramework("nested", "--role ops/dev --count 1");
+    await eventually(() => cluster.run("framework explain nested"));
+    await go("roles/ops");
+    await see(page, /use only subroles/);
+    await go("roles/ops%2Fdev");
+    await see(page, "counts towards any quota of ops");
+    await cluster.kill("nested", "SIGINT");
   });
 
   await step("a framework that holds all offers is named", async () => {
