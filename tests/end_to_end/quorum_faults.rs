@@ -262,6 +262,10 @@ async fn restarted_master_counts_its_downtime_and_denies_no_name() -> Result<()>
         .await;
     };
     dig("new.jobs.caprock", ["status: SERVFAIL", "flags: qr rd;"]).await;
+    // A resolver that asks all masters takes the first answer, even if that is a failure.
+    let asked = Instant::now();
+    dig("new.jobs.caprock", ["status: SERVFAIL", "flags: qr rd;"]).await;
+    assert!(asked.elapsed() >= Duration::from_millis(250));
     dig("master.caprock", ["status: NOERROR", "flags: qr rd;"]).await;
     cluster.masters[(place + 1) % 3].start_again()?;
     dig("new.jobs.caprock", ["status: NXDOMAIN", "flags: qr aa"]).await;

@@ -135,13 +135,10 @@ impl Responder {
             response = attempt().0;
         }
         match response {
-            Response::Send(_) if defers => stale::failure(&self.server, query, transport),
-            Response::Send(bytes) if stale::is_stale(&discovery.published) => {
-                let Some(bytes) = stale::weaken(bytes) else {
-                    return stale::failure(&self.server, query, transport);
-                };
+            Response::Send(bytes) if defers || stale::is_stale(&discovery.published) => {
                 tokio::time::sleep(stale::DELAY).await;
-                Some(bytes)
+                let records = stale::weaken(bytes).filter(|_| !defers);
+                records.or_else(|| stale::failure(&self.server, query, transport))
             }
             Response::Send(bytes) => {
                 if stale::may_be_behind(&discovery.published) {

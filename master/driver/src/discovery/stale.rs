@@ -14,7 +14,8 @@ const AGE_MAX_MS: u64 = 5_000;
 const AUTHORITATIVE: u8 = 0b100;
 const TRUNCATED: u8 = 0b10;
 
-/// Stale records are sent this late, so that a client which asks all masters takes current ones.
+/// A master that is behind answers this late, so that a client which asks all masters takes a
+/// current answer.
 pub(super) const DELAY: Duration = Duration::from_millis(250);
 
 /// Returns whether another master may have a newer answer, although this one is not stale yet.
