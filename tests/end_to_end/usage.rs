@@ -121,8 +121,9 @@ fn usage(cluster: &Cluster, format: &str) -> Result<String> {
 }
 
 fn totals(cluster: &Cluster) -> Result<Value> {
-    let mut report: Value = serde_json::from_str(&usage(cluster, "json")?)?;
-    Ok(report["rows"][0].take())
+    let report: Value = serde_json::from_str(&usage(cluster, "json")?)?;
+    // There is no row until a task has started.
+    Ok(report["rows"][0].clone())
 }
 
 #[tokio::test]
