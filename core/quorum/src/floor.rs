@@ -19,6 +19,8 @@ pub struct Floor {
     pub voters: Vec<Members>,
     /// The last report of each member, including this one.
     pub reports: BTreeMap<MemberId, Report>,
+    /// The leader, unless that is this member.
+    pub leader: Option<MemberId>,
 }
 
 impl Floor {
@@ -39,11 +41,19 @@ impl Floor {
 
     /// Returns the members because of which this one stops running. It continues if a majority can
     /// do without them, because an old member that returns must not stop a working quorum.
+    ///
+    /// A leader of the previous release never commits the floor beside them. If it has a majority
+    /// with them, this member leaves at once: it could not take over from that leader, and must
+    /// not count towards the failure tolerance.
     pub fn prevents_running(&self, responds: impl Fn(MemberId) -> bool) -> Members {
-        if self.has_majority(responds) {
+        let below = self.prevents_start();
+        let is_previous = |id: &MemberId| self.reports.get(id).is_some_and(|it| it.committed == 0);
+        let leader = self.leader.filter(is_previous);
+        let with_leader = below.iter().copied().chain(leader).collect();
+        if self.has_majority(responds) && !is_majority(&with_leader, &self.voters) {
             return Members::new();
         }
-        self.prevents_start()
+        below
     }
 
     /// Returns whether a majority of the voters responds and allows the floor. Only then may a
@@ -65,6 +75,7 @@ mod tests {
             let (allowed, supported, committed) = match kind {
                 "new" => (11, 11, 9),
                 "raised" => (11, 11, 11),
+                "previous" => (11, 11, 0),
                 "pinned" => (9, 11, 0),
                 "old" => (9, 9, 0),
                 _ => return None,
@@ -80,6 +91,7 @@ mod tests {
             revision: 11,
             voters: vec![[1, 2, 3].into()],
             reports: (1..).zip(members.split(' ')).filter_map(report).collect(),
+            leader: None,
         }
     }
 
@@ -97,6 +109,19 @@ mod tests {
         let stops = |members| !floor(members).prevents_running(|_| true).is_empty();
         assert!(stops("new old down") && stops("new old down new new"));
         assert!(!stops("new new old") && !stops("new down down"));
+    }
+
+    #[test]
+    fn follower_leaves_a_quorum_that_it_could_not_take_over() {
+        let stops = |members, leader| {
+            let mut floor = floor(members);
+            floor.leader = Some(leader);
+            !floor.prevents_running(|_| true).is_empty()
+        };
+        assert!(stops("new previous pinned", 2) && stops("new previous old", 2));
+        assert!(!stops("new previous down", 2));
+        assert!(!stops("new new pinned", 3), "the leader needs this member");
+        assert!(!stops("new new pinned", 2), "the leader commits the floor");
     }
 
     #[test]

@@ -34,7 +34,8 @@ pub(crate) fn may_commit(node: &Node, responded: &Members) -> Result<bool, OpenE
 }
 
 fn facts(node: &Node) -> Floor {
-    let membership = node.metrics().membership_config;
+    let metrics = node.metrics();
+    let membership = metrics.membership_config;
     let mut members: Members = membership.nodes().map(|(id, _)| *id).collect();
     let mut voters = membership.membership().get_joint_config().clone();
     if members.is_empty() {
@@ -47,6 +48,7 @@ fn facts(node: &Node) -> Floor {
         revision: node.options.oldest_revision,
         voters,
         reports: others.chain([(node.id(), node.revisions())]).collect(),
+        leader: metrics.current_leader.filter(|id| *id != node.id()),
     }
 }
 
