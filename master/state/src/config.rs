@@ -159,7 +159,7 @@ pub struct MasterConfig {
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub spare_delay_ms: u64,
     /// Interval at which the leader compares the state of all members, for each 16MB of that state;
-    /// 0 disables the comparison
+    /// 0s disables the comparison
     #[arg(long = "digest-check-interval", default_value = "1mins", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub digest_check_interval_ms: u64,
