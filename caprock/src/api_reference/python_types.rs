@@ -13,14 +13,12 @@ A job has the fields of a job file. Responses of a newer cluster may have more f
 # ruff: noqa: E501
 # fmt: off
 
-from __future__ import annotations
-
-from typing import Any, Literal, TypedDict, Union
+from typing import Any, Literal, NotRequired, TypedDict
 
 # A number with a unit, such as "90s" or "1h30m".
 Duration = str
 # A number, or text with a unit, such as "500m" or "2GB".
-Amount = Union[float, str]
+Amount = float | str
 "#;
 
 /// The schemas that the package uses. Those that they refer to are written too.
@@ -82,7 +80,7 @@ impl<'a> Module<'a> {
         name.to_owned()
     }
 
-    /// Python 3.9 has no `NotRequired`, so the required fields of a mixed class are in a base.
+    /// The required fields come first.
     fn class(&mut self, name: &str, schema: &'a Value) -> String {
         let (mut required, mut optional) = (String::new(), String::new());
         for (field, inner) in schema["properties"].as_object().into_iter().flatten() {
@@ -90,26 +88,16 @@ impl<'a> Module<'a> {
             let is_required = names.any(|it| it == field.as_str());
             let mut forms = self.forms(inner);
             forms.retain(|it| is_required || it != "None");
-            let lines = if is_required {
-                &mut required
+            let (annotation, text) = (forms.join(" | "), docstring(inner));
+            if is_required {
+                required += &format!("    {field}: {annotation}\n{text}");
             } else {
-                &mut optional
-            };
-            *lines += &format!("    {field}: {}\n{}", forms.join(" | "), docstring(inner));
-        }
-        let class = |head: String, fields: &str| {
-            let text = docstring(schema);
-            let gap = if text.is_empty() { "" } else { "\n" };
-            format!("\n\nclass {name}({head}):\n{text}{gap}{fields}")
-        };
-        match (required.is_empty(), optional.is_empty()) {
-            (_, true) => class("TypedDict".to_owned(), &required),
-            (true, _) => class("TypedDict, total=False".to_owned(), &optional),
-            _ => {
-                let base = format!("\n\nclass _{name}(TypedDict):\n{required}");
-                base + &class(format!("_{name}, total=False"), &optional)
+                optional += &format!("    {field}: NotRequired[{annotation}]\n{text}");
             }
         }
+        let text = docstring(schema);
+        let gap = if text.is_empty() { "" } else { "\n" };
+        format!("\n\nclass {name}(TypedDict):\n{text}{gap}{required}{optional}")
     }
 
     /// Returns the members of the union that a schema stands for.

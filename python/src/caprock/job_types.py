@@ -7,14 +7,12 @@ A job has the fields of a job file. Responses of a newer cluster may have more f
 # ruff: noqa: E501
 # fmt: off
 
-from __future__ import annotations
-
-from typing import Any, Literal, TypedDict, Union
+from typing import Any, Literal, NotRequired, TypedDict
 
 # A number with a unit, such as "90s" or "1h30m".
 Duration = str
 # A number, or text with a unit, such as "500m" or "2GB".
-Amount = Union[float, str]
+Amount = float | str
 
 
 class AgentTasks(TypedDict):
@@ -25,7 +23,9 @@ class AgentTasks(TypedDict):
     tasks: int
 
 
-class _Attempt(TypedDict):
+class Attempt(TypedDict):
+    """A finished attempt of a run."""
+
     agent: TaskAgent
     ended_at: int
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
@@ -37,45 +37,37 @@ class _Attempt(TypedDict):
     reason: Literal["completed", "exit", "signal", "time_limit", "memory", "disk", "process_limit", "failed_check", "sidecar", "launch_failure", "eviction", "gang", "drain", "update", "restart", "rollback", "scale", "replacement", "cancel", "kill", "lost_agent", "unknown"]
     state: str
     """For example `TASK_FAILED`."""
-
-
-class Attempt(_Attempt, total=False):
-    """A finished attempt of a run."""
-
-    cpu_ms: int
+    cpu_ms: NotRequired[int]
     """The CPU time that the attempt has used, with its sidecars. It is absent while the attempt runs, and if it was not measured."""
-    evicted_for_job: int
+    evicted_for_job: NotRequired[int]
     """The job for which it was evicted, if the caller may see that job."""
-    evicted_for_role: str
+    evicted_for_role: NotRequired[str]
     """The role for whose guarantee it was evicted, if the caller may see that role."""
-    exit_code: int
+    exit_code: NotRequired[int]
     """The exit code of the command. It is absent if a signal terminated the command, or if the command did not start or its agent was lost."""
-    failed_sidecar: str
+    failed_sidecar: NotRequired[str]
     """The name of the sidecar whose failure has ended the attempt."""
-    has_sidecars: bool
-    peak_mem_bytes: int
+    has_sidecars: NotRequired[bool]
+    peak_mem_bytes: NotRequired[int]
     """The most memory that the attempt has used, without the file cache. It is absent like `cpu_ms`."""
-    requested_by: str
+    requested_by: NotRequired[str]
     """The principal who asked for the stop. It is absent without authentication."""
-    signal: int
+    signal: NotRequired[int]
     """The number of the signal that terminated the command."""
-    started_at: int
+    started_at: NotRequired[int]
     """It is absent if the command did not start."""
-    version: int
+    version: NotRequired[int]
     """The version of the service that it ran."""
 
 
-class _Change(TypedDict):
+class Change(TypedDict):
+    """A field that differs. A value is null if the field is absent or has its default."""
+
     field: str
     """The path of the field, such as `count` or `env.PORT`."""
     new: Any
     old: Any
-
-
-class Change(_Change, total=False):
-    """A field that differs. A value is null if the field is absent or has its default."""
-
-    diff: list[str]
+    diff: NotRequired[list[str]]
     """For a long value, the lines that differ, as in a unified diff."""
 
 
@@ -90,80 +82,76 @@ class Crashes(TypedDict):
     """The reason of the last one."""
 
 
-class _Deployment(TypedDict):
+class Deployment(TypedDict):
+    """The result of one request that has changed a service or a schedule."""
+
     number: int
     request: Literal["submit", "scale", "restart", "rollback", "promote", "move"]
     state: Literal["progressing", "waiting", "canary", "ready", "failed", "replaced", "cancelled"]
-
-
-class Deployment(_Deployment, total=False):
-    """The result of one request that has changed a service or a schedule."""
-
-    author: str
+    author: NotRequired[str]
     """Who has made the request. It is absent without authentication."""
-    previous: Predecessor
+    previous: NotRequired[Predecessor]
     """What an existing service ran before. It is absent until the deployment starts."""
-    reason: str
+    reason: NotRequired[str]
     """Why it has failed or was replaced, or which instances it has not waited for."""
-    version: int
+    version: NotRequired[int]
     """The version of a service that it deploys. It is absent until the deployment starts."""
 
 
-class _Fetch(TypedDict):
-    uri: str
-    """The URI of a file or an archive."""
-
-
-class Fetch(_Fetch, total=False):
+class Fetch(TypedDict):
     """A file or archive to download into the sandbox: a URI, or a map with `uri` and optionally `executable`, `sha256` and `destination`."""
 
-    destination: str
+    uri: str
+    """The URI of a file or an archive."""
+    destination: NotRequired[str]
     """The file in the sandbox, or a directory if it ends with '/'."""
-    executable: bool
+    executable: NotRequired[bool]
     """Makes the file executable. The default is false."""
-    sha256: str
+    sha256: NotRequired[str]
     """The task fails unless the file has this checksum."""
 
 
-class Health(TypedDict, total=False):
+class Health(TypedDict):
     """A health check. It has exactly one of `http`, `tcp` and `command`."""
 
-    command: str
+    command: NotRequired[str]
     """A shell command that must exit with 0."""
-    failures: int
+    failures: NotRequired[int]
     """The number of consecutive failures after which an instance is replaced. The default is 3."""
-    grace: Duration
+    grace: NotRequired[Duration]
     """Failures are ignored for this long after the start, or until the first success. The default is \"15secs\"."""
-    http: str
+    http: NotRequired[str]
     """A path that must respond with 2xx or 3xx."""
-    interval: Duration
+    interval: NotRequired[Duration]
     """The time between two checks. The default is \"10secs\"."""
-    port: str | int
+    port: NotRequired[str | int]
     """The name or number of the port to check instead of the first port."""
-    restart: bool
+    restart: NotRequired[bool]
     """Whether an instance that fails the check is replaced. Otherwise it only gets no traffic."""
-    tcp: bool
+    tcp: NotRequired[bool]
     """The port must accept connections."""
-    timeout: Duration
+    timeout: NotRequired[Duration]
     """A check that takes longer fails. The default is \"20secs\"."""
-    tls: bool
+    tls: NotRequired[bool]
     """Requests the path over HTTPS, without verifying the certificate."""
 
 
-class Identity(TypedDict, total=False):
+class Identity(TypedDict):
     """The tokens that each task of a job gets."""
 
-    algorithm: Literal["ES256", "RS256"]
+    algorithm: NotRequired[Literal["ES256", "RS256"]]
     """The signature of the tokens for `audiences`. The default is ES256. Azure needs RS256."""
-    all_teams: bool
+    all_teams: NotRequired[bool]
     """Lets the tasks discover the services of all teams. Only an administrator may set it."""
-    audiences: dict[str, str]
+    audiences: NotRequired[dict[str, str]]
     """The audiences of tokens for outside services, each under the name of its file."""
-    ttl: Duration
+    ttl: NotRequired[Duration]
     """How long a token is valid. The default is 10 minutes."""
 
 
-class _Instance(TypedDict):
+class Instance(TypedDict):
+    """One task of a service."""
+
     address: str
     """The IP address or host name to connect to."""
     agent_id: str
@@ -175,140 +163,134 @@ class _Instance(TypedDict):
     ports: list[Port]
     state: Literal["healthy", "unhealthy", "starting", "stopping"]
     task_id: str
-
-
-class Instance(_Instance, total=False):
-    """One task of a service."""
-
-    dns_name: str
+    dns_name: NotRequired[str]
     """The name in DNS of a job's instance, without the domain. Its successors have the same name."""
-    unready_reason: str
+    unready_reason: NotRequired[str]
     """Why the instance is not ready."""
 
 
-class _Job(TypedDict):
-    name: str
-    """Letters, digits, '-' and '_'."""
-
-
-class Job(_Job, total=False):
+class Job(TypedDict):
     """A batch job, a service or a schedule. It needs `command` or `image`."""
 
-    after: list[str]
+    name: str
+    """Letters, digits, '-' and '_'."""
+    after: NotRequired[list[str]]
     """Jobs that must succeed first, and services that must be ready. `NAME:started` only has to run, `NAME:any` only has to finish, and `NAME:failed` must not succeed."""
-    args: list[str | Template]
+    args: NotRequired[list[str | Template]]
     """Arguments for the entrypoint of the image: text or templates."""
-    array: str
+    array: NotRequired[str]
     """The indexes of the tasks of a batch job, such as \"1-10\" or \"1,3,7-20:2\". It sets `count`."""
-    backoff: Duration
+    backoff: NotRequired[Duration]
     """The delay before the first retry. It doubles with each failure."""
-    command: str | list[str]
+    command: NotRequired[str | list[str]]
     """A shell command, or a program and its arguments as a list."""
-    constraints: list[str]
+    constraints: NotRequired[list[str]]
     """Conditions that an agent has to meet, such as `rack == r1`."""
-    container_ports: dict[str, int]
+    container_ports: NotRequired[dict[str, int]]
     """The ports in the container that named ports map to."""
-    count: int
+    count: NotRequired[int]
     """The number of tasks of a batch job, or of instances of a service. The default is 1."""
-    cpus: Amount
+    cpus: NotRequired[Amount]
     """CPUs per task, such as 2, 0.5 or 500m. The default is 0.1."""
-    disk: Amount
+    disk: NotRequired[Amount]
     """Disk space per task, in MB or with a unit."""
-    duration: Duration
+    duration: NotRequired[Duration]
     """The expected run time of a task, used to order the queue."""
-    ends_with_rank_0: bool
+    ends_with_rank_0: NotRequired[bool]
     """The result of task 0 is the result of the gang, and stops the other tasks."""
-    env: dict[str, str | Template]
+    env: NotRequired[dict[str, str | Template]]
     """Environment variables: text or a template."""
-    every_agent: bool
+    every_agent: NotRequired[bool]
     """Runs one instance of a service on each suitable agent."""
-    fetch: list[str | Fetch]
+    fetch: NotRequired[list[str | Fetch]]
     """URIs to download into the sandbox."""
-    files: dict[str, str | SecretFile | Template | TextFile | TemplateFile]
+    files: NotRequired[dict[str, str | SecretFile | Template | TextFile | TemplateFile]]
     """Read-only files, by their path in the sandbox or their absolute path in the container."""
-    force_pull: bool
+    force_pull: NotRequired[bool]
     """Each task asks the registry for the image, even if its agent has stored that tag."""
-    gang: bool
+    gang: NotRequired[bool]
     """The tasks start together or not at all, and are retried together."""
-    gpus: int
+    gpus: NotRequired[int]
     """GPUs per task."""
-    identity: bool | Identity
+    identity: NotRequired[bool | Identity]
     """Gives each task a short-lived token that names its team, job and task."""
-    image: str
+    image: NotRequired[str]
     """The container image, such as debian:13."""
-    image_secret: str
+    image_secret: NotRequired[str]
     """The secret with the Docker configuration for pulling the image."""
-    image_user: bool
+    image_user: NotRequired[bool]
     """The tasks run as the image's `USER`. `user` then only owns the job."""
-    labels: dict[str, str]
+    labels: NotRequired[dict[str, str]]
     """Labels of the tasks."""
-    lost_after: Duration
+    lost_after: NotRequired[Duration]
     """A task is replaced after this long without contact with its agent."""
-    max_running: int
+    max_running: NotRequired[int]
     """Maximum number of tasks of an array that run concurrently; 0 for no limit."""
-    mem: Amount
+    mem: NotRequired[Amount]
     """Memory per task, in MB or with a unit. The default is 128.0."""
-    named_ports: dict[str, int | Literal["auto"]]
+    named_ports: NotRequired[dict[str, int | Literal["auto"]]]
     """Additional ports, available as `$PORT_NAME`."""
-    network: str
+    network: NotRequired[str]
     """`host` (the default), `bridge`, or the name of a CNI network."""
-    one_per_agent: bool
+    one_per_agent: NotRequired[bool]
     """Never runs two tasks of the job on one agent."""
-    output: str
+    output: NotRequired[str]
     """The file to which standard output and standard error are appended."""
-    overlap: bool
+    overlap: NotRequired[bool]
     """With `true`, a scheduled run starts even if the previous one has not finished. With `false`, a batch job waits for the earlier jobs of its name."""
-    port_variables: dict[str, str]
+    port_variables: NotRequired[dict[str, str]]
     """Further variables for ports, such as {PORT: http}."""
-    ports: int
+    ports: NotRequired[int]
     """The number of ports per task, available as `$PORT0`, `$PORT1`."""
-    preemptible: bool
+    preemptible: NotRequired[bool]
     """The tasks may borrow idle resources, and be evicted for a higher priority or a guarantee."""
-    priority: int
+    priority: NotRequired[int]
     """Jobs with higher priorities start first."""
-    resource_pool: Literal["reserved", "unreserved"]
+    resource_pool: NotRequired[Literal["reserved", "unreserved"]]
     """Restricts the tasks to reserved or to unreserved resources."""
-    retries: int
+    retries: NotRequired[int]
     """The number of retries for a failed task."""
-    role: str
+    role: NotRequired[str]
     """The role whose share and quota the tasks use; by default the team's."""
-    schedule: str
+    schedule: NotRequired[str]
     """A cron expression, such as '0 3 * * *'."""
-    secrets: dict[str, str]
+    secrets: NotRequired[dict[str, str]]
     """Environment variables, each with the name of its secret."""
-    service: bool | ServiceSettings
+    service: NotRequired[bool | ServiceSettings]
     """Makes the job a service, whose tasks are replaced when they exit."""
-    sidecars: list[Sidecar]
+    sidecars: NotRequired[list[Sidecar]]
     """Containers that start before each task, in this order, and share its network and volumes."""
-    slurm: Slurm
+    slurm: NotRequired[Slurm]
     """Runs the command as Slurm runs a batch script. `caprock job submit SCRIPT` sets it."""
-    spread: str
+    spread: NotRequired[str]
     """The agent attribute over whose values the tasks are distributed."""
-    stop_grace: Duration
+    stop_grace: NotRequired[Duration]
     """The time between the stop signal and SIGKILL."""
-    stop_main_only: bool
+    stop_main_only: NotRequired[bool]
     """Only the main program gets the stop signal, instead of all processes of a task."""
-    stop_signal: str
+    stop_signal: NotRequired[str]
     """The signal that stops a task instead of SIGTERM, such as SIGINT."""
-    team: str
+    team: NotRequired[str]
     """The team that owns the job. The default is the selected team."""
-    time_limit: Duration
+    time_limit: NotRequired[Duration]
     """A task that runs longer is stopped, and fails. The default is that of the team."""
-    time_zone: str
+    time_zone: NotRequired[str]
     """The time zone of the schedule. The default is UTC."""
-    user: str
+    user: NotRequired[str]
     """The user that runs the tasks; by default the team's first. Without one, the CLI names the local user, and other clients must name a user."""
-    volumes: list[Volume]
+    volumes: NotRequired[list[Volume]]
     """Persistent volumes and directories of the host."""
-    warn_before: Duration
+    warn_before: NotRequired[Duration]
     """A task gets `warn_signal` this long before its time limit, so that it can save its state."""
-    warn_signal: str
+    warn_signal: NotRequired[str]
     """The signal for `warn_before`. The default is SIGUSR1."""
-    work_dir: str
+    work_dir: NotRequired[str]
     """The directory in which the command starts, instead of the sandbox."""
 
 
-class _JobStatus(TypedDict):
+class JobStatus(TypedDict):
+    """One job with its tasks."""
+
     framework_id: str
     """The runner's framework ID, which is needed to locate the sandboxes."""
     id: int
@@ -325,69 +307,66 @@ class _JobStatus(TypedDict):
     """The number of its tasks in each state."""
     user: str
     version: int
-
-
-class JobStatus(_JobStatus, total=False):
-    """One job with its tasks."""
-
-    after: list[int]
-    cancelled_by: str
+    after: NotRequired[list[int]]
+    cancelled_by: NotRequired[str]
     """The principal who has cancelled it."""
-    crashes: Crashes
+    crashes: NotRequired[Crashes]
     """It is present while a service keeps failing, even if its instances run at the moment."""
-    deployments: list[Deployment]
+    deployments: NotRequired[list[Deployment]]
     """The results of the recent requests that have changed a service or a schedule, oldest first."""
-    details_expired: bool
+    details_expired: NotRequired[bool]
     """Whether the job has left the history, so that only its outcome is known. `spec` then lacks most fields, and only a batch job with one task has `runs`."""
-    ended_at: int
+    ended_at: NotRequired[int]
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
-    expected_ms: int
+    expected_ms: NotRequired[int]
     """The expected duration of one task."""
-    expected_start: int
+    expected_start: NotRequired[int]
     """When that task is expected to start, by the time limits of the work before it. It is absent if that cannot be predicted."""
-    history: list[VersionSummary]
+    history: NotRequired[list[VersionSummary]]
     """The recent versions of a service, oldest first."""
-    hostnames: dict[str, str]
+    hostnames: NotRequired[dict[str, str]]
     """The host names of the tasks' agents, by agent ID. Agents that were removed are missing."""
-    labels: dict[str, str]
-    next_start: int
+    labels: NotRequired[dict[str, str]]
+    next_start: NotRequired[int]
     """When a scheduled job starts next."""
-    notes: list[str]
+    notes: NotRequired[list[str]]
     """What else the user should know, such as a limit that is not enforced."""
-    obstacle: QueueObstacle
+    obstacle: NotRequired[QueueObstacle]
     """The job or the limit that keeps that task from starting now."""
-    on_hold: bool
+    on_hold: NotRequired[bool]
     """Whether a user keeps it from starting tasks."""
-    position: int
+    position: NotRequired[int]
     """The place of its next task in the queue of its role, where 1 is the first. It is absent unless a task waits for resources."""
-    principal: str
+    principal: NotRequired[str]
     """Who has submitted its current definition. It is absent without authentication."""
-    reason: str
+    reason: NotRequired[str]
     """Why it is waiting or has failed, or what else needs attention."""
-    revision: str
+    revision: NotRequired[str]
     """Identifies the definition, for `If-Match`. Updates and actions change it, and the state of tasks does not."""
-    rollout: Rollout
-    schedule: Schedule
+    rollout: NotRequired[Rollout]
+    schedule: NotRequired[Schedule]
     """The state of this schedule, or of the schedule that started this job."""
-    skipped_runs: int
+    skipped_runs: NotRequired[int]
     """How many runs in a row a schedule has skipped. It is present once that needs attention."""
-    started_by: int
+    started_by: NotRequired[int]
     """The ID of a job. IDs start at 1 and are never reused."""
-    team: str
+    team: NotRequired[str]
     """Absent for the default team."""
-    timeline: list[Attempt]
+    timeline: NotRequired[list[Attempt]]
     """Up to 100 finished attempts of all runs, oldest first. If there are more, the successes and then the oldest are left out."""
-    unhealthy: int
+    unhealthy: NotRequired[int]
     """The number of a service's instances that run but fail a health check, if there are any."""
-    unneeded: bool
+    unneeded: NotRequired[bool]
     """Whether it was cancelled because the failure that it has waited for did not happen."""
-    unreachable: int
+    unreachable: NotRequired[int]
     """How many of the tasks that count as running are on agents without contact, if there are any."""
-    volumes: list[VolumeSummary]
+    volumes: NotRequired[list[VolumeSummary]]
     """The persistent volumes that belong to the name of a service."""
 
 
-class _JobSummary(TypedDict):
+class JobSummary(TypedDict):
+    """One job in a list."""
+
     id: int
     """The ID of a job. IDs start at 1 and are never reused."""
     kind: Literal["batch", "service", "scheduled"]
@@ -399,41 +378,36 @@ class _JobSummary(TypedDict):
     tasks: TaskCounts
     """The number of its tasks in each state."""
     user: str
-
-
-class JobSummary(_JobSummary, total=False):
-    """One job in a list."""
-
-    crashes: Crashes
+    crashes: NotRequired[Crashes]
     """It is present while a service keeps failing, even if its instances run at the moment."""
-    ended_at: int
+    ended_at: NotRequired[int]
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
-    expected_start: int
+    expected_start: NotRequired[int]
     """When that task is expected to start, by the time limits of the work before it. It is absent if that cannot be predicted."""
-    labels: dict[str, str]
-    next_start: int
+    labels: NotRequired[dict[str, str]]
+    next_start: NotRequired[int]
     """When a scheduled job starts next."""
-    obstacle: QueueObstacle
+    obstacle: NotRequired[QueueObstacle]
     """The job or the limit that keeps that task from starting now."""
-    on_hold: bool
+    on_hold: NotRequired[bool]
     """Whether a user keeps it from starting tasks."""
-    position: int
+    position: NotRequired[int]
     """The place of its next task in the queue of its role, where 1 is the first. It is absent unless a task waits for resources."""
-    principal: str
+    principal: NotRequired[str]
     """Who has submitted its current definition. It is absent without authentication."""
-    reason: str
+    reason: NotRequired[str]
     """Why it is waiting or has failed, or what else needs attention."""
-    skipped_runs: int
+    skipped_runs: NotRequired[int]
     """How many runs in a row a schedule has skipped. It is present once that needs attention."""
-    started_by: int
+    started_by: NotRequired[int]
     """The ID of a job. IDs start at 1 and are never reused."""
-    team: str
+    team: NotRequired[str]
     """Absent for the default team."""
-    unhealthy: int
+    unhealthy: NotRequired[int]
     """The number of a service's instances that run but fail a health check, if there are any."""
-    unneeded: bool
+    unneeded: NotRequired[bool]
     """Whether it was cancelled because the failure that it has waited for did not happen."""
-    unreachable: int
+    unreachable: NotRequired[int]
     """How many of the tasks that count as running are on agents without contact, if there are any."""
 
 
@@ -445,7 +419,9 @@ class JobTasks(TypedDict):
     tasks: int
 
 
-class _LogPiece(TypedDict):
+class LogPiece(TypedDict):
+    """A part of the output of one attempt."""
+
     complete: bool
     """Whether the attempt has finished, and this piece is the end of its output."""
     more: bool
@@ -456,18 +432,15 @@ class _LogPiece(TypedDict):
     """The position of the text in bytes. It is later than requested if log rotation has deleted the bytes before it."""
     text: str
     """The output. Invalid UTF-8 is replaced with U+FFFD."""
-
-
-class LogPiece(_LogPiece, total=False):
-    """A part of the output of one attempt."""
-
-    state_age_ms: int
+    state_age_ms: NotRequired[int]
     """If no leader was asked, the age of the state from which the attempt was chosen. The output itself is current."""
-    task: str
+    task: NotRequired[str]
     """The task ID of the attempt. It is absent until the first attempt has been launched."""
 
 
-class _Plan(TypedDict):
+class Plan(TypedDict):
+    """What would happen to one job."""
+
     action: Literal["create", "update", "unchanged"]
     changes: list[Change]
     name: str
@@ -479,24 +452,19 @@ class _Plan(TypedDict):
     """The agents on which tasks would be stopped."""
     unplaced: int
     """The number of tasks that cannot start now."""
-
-
-class Plan(_Plan, total=False):
-    """What would happen to one job."""
-
-    evicts: list[JobTasks]
+    evicts: NotRequired[list[JobTasks]]
     """The preemptible jobs that would lose tasks."""
-    id: int
+    id: NotRequired[int]
     """The ID of the service or schedule that would be updated."""
-    kind: str
+    kind: NotRequired[str]
     """`batch`, `service` or `scheduled`."""
-    previous_count: int
+    previous_count: NotRequired[int]
     """The current count of the service, if the submission would change it."""
-    reason: str
+    reason: NotRequired[str]
     """The reason why those tasks cannot start."""
-    revision: str
+    revision: NotRequired[str]
     """With this in `If-Match`, the submission fails if the service or schedule was created, changed or cancelled since the plan. It is absent for a batch job, and for hidden changes."""
-    team: str
+    team: NotRequired[str]
     """Absent for the default team."""
 
 
@@ -509,130 +477,120 @@ class Port(TypedDict):
     """The protocol, such as `tcp`, if the task declares one."""
 
 
-class _Predecessor(TypedDict):
+class Predecessor(TypedDict):
+    """What a service ran when a deployment started. An update that had not completed does not count."""
+
     count: int
     """The number of instances."""
     version: int
-
-
-class Predecessor(_Predecessor, total=False):
-    """What a service ran when a deployment started. An update that had not completed does not count."""
-
-    had_other_routes: bool
+    had_other_routes: NotRequired[bool]
     """Whether the deployment changes the routes."""
 
 
-class _QueueObstacle(TypedDict):
-    kind: Literal["waiting_job", "running_job", "limit", "guarantee", "maintenance", "frameworks", "other"]
-
-
-class QueueObstacle(_QueueObstacle, total=False):
+class QueueObstacle(TypedDict):
     """What a waiting job has to wait for."""
 
-    agent: str
+    kind: Literal["waiting_job", "running_job", "limit", "guarantee", "maintenance", "frameworks", "other"]
+    agent: NotRequired[str]
     """The host name of the agent whose maintenance is in the way."""
-    job: int
+    job: NotRequired[int]
     """The job that is in the way. It is absent if the caller may not see that job."""
-    role: str
+    role: NotRequired[str]
     """The role whose quota is in the way. It is absent if the caller may not see that role."""
 
 
-class _Rollout(TypedDict):
+class Rollout(TypedDict):
+    """The progress of a service towards running its latest submission."""
+
     desired: int
     ready: int
     """Instances that run the current version and have been healthy for the minimum time."""
     state: Literal["progressing", "complete", "blocked", "canary", "failed"]
-
-
-class Rollout(_Rollout, total=False):
-    """The progress of a service towards running its latest submission."""
-
-    promoted_version: int
+    promoted_version: NotRequired[int]
     """While an update waits for promotion, the version that the other instances keep running."""
 
 
-class Route(TypedDict, total=False):
+class Route(TypedDict):
     """HTTP requests for a host, a path prefix or both, or TCP connections to a port of the proxy. The short form is `HOST`, `HOST/PATH` or `/PATH`."""
 
-    ca: str
+    ca: NotRequired[str]
     """The PEM text of the CAs that issue the certificates of HTTPS instances."""
-    host: str
+    host: NotRequired[str]
     """The host name of HTTP requests."""
-    insecure_skip_verify: bool
+    insecure_skip_verify: NotRequired[bool]
     """Accepts any certificate from HTTPS instances."""
-    path: str
+    path: NotRequired[str]
     """The path prefix of HTTP requests, such as /api."""
-    port: str
+    port: NotRequired[str]
     """The named port that receives the traffic instead of the first port."""
-    protocol: Literal["http", "https", "h2c", "grpc"]
+    protocol: NotRequired[Literal["http", "https", "h2c", "grpc"]]
     """What the instances speak: http, https, or h2c, which is also grpc."""
-    server_name: str
+    server_name: NotRequired[str]
     """The name in the instances' certificates, if it is not the host."""
-    strip_path: bool
+    strip_path: NotRequired[bool]
     """Removes the prefix before a request is forwarded."""
-    tcp: int
+    tcp: NotRequired[int]
     """The port on which proxies accept TCP connections for the service."""
 
 
-class _Run(TypedDict):
+class Run(TypedDict):
+    """A run, shown as its live task or else its last one."""
+
     failures: int
     index: int
     """The index of a task or an instance."""
     state: str
     """`waiting`, `starting`, `running`, `stopping`, `unreachable`, or the outcome."""
-
-
-class Run(_Run, total=False):
-    """A run, shown as its live task or else its last one."""
-
-    agent: TaskAgent
-    attempts: list[Attempt]
+    agent: NotRequired[TaskAgent]
+    attempts: NotRequired[list[Attempt]]
     """The most recent attempts before this one, oldest first."""
-    cpu_ms: int
+    cpu_ms: NotRequired[int]
     """The CPU time that the attempt has used, with its sidecars. It is absent while the attempt runs, and if it was not measured."""
-    ended_at: int
+    ended_at: NotRequired[int]
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
-    evicted_for_job: int
+    evicted_for_job: NotRequired[int]
     """The job for which it was evicted, if the caller may see that job."""
-    evicted_for_role: str
+    evicted_for_role: NotRequired[str]
     """The role for whose guarantee it was evicted, if the caller may see that role."""
-    exit_code: int
+    exit_code: NotRequired[int]
     """The exit code of the command. It is absent if a signal terminated the command, or if the command did not start or its agent was lost."""
-    failed_sidecar: str
+    failed_sidecar: NotRequired[str]
     """The name of the sidecar whose failure has ended the attempt."""
-    has_sidecars: bool
+    has_sidecars: NotRequired[bool]
     """Whether the task has sidecars, and so runs in a task group."""
-    healthy: bool
-    id: str
-    message: str
-    named_ports: dict[str, int]
-    next_try: int
+    healthy: NotRequired[bool]
+    id: NotRequired[str]
+    message: NotRequired[str]
+    named_ports: NotRequired[dict[str, int]]
+    next_try: NotRequired[int]
     """The time of the next retry."""
-    peak_mem_bytes: int
+    peak_mem_bytes: NotRequired[int]
     """The most memory that the attempt has used, without the file cache. It is absent like `cpu_ms`."""
-    ports: list[int]
+    ports: NotRequired[list[int]]
     """The ports of a live task, in the order of `$PORT0`, `$PORT1`."""
-    ready: bool
+    ready: NotRequired[bool]
     """Whether a live instance of a service is ready for traffic."""
-    reason: Literal["completed", "exit", "signal", "time_limit", "memory", "disk", "process_limit", "failed_check", "sidecar", "launch_failure", "eviction", "gang", "drain", "update", "restart", "rollback", "scale", "replacement", "cancel", "kill", "lost_agent", "unknown"]
+    reason: NotRequired[Literal["completed", "exit", "signal", "time_limit", "memory", "disk", "process_limit", "failed_check", "sidecar", "launch_failure", "eviction", "gang", "drain", "update", "restart", "rollback", "scale", "replacement", "cancel", "kill", "lost_agent", "unknown"]]
     """Why the last attempt has ended. It is absent while the run has a task."""
-    replaces: Run
+    replaces: NotRequired[Run]
     """The instance that keeps serving until this one is healthy."""
-    requested_by: str
+    requested_by: NotRequired[str]
     """The principal who asked for the stop. It is absent without authentication."""
-    signal: int
+    signal: NotRequired[int]
     """The number of the signal that terminated the command."""
-    started_at: int
+    started_at: NotRequired[int]
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
-    unready_message: str
+    unready_message: NotRequired[str]
     """The same for users, with the cause of a failing check."""
-    unready_reason: str
+    unready_reason: NotRequired[str]
     """Why it is not: `starting`, `check_failing`, `sidecar_failing`, `no_contact` or `stopping`."""
-    version: int
+    version: NotRequired[int]
     """The version of the service that a live task runs."""
 
 
-class _Schedule(TypedDict):
+class Schedule(TypedDict):
+    """The state of a schedule."""
+
     failed: int
     """Number of consecutive failed runs."""
     id: int
@@ -641,54 +599,48 @@ class _Schedule(TypedDict):
     paused: bool
     skipped: int
     """Total number of skipped runs."""
-
-
-class Schedule(_Schedule, total=False):
-    """The state of a schedule."""
-
-    reason: str
-    time_zone_release: str
+    reason: NotRequired[str]
+    time_zone_release: NotRequired[str]
     """The IANA release whose rules give these times, such as `2026f`. It is absent for UTC."""
 
 
-class _SecretFile(TypedDict):
-    secret: str
-    """The secret that holds the contents."""
-
-
-class SecretFile(_SecretFile, total=False):
+class SecretFile(TypedDict):
     """The contents of a secret."""
 
-    mode: str
+    secret: str
+    """The secret that holds the contents."""
+    mode: NotRequired[str]
     """The permissions in octal, such as \"0440\"."""
 
 
-class ServiceSettings(TypedDict, total=False):
+class ServiceSettings(TypedDict):
     """The settings of a service."""
 
-    auto_promote: bool
+    auto_promote: NotRequired[bool]
     """Promotes the canaries as soon as all of them are ready."""
-    canaries: int
+    canaries: NotRequired[int]
     """An update starts this many new instances and then waits for `caprock job promote`."""
-    health: Health
+    health: NotRequired[Health]
     """The health check. Without one, a running instance is healthy."""
-    keep_count: bool
+    keep_count: NotRequired[bool]
     """An update keeps the number of instances, so `count` applies only to the first version."""
-    min_healthy_time: Duration
+    min_healthy_time: NotRequired[Duration]
     """How long a new instance must stay healthy to count as ready."""
-    parallel: int
+    parallel: NotRequired[int]
     """The number of instances that an update replaces at a time. The default is 1."""
-    progress_deadline: Duration
+    progress_deadline: NotRequired[Duration]
     """An update without progress for this long is rolled back."""
-    routes: list[str | Route]
+    routes: NotRequired[list[str | Route]]
     """What proxies send to the service."""
-    stop_delay: Duration
+    stop_delay: NotRequired[Duration]
     """How long an instance keeps running after it has left service discovery."""
-    stop_first: bool
+    stop_first: NotRequired[bool]
     """An update stops an old instance before it starts the new one. This needs no spare capacity, but reduces availability."""
 
 
-class _ServiceSummary(TypedDict):
+class ServiceSummary(TypedDict):
+    """One entry in the response of `GET /services`."""
+
     dns_name: str
     """The name in DNS, without the domain."""
     framework: str
@@ -696,77 +648,69 @@ class _ServiceSummary(TypedDict):
     name: str
     total: int
     """The number of its tasks."""
-
-
-class ServiceSummary(_ServiceSummary, total=False):
-    """One entry in the response of `GET /services`."""
-
-    desired: int
+    desired: NotRequired[int]
     """The number of instances that a job should have."""
-    last_failure: str
+    last_failure: NotRequired[str]
     """How an instance of a job has last failed, while too few of them are healthy."""
-    team: str
+    team: NotRequired[str]
     """`None` is the default team."""
-    unreachable: int
+    unreachable: NotRequired[int]
     """How many of the healthy instances are on agents without contact, if there are any. They stay listed while the service has no others."""
 
 
-class _Sidecar(TypedDict):
-    name: str
-    """A letter, followed by letters, digits, '-' and '_'."""
-
-
-class Sidecar(_Sidecar, total=False):
+class Sidecar(TypedDict):
     """A container beside each task of a job. Fields mean the same as in the job."""
 
-    args: list[str | Template]
+    name: str
+    """A letter, followed by letters, digits, '-' and '_'."""
+    args: NotRequired[list[str | Template]]
     """Arguments for the entrypoint of the image: text or templates."""
-    command: str | list[str]
+    command: NotRequired[str | list[str]]
     """A shell command, or a program and its arguments as a list."""
-    cpus: Amount
+    cpus: NotRequired[Amount]
     """CPUs, in addition to those of the task. The default is 0.1."""
-    env: dict[str, str | Template]
+    env: NotRequired[dict[str, str | Template]]
     """Environment variables: text or a template."""
-    files: dict[str, str | SecretFile | Template | TextFile | TemplateFile]
+    files: NotRequired[dict[str, str | SecretFile | Template | TextFile | TemplateFile]]
     """Files by path."""
-    health: Health
+    health: NotRequired[Health]
     """The next container starts when this check has passed."""
-    image: str
+    image: NotRequired[str]
     """The container image."""
-    init: bool
+    init: NotRequired[bool]
     """The next container starts when this one has exited with 0."""
-    mem: Amount
+    mem: NotRequired[Amount]
     """Memory, in addition to that of the task. The default is 128.0."""
-    secrets: dict[str, str]
+    secrets: NotRequired[dict[str, str]]
     """Environment variables, each with the name of its secret."""
 
 
-class Slurm(TypedDict, total=False):
+class Slurm(TypedDict):
     """What a batch script gets besides Slurm's variables, its file name patterns and `srun`."""
 
-    all_cpus: bool
+    all_cpus: NotRequired[bool]
     """Each task gets all CPUs of an agent that has at least `cpus`."""
-    all_memory: bool
+    all_memory: NotRequired[bool]
     """Each task gets all memory of an agent that has at least `mem`."""
-    append: bool
+    append: NotRequired[bool]
     """Appends to the output files instead of truncating them."""
-    environment: dict[str, str]
+    environment: NotRequired[dict[str, str]]
     """Variables that override all others. They are stored encrypted, and never returned."""
-    error: str
+    error: NotRequired[str]
     """The file for standard error, instead of `output`."""
-    input: str
+    input: NotRequired[str]
     """The file to read as standard input."""
-    job_name: str
+    job_name: NotRequired[str]
     """The name in `%x` and `$SLURM_JOB_NAME`, if it is not the job's."""
-    ntasks: int
+    ntasks: NotRequired[int]
     """The number of processes that `srun` starts. They share the task's CPUs."""
-    signal: str
+    signal: NotRequired[str]
     """A signal before the time limit, as in `sbatch --signal`, such as \"B:USR1@60\"."""
-    singleton: bool
+    singleton: NotRequired[bool]
     """Waits until the user's earlier jobs with the same name have finished."""
-    stored_environment: str
+    stored_environment: NotRequired[str]
     """Replaces `environment` in a submitted job. Only the same principal can submit it again."""
-    umask: str
+    umask: NotRequired[str]
     """The umask in octal, such as \"0022\"."""
 
 
@@ -804,19 +748,18 @@ class TemplateFile(TypedDict):
     """Text with placeholders such as `{{ port.http }}` or `{{ secret.NAME }}`."""
 
 
-class _TextFile(TypedDict):
-    text: str
-    """The contents, as they are written."""
-
-
-class TextFile(_TextFile, total=False):
+class TextFile(TypedDict):
     """A file with text and permissions."""
 
-    mode: str
+    text: str
+    """The contents, as they are written."""
+    mode: NotRequired[str]
     """The permissions in octal, such as \"0755\"."""
 
 
-class _VersionSummary(TypedDict):
+class VersionSummary(TypedDict):
+    """One version of a service."""
+
     changes: list[str]
     """The names of the fields that differ from the version before."""
     created_at: int
@@ -824,31 +767,23 @@ class _VersionSummary(TypedDict):
     state: str
     """One of `current`, `deployed`, `rolled back` and `superseded`. The last means that another version replaced this one before its rollout was complete."""
     version: int
-
-
-class VersionSummary(_VersionSummary, total=False):
-    """One version of a service."""
-
-    author: str
+    author: NotRequired[str]
     """Who has asked for it. It is absent without authentication."""
-    failure: str
+    failure: NotRequired[str]
 
 
-class _Volume(TypedDict):
-    path: str
-    """The path in the sandbox, or the absolute path in the container."""
-
-
-class Volume(_Volume, total=False):
+class Volume(TypedDict):
     """A persistent volume, which has `name` and `size`, a directory of the host, or an empty directory that a task shares with its sidecars."""
 
-    host_path: str
+    path: str
+    """The path in the sandbox, or the absolute path in the container."""
+    host_path: NotRequired[str]
     """An existing absolute path on the agent."""
-    name: str
+    name: NotRequired[str]
     """Identifies a persistent volume across the versions of a service."""
-    read_only: bool
+    read_only: NotRequired[bool]
     """Prevents writes to a directory of the host."""
-    size: Amount
+    size: NotRequired[Amount]
     """The size of a persistent volume, in MB or with a unit."""
 
 
