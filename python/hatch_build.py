@@ -5,8 +5,6 @@ the one with the manual.
 Without the binary, the wheel contains only the library, which is platform-independent.
 """
 
-from __future__ import annotations
-
 import os
 import sysconfig
 from typing import Any

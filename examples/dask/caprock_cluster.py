@@ -1,7 +1,5 @@
 """A Dask cluster whose scheduler runs in this process, and whose workers are Caprock jobs."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -5,8 +5,6 @@
 Every part finds the others by name. It uses only the standard library.
 """
 
-from __future__ import annotations
-
 import hmac
 import itertools
 import json

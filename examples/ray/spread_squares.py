@@ -15,5 +15,6 @@ while len(ray.nodes()) < 2:
     time.sleep(1)
 print("both nodes have joined", flush=True)
 remote_square = ray.remote(square).options(scheduling_strategy="SPREAD")
-squares, nodes = zip(*ray.get([remote_square.remote(number) for number in range(30)]))
+results = ray.get([remote_square.remote(number) for number in range(30)])
+squares, nodes = zip(*results, strict=True)
 print(f"the sum is {sum(squares)}, computed by {len(set(nodes))} nodes")

@@ -3,8 +3,6 @@
 manifests.py CAPROCK
 """
 
-from __future__ import annotations
-
 import importlib.resources
 import json
 import pathlib

@@ -1,7 +1,5 @@
 """The containers that the compose file or the Kubernetes manifests describe."""
 
-from __future__ import annotations
-
 import dataclasses
 import pathlib
 import re

@@ -24,7 +24,7 @@ client.close()
 def test_binary_runs_a_cluster_and_library_runs_a_task(package: Path) -> None:
     with workspace() as directory:
         venv = directory / "venv"
-        Host().run(["/usr/bin/python3", "-m", "venv", venv])
+        Host().run([sys.executable, "-m", "venv", venv])
         Host().run([venv / "bin/pip", "install", package], seconds=600)
         (notices,) = venv.glob("lib/python*/site-packages/caprock-*.dist-info/licenses")
         check_documents(venv, notices)

@@ -1,19 +1,15 @@
 """Keeps `from mesos import MesosClient` working beside Apache's `mesos.interface`.
 
 That distribution puts an empty `mesos` module into `sys.modules` when Python starts, so
-`mesos/__init__.py` of this package never runs. `zz_caprock_mesos.pth` imports this module at
-startup to add this package to that module. It does nothing where the other one is not installed.
+`mesos/__init__.py` of this package never runs. `caprock_mesos.start` calls `install` at startup
+to add this package to that module. It does nothing where the other one is not installed.
 """
-
-from __future__ import annotations
 
 import os
 import sys
 
-# This runs in every Python process, so it avoids importing `typing`.
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from importlib.machinery import ModuleSpec
+# Every Python process imports this module, and few of them need these.
+lazy from importlib.machinery import ModuleSpec, PathFinder
 
 _DIRECTORY = os.path.join(os.path.dirname(os.path.abspath(__file__)), "mesos")
 
@@ -44,10 +40,9 @@ class _Finder:
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         if name.rpartition(".")[0] != "mesos" or not _join_namespace():
             return None
-        from importlib.machinery import PathFinder
-
         return PathFinder.find_spec(name, [_DIRECTORY])
 
 
-if not _join_namespace():
-    sys.meta_path.append(_Finder())
+def install() -> None:
+    if not _join_namespace():
+        sys.meta_path.append(_Finder())

@@ -3,8 +3,6 @@
 Only `script/suites/examples` runs this file: it needs large packages and a network namespace.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil
@@ -24,7 +22,7 @@ LIMIT_SECONDS = 600
 pytestmark = pytest.mark.timeout(3 * LIMIT_SECONDS)
 
 # Ray replaces 127.0.0.1 by the address of the route to the internet. This command keeps it.
-RAY_ON_LOOPBACK = f"""#!{sys.executable}
+RAY_ON_LOOPBACK = """#!/usr/bin/env python
 import ray.scripts.scripts as cli
 cli.ray_constants.ENABLE_RAY_CLUSTER = True
 cli.services.node_ip_address_from_perspective = lambda *_: "127.0.0.1"
@@ -48,7 +46,7 @@ def only_loopback() -> None:
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     with running_cluster(3, tmp_path, "--agents=2") as started:
         monkeypatch.setenv("CAPROCK_MASTERS", ",".join(started.masters))
-        folders = [tmp_path, Path(sys.executable).parent, Path(os.environ["CAPROCK"]).parent]
+        folders = [Path(sys.executable).parent, Path(os.environ["CAPROCK"]).parent]
         monkeypatch.setenv("PATH", ":".join(map(str, folders)), prepend=":")
         yield started
 
@@ -98,8 +96,11 @@ def test_dask_scales_up_and_down(cluster: Cluster, tmp_path: Path) -> None:
     wait_until(lambda: set(states()) <= {"succeeded", "cancelled"}, "all workers have exited")
 
 
-def test_ray_job_has_the_result_of_its_program(cluster: Cluster, tmp_path: Path) -> None:
-    # This directory is the first in PATH.
+def test_ray_job_has_the_result_of_its_program(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The job finds the `ray` below, and the `python` of Ray's own environment.
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['CAPROCK_TEST_RAY']}/bin", prepend=":")
     (tmp_path / "ray").write_text(RAY_ON_LOOPBACK)
     (tmp_path / "ray").chmod(0o755)
     settings = " ".join(f"--env {setting}" for setting in RAY_SETTINGS.split())

@@ -1,7 +1,5 @@
 """A cluster of real processes on this machine, started by `caprock dev`."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

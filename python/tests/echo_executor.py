@@ -5,8 +5,6 @@ the file that its second argument names.
     echo_executor.py blocking|asyncio FILE
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

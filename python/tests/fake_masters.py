@@ -1,11 +1,9 @@
 """Masters with a delay each, and a shell with a virtual clock that talks to them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from play import Over
 
@@ -23,8 +21,6 @@ from caprock.steps import (
     Turn,
     Wait,
 )
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -55,7 +51,7 @@ class Network:
     def clock(self) -> float:
         return self.now
 
-    def run(self, steps: Steps[T], until: float = 1000) -> T:
+    def run[T](self, steps: Steps[T], until: float = 1000) -> T:
         result = None
         while self.now < until:
             try:

@@ -1,7 +1,5 @@
 """What the end-to-end tests launch, and how they read the events."""
 
-from __future__ import annotations
-
 import getpass
 from collections.abc import Callable
 

@@ -1,14 +1,10 @@
 """A fake shell that answers the core's steps from a list, and records them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from caprock.steps import Answer, Emit, Message, Open, Pause, Pending, Read, Send, Step, Steps, Turn
-
-T = TypeVar("T")
 
 
 class Over(Exception):
@@ -27,7 +23,7 @@ class Play:
     def clock(self) -> float:
         return self.now
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         result: Any = None
         while True:
             try:

@@ -1,7 +1,5 @@
 """Runs the manual's scheduler under `caprock dev --chaos`, with and without mistakes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess
@@ -73,7 +71,7 @@ def test_background_processes_of_the_command_are_stopped(tmp_path: Path) -> None
         # A zombie has no command line.
         try:
             return bool(Path(f"/proc/{pid}/cmdline").read_bytes())
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False
 
     wait_until(lambda: not any(map(is_running, pids.read_text().split())), "they have exited")

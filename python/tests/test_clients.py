@@ -1,7 +1,5 @@
 """Schedulers, executors and operators against one master."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json
@@ -128,7 +126,7 @@ def test_operator_calls_and_event_stream(cluster: Cluster) -> None:
 def test_async_operator_calls_and_event_stream(cluster: Cluster) -> None:
     async def scenario() -> None:
         async with AsyncOperator(cluster.masters) as operator, operator.subscribe() as events:
-            assert (await events.__anext__())["type"] == "SUBSCRIBED"
+            assert (await anext(events))["type"] == "SUBSCRIBED"
             agents = (await operator.get("GET_AGENTS"))["get_agents"]["agents"]
             assert len(agents) == 1
 

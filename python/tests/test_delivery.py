@@ -1,7 +1,5 @@
 """How a call finds the leader, and which calls are repeated."""
 
-from __future__ import annotations
-
 import pytest
 from play import Play
 

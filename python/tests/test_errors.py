@@ -1,7 +1,5 @@
 """Errors cross process boundaries, as in the pools of multiprocessing, Celery and Dask."""
 
-from __future__ import annotations
-
 import pickle
 from typing import cast
 

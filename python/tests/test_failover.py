@@ -1,7 +1,5 @@
 """Clients continue when the leader of three masters, which they use, is killed or frozen."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 
@@ -110,7 +108,7 @@ def test_async_clients_that_were_given_only_the_frozen_leader_continue(quorum: C
             AsyncOperator(leader) as operator,
             operator.subscribe() as events,
         ):
-            assert is_subscribed(await events.__anext__())
+            assert is_subscribed(await anext(events))
             assert await jobs.summaries() == []
             with quorum.frozen(leader):
                 (job,) = await jobs.submit(
@@ -118,7 +116,7 @@ def test_async_clients_that_were_given_only_the_frozen_leader_continue(quorum: C
                 )
                 async with AsyncJobs(leader) as later:
                     await later.wait(job)
-                while not is_subscribed(await events.__anext__()):
+                while not is_subscribed(await anext(events)):
                     pass
         async with AsyncJobs(leader) as thawed:
             assert [it["id"] for it in await thawed.summaries(finished=True)] == [job]

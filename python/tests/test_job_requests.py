@@ -1,7 +1,5 @@
 """The requests of the jobs API, against scripted responses."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

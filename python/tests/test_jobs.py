@@ -1,7 +1,5 @@
 """The jobs API and service discovery against real clusters."""
 
-from __future__ import annotations
-
 import asyncio
 import getpass
 import sys

@@ -1,7 +1,5 @@
 """Runs the programs of the manual's Python pages as written, except for addresses and sizes."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

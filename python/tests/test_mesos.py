@@ -1,7 +1,5 @@
 """The module `mesos`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

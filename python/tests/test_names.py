@@ -1,7 +1,5 @@
 """Host names, with a system resolver that the test operates."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """`mesos` is shared with Apache's distributions, which declare it as a namespace package."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path
@@ -17,7 +15,7 @@ sys.modules["mesos"].__path__ = [sys.argv[1] + "/mesos"]
 SETUPS = {
     "site directory added later": EMPTY_MODULE,
     "site directory read earlier": EMPTY_MODULE
-    + "import importlib, _caprock_mesos; importlib.reload(_caprock_mesos)\n"
+    + "import _caprock_mesos; _caprock_mesos.install()\n"
     + "import mesos; mesos.MesosClient",
     "search path": "import sys; sys.path.append(sys.argv[1])",
 }

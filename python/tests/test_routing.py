@@ -1,7 +1,5 @@
 """Silent, slow and cut-off masters, on a virtual clock."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """The JSON Schema of job files agrees with the parser, as judged by an independent validator."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Clients find the cluster and the login of the CLI."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

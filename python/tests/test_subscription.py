@@ -1,7 +1,5 @@
 """When schedulers and executors resubscribe, and what they send."""
 
-from __future__ import annotations
-
 import base64
 
 import pytest

@@ -1,7 +1,5 @@
 """The token with which a task discovers services."""
 
-from __future__ import annotations
-
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path

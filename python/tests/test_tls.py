@@ -1,7 +1,5 @@
 """The clients against a cluster that requires TLS."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from pathlib import Path
@@ -67,7 +65,7 @@ def test_schedulers_use_the_login_of_the_context(secure: SecureCluster, config: 
 
     async def subscribe() -> None:
         async with AsyncScheduler(None, FRAMEWORK) as scheduler:
-            assert is_subscribed(await scheduler.events.__anext__())
+            assert is_subscribed(await anext(scheduler.events))
             await scheduler.teardown()
 
     asyncio.run(subscribe())

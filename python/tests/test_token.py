@@ -1,7 +1,5 @@
 """The token of a CI pipeline, from the environment."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

@@ -1,7 +1,5 @@
 """Many concurrent waits on one client."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor

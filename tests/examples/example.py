@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from harness import debian, names
 from harness.host import CHECKOUT, wait_until
@@ -29,10 +29,8 @@ printf '#!/bin/sh\\nexec %s.real %s "$@"\\n' "$java" "$options" >"$java"
 chmod 755 "$java"
 """
 
-T = TypeVar("T")
 
-
-def eventually(what: str, poll: Callable[[], T | None]) -> T:
+def eventually[T](what: str, poll: Callable[[], T | None]) -> T:
     return wait_until(what, poll, LIMIT_SECONDS, pause_seconds=2)
 
 
@@ -88,7 +86,7 @@ class Example:
     def is_running(self) -> bool:
         return self._shell is not None and self._shell.poll() is None
 
-    def wait_for(self, what: str, poll: Callable[[], T | None]) -> T:
+    def wait_for[T](self, what: str, poll: Callable[[], T | None]) -> T:
         """Waits for something that must happen while the commands run."""
 
         def checked() -> T | None:

@@ -1,7 +1,5 @@
 """The HTTP steps of the asyncio clients. Each runs in a task, so that several can race."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from dataclasses import replace
@@ -72,7 +70,4 @@ class AsyncIo:
 
 
 async def _read(pieces: AsyncIterator[bytes], pending: Pending) -> None:
-    try:
-        pending.finish(await pieces.__anext__())
-    except StopAsyncIteration:
-        pending.finish(b"")
+    pending.finish(await anext(pieces, b""))

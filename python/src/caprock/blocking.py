@@ -1,14 +1,12 @@
 """The blocking clients. A background thread reads events, so handlers may be slow."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import queue
 import threading
 import time
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Callable, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Self
 
 from . import settings, transport
 from .executor import ExecutorCalls, ExecutorSession
@@ -20,11 +18,8 @@ from .subscription import Subscription
 from .threaded_io import ThreadedIo
 from .transport import File, Tls
 
-T = TypeVar("T")
-C = TypeVar("C", bound="_Closing")
 
-
-def _run(steps: Steps[T], carry_out: Callable[[Step], Any]) -> T:
+def _run[T](steps: Steps[T], carry_out: Callable[[Step], Any]) -> T:
     result = None
     # Closing ends the turns of a call that is interrupted.
     with contextlib.closing(steps):
@@ -43,7 +38,7 @@ class _Closing:
     def close(self) -> None:
         raise NotImplementedError
 
-    def __enter__(self: C) -> C:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -55,7 +50,7 @@ class _Caller(_Closing):
         self._io = ThreadedIo(transport.ANSWER_SECONDS, tls)
         self._lanes = {lane: threading.Semaphore(width) for lane, width in LANES.items()}
 
-    def run(self, steps: Steps[T]) -> T:
+    def run[T](self, steps: Steps[T]) -> T:
         return _run(steps, self._carry_out)
 
     def close(self) -> None:

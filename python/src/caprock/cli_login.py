@@ -1,7 +1,5 @@
 """The login that `caprock login` has stored. Only the CLI refreshes it, so that both take turns."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -4,14 +4,11 @@ httpx would look a name up for each connection. So a request gets an IP address 
 keeps the name in its Host header and for TLS.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ssl
 import threading
 from collections.abc import Callable, Generator, Iterator
-from typing import Generic, TypeVar
 
 import httpx
 
@@ -22,24 +19,23 @@ from .steps import Pending, Wait
 SELECTED_IP = "caprock_ip"
 
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
-_Pool = TypeVar("_Pool", httpx.HTTPTransport, httpx.AsyncHTTPTransport)
 
 
-class _Pools(Generic[_Pool]):
+class _Pools[Pool: (httpx.HTTPTransport, httpx.AsyncHTTPTransport)]:
     """A pool for each name, so that a connection serves only the name that TLS has verified."""
 
-    def __init__(self, create: Callable[[], _Pool]) -> None:
-        self._create: Callable[[], _Pool] = create
+    def __init__(self, create: Callable[[], Pool]) -> None:
+        self._create: Callable[[], Pool] = create
         self._lock = threading.Lock()
-        self._pools: dict[str, _Pool] = {}
+        self._pools: dict[str, Pool] = {}
 
-    def of(self, request: httpx.Request) -> _Pool:
+    def of(self, request: httpx.Request) -> Pool:
         with self._lock:
             if request.url.host not in self._pools:
                 self._pools[request.url.host] = self._create()
             return self._pools[request.url.host]
 
-    def all(self) -> list[_Pool]:
+    def all(self) -> list[Pool]:
         with self._lock:
             return list(self._pools.values())
 

@@ -1,7 +1,5 @@
 """Delivers one call to the leader, despite redirects, elections and lost connections."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json
@@ -9,7 +7,7 @@ import math
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, Union
+from typing import Protocol
 
 from .errors import CaprockError, Refused, Unreachable
 from .masters import DISCOVER, redirect_target
@@ -23,7 +21,7 @@ AGE_MS_MAX = 500
 PROBLEM = "application/problem+json"
 
 Clock = Callable[[], float]
-Outcome = Union[Answer, Lost]
+type Outcome = Answer | Lost
 
 
 def new_key() -> str:

@@ -1,7 +1,5 @@
 """Errors between a client and the cluster."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from .job_types import JobStatus

@@ -1,13 +1,10 @@
 """The executor's calls to its agent, and the state that it keeps for resubscribing."""
 
-from __future__ import annotations
-
 import base64
 import re
 import uuid
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from typing import Generic, TypeVar
 
 from .delivery import Call, Clock, deliver
 from .errors import NotAnExecutor
@@ -16,7 +13,6 @@ from .steps import Message, Steps
 from .subscription import Subscription
 
 PATH = "/api/v1/executor"
-R = TypeVar("R")
 
 _UNITS = {
     "ns": 1e-9,
@@ -94,7 +90,7 @@ class ExecutorSession:
         self._tasks[task["task_id"]["value"]] = task
 
 
-class ExecutorCalls(ABC, Generic[R]):
+class ExecutorCalls[R](ABC):
     @abstractmethod
     def call(self, message: Message) -> R:
         """Sends a call in Mesos' JSON format. The ids are filled in."""

@@ -1,7 +1,5 @@
 """The requests of the jobs API and of service discovery, without I/O."""
 
-from __future__ import annotations
-
 import getpass
 import json
 import logging
@@ -10,7 +8,7 @@ import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from graphlib import TopologicalSorter
 from pathlib import Path
-from typing import Any, Literal, TypedDict, Union, cast
+from typing import Any, Literal, NotRequired, TypedDict, cast
 from urllib.parse import quote, urlencode
 
 from .delivery import PROBLEM, Call, Clock, authorization, deliver, new_key
@@ -47,26 +45,23 @@ PREVIOUS_RELEASE = (0, 8)
 KEY_HEADER = "Caprock-Idempotency-Key"
 
 # An ID, or a name, which means the newest job with that name.
-JobRef = Union[int, str]
+type JobRef = int | str
 # The `revision` from a job's status, or those of the several services in one submission.
-Revision = Union[str, Sequence[str], None]
+type Revision = str | Sequence[str] | None
 # One index, several, or a text such as "1,3,7-20:2".
-Indexes = Union[int, str, Iterable[int]]
+type Indexes = int | str | Iterable[int]
 Stream = Literal["stdout", "stderr"]
 
 
-class _LogPiece(TypedDict):
+class LogPiece(TypedDict):
     offset: int
     next_offset: int
     text: str
     more: bool
     complete: bool
-
-
-class LogPiece(_LogPiece, total=False):
-    task: str
+    task: NotRequired[str]
     # Without a leader, the age of the state in which the task was looked up.
-    state_age_ms: int
+    state_age_ms: NotRequired[int]
 
 
 class JobRequests:
@@ -107,7 +102,7 @@ class JobRequests:
     ) -> Steps[list[JobStatus]]:
         begun = self._clock()
         ids, deployments = yield from self._submit(list(jobs), if_revision, key)
-        definitions = dict(zip(ids, jobs))
+        definitions = dict(zip(ids, jobs, strict=False))
         after = yield from self._dependencies_behind_canaries(definitions)
         statuses, failures = {}, []
         # These jobs continue only after a promotion, which is up to the caller.

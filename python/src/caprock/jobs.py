@@ -1,7 +1,5 @@
 """Clients for `caprock job` and for service discovery, blocking and with asyncio."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping, Sequence
 

@@ -3,21 +3,19 @@
 A name with several IP addresses counts as several masters. The URL of each is http://IP@NAME:PORT.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import threading
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import Protocol, Union
+from typing import Protocol
 from urllib.parse import urlsplit
 
 from .errors import BadAddress, BadAnswer
 from .resolver import Resolver, is_ip
 from .steps import Answer, Pending
 
-Addresses = Union[str, Iterable[str]]
+type Addresses = str | Iterable[str]
 
 # Asks a master for the response header Caprock-Members.
 DISCOVER = {"Caprock-Discover": "1"}

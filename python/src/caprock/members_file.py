@@ -1,7 +1,5 @@
 """The members that earlier processes have learned. The CLI uses the same file."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging
@@ -32,7 +30,7 @@ class MembersFile:
             entry = self._entries()[self._key]
             members = tuple(host(str(it)) for it in entry["members"])
             return Known(entry["cluster_id"] or "", members, host(str(entry.get("last"))))
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             return Known()
 
     def save(self, known: Known) -> None:

@@ -4,8 +4,6 @@ The masters know that within their election timeout, much sooner than regular pr
 The news is only a reason to probe, so the other master need not be trusted.
 """
 
-from __future__ import annotations
-
 import math
 
 from .delivery import Clock

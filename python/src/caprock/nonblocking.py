@@ -1,13 +1,11 @@
 """The asyncio clients. A background task reads events, so handlers may be slow."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os
 import time
-from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping
-from typing import Any, Callable, TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from typing import Any, Self
 
 from . import settings, transport
 from .async_io import AsyncIo
@@ -15,15 +13,12 @@ from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
-from .steps import LANES, Emit, Lane, Message, Pause, Step, Steps, Turn
+from .steps import LANES, Emit, Message, Pause, Step, Steps, Turn
 from .subscription import Subscription
 from .transport import File, Tls
 
-T = TypeVar("T")
-C = TypeVar("C", bound="_Closing")
 
-
-async def _run(steps: Steps[T], carry_out: Callable[[Step], Awaitable[Any]]) -> T:
+async def _run[T](steps: Steps[T], carry_out: Callable[[Step], Awaitable[Any]]) -> T:
     result = None
     # Closing ends the turns of a call that is cancelled.
     with contextlib.closing(steps):
@@ -42,7 +37,7 @@ class _Closing:
     async def close(self) -> None:
         raise NotImplementedError
 
-    async def __aenter__(self: C) -> C:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *error: object) -> None:
@@ -52,10 +47,9 @@ class _Closing:
 class _Caller(_Closing):
     def __init__(self, tls: Tls | None = None) -> None:
         self._io = AsyncIo(transport.ANSWER_SECONDS, tls)
-        # Python 3.9 binds a semaphore to the loop in which it is created, so they are created late.
-        self._lanes: dict[Lane, asyncio.Semaphore] = {}
+        self._lanes = {lane: asyncio.Semaphore(width) for lane, width in LANES.items()}
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         return await _run(steps, self._carry_out)
 
     async def close(self) -> None:
@@ -65,9 +59,8 @@ class _Caller(_Closing):
         if isinstance(step, Pause):
             return await asyncio.sleep(step.seconds)
         if isinstance(step, Turn):
-            lane = self._lanes.setdefault(step.lane, asyncio.Semaphore(LANES[step.lane]))
-            await lane.acquire()
-            return lane.release
+            await self._lanes[step.lane].acquire()
+            return self._lanes[step.lane].release
         return await self._io.carry_out(step)
 
 

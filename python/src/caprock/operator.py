@@ -1,7 +1,5 @@
 """The operator's calls, which any master accepts."""
 
-from __future__ import annotations
-
 import json
 
 from .delivery import Call, Clock, authorization, deliver, new_key

@@ -3,8 +3,6 @@
 A request cannot take part in the race itself, because it must not be sent twice.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

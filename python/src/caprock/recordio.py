@@ -1,7 +1,5 @@
 """RecordIO: each record is preceded by its length in decimal digits and a line feed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from .errors import BadAnswer

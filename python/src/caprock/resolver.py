@@ -4,8 +4,6 @@ The system's resolver does the lookups, each in a daemon thread. A name keeps it
 until a lookup returns others, so only the first request to a name can be delayed by a name server.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import os
@@ -135,7 +133,7 @@ def in_background(run: Callable[[], None]) -> None:
         # The work cannot be cancelled, and asyncio would wait for it in its executor.
         threading.Thread(target=run, name="caprock-resolver", daemon=True).start()
     except RuntimeError:
-        # Since Python 3.12, an `atexit` handler cannot start threads.
+        # An `atexit` handler cannot start threads.
         run()
 
 

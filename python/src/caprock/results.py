@@ -1,7 +1,5 @@
 """Reads the result of a job, or of one of its deployments, from its status."""
 
-from __future__ import annotations
-
 from .errors import CaprockError, JobFailed
 from .job_types import JobStatus
 

@@ -5,8 +5,6 @@ So a client that is kept waiting probes its master, and a little later the other
 another master only if that one wins the race despite starting later.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections.abc import Callable, Sequence

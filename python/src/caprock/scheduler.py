@@ -1,12 +1,9 @@
 """The scheduler's calls. The I/O shells deliver them to the master."""
 
-from __future__ import annotations
-
 import itertools
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Generic, TypeVar
 
 from .delivery import Call, Clock, authorization, deliver, new_key
 from .errors import SubscriptionEnded
@@ -15,7 +12,6 @@ from .steps import Message, Steps
 from .subscription import Subscription
 
 PATH = "/api/v1/scheduler"
-R = TypeVar("R")
 
 
 class SchedulerSession:
@@ -93,7 +89,7 @@ class SchedulerSession:
             self._framework["id"] = self._ids["framework_id"]
 
 
-class SchedulerCalls(ABC, Generic[R]):
+class SchedulerCalls[R](ABC):
     """The calls of a scheduler.
 
     Each returns when the master has accepted it. For launches and other changes, this means that a

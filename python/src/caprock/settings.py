@@ -3,17 +3,16 @@
 The masters are those of the arguments, the environment, the task, or else the CLI's context.
 """
 
-from __future__ import annotations
-
 import os
 import queue
 import socket
 import ssl
-import sys
 import threading
+import tomllib
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Callable
+from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
 from . import bearer, resolver
@@ -22,11 +21,6 @@ from .errors import BadAddress, CaprockError
 from .masters import Addresses, Masters
 from .members_file import MembersFile
 from .transport import CONNECT_SECONDS, File, Tls
-
-if sys.version_info >= (3, 11):
-    import tomllib
-else:
-    import tomli as tomllib
 
 
 @dataclass
@@ -193,12 +187,12 @@ def _is_trusted(tls: Tls, url: SplitResult) -> bool | None:
     assert tls.context is not None
     try:
         connection = socket.create_connection((url.hostname, url.port or 0), CONNECT_SECONDS)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     try:
         with connection, tls.context.wrap_socket(connection, server_hostname=url.hostname):
             return True
-    except (ssl.SSLError, ConnectionError, ValueError):
+    except ssl.SSLError, ConnectionError, ValueError:
         return False
     except OSError:
         return None

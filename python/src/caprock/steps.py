@@ -1,12 +1,10 @@
 """The I/O steps that the core requests from a shell, and their results."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypeVar, Union
+from typing import Any, Literal
 
 # Messages have the form of Mesos' JSON.
 Message = dict[str, Any]
@@ -144,6 +142,5 @@ class Lost:
     sent: bool  # False means that no server can have received the request
 
 
-Step = Union[Send, Open, Read, Wait, Emit, Pause, Turn]
-T = TypeVar("T")
-Steps = Generator[Step, Any, T]
+type Step = Send | Open | Read | Wait | Emit | Pause | Turn
+type Steps[T] = Generator[Step, Any, T]

@@ -1,7 +1,5 @@
 """Keeps an event stream open, and reconnects to another master when it is lost or silent."""
 
-from __future__ import annotations
-
 import json
 import logging
 import math

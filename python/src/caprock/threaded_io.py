@@ -1,7 +1,5 @@
 """The HTTP steps of the blocking clients. Each runs in a thread, so that several can race."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import threading
@@ -110,6 +108,6 @@ def _start(action: Callable[[], object]) -> Pending:
     try:
         threading.Thread(target=run, name="caprock-io", daemon=True).start()
     except RuntimeError:
-        # Since Python 3.12, an `atexit` handler cannot start threads.
+        # An `atexit` handler cannot start threads.
         run()
     return pending

@@ -1,11 +1,9 @@
 """The httpx configuration that both shells share."""
 
-from __future__ import annotations
-
 import functools
 import os
 import ssl
-from typing import Callable, Union
+from collections.abc import Callable
 
 import httpx
 
@@ -26,7 +24,7 @@ NO_CONNECTION = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 LIMITS = httpx.Limits(max_connections=256, max_keepalive_connections=sum(LANES.values()) + HELD_MAX)
 
 
-File = Union[str, "os.PathLike[str]"]
+type File = str | os.PathLike[str]
 Token = Callable[[], "str | None"]
 
 
@@ -121,7 +119,7 @@ def _ends(response: httpx.Response) -> tuple[str, str] | None:
 
     try:
         return end("client_addr"), end("server_addr")
-    except (OSError, TypeError):  # the peer has already reset the connection
+    except OSError, TypeError:  # the peer has already reset the connection
         return None
 
 

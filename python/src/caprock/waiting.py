@@ -4,8 +4,6 @@ A few waits each keep a read open, which the leader answers when their job chang
 turns at listing the unfinished jobs, and read their own job only when it has left that list.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Callable

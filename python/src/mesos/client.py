@@ -1,7 +1,5 @@
 """A client for programs that only want to run commands. It handles offers itself."""
 
-from __future__ import annotations
-
 import getpass
 import threading
 import uuid

@@ -1,11 +1,9 @@
 """The states of a task, as strings: `task["state"] == TaskState.TASK_FINISHED`."""
 
-from __future__ import annotations
-
-from enum import Enum
+from enum import StrEnum
 
 
-class TaskState(str, Enum):
+class TaskState(StrEnum):
     TASK_STAGING = "TASK_STAGING"
     TASK_STARTING = "TASK_STARTING"
     TASK_RUNNING = "TASK_RUNNING"
@@ -20,9 +18,6 @@ class TaskState(str, Enum):
     TASK_GONE = "TASK_GONE"
     TASK_GONE_BY_OPERATOR = "TASK_GONE_BY_OPERATOR"
     TASK_UNKNOWN = "TASK_UNKNOWN"
-
-    def __str__(self) -> str:
-        return self.value
 
     @property
     def is_terminal(self) -> bool:
