@@ -14,7 +14,7 @@ jobs:
     # This is the system in which releases are built. The tests create namespaces and cgroups, need an
     # init process that reaps orphans, and mount overlays in /tmp, which cannot be an overlay itself.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size=1g
       volumes:
         - /tmp
@@ -41,7 +41,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - name: Install the packages of the build
         run: . script/lib/env && prepare_build
       # The runner's user may use sudo, which this flag prevents.

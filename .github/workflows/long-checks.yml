@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     # ci.yml explains these settings.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size=1g
       volumes:
         - /tmp

@@ -18,7 +18,7 @@ jobs:
           - { runner: ubuntu-24.04-arm, architecture: arm64 }
     runs-on: ${{ matrix.runner }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The benchmarks for the profile need a network namespace, and the tests a reaper of orphans.
       options: --privileged --init
     timeout-minutes: 240

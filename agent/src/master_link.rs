@@ -19,7 +19,7 @@ use caprock_proto::caprock::session::agent_session_client::AgentSessionClient;
 use caprock_proto::caprock::session::from_agent::Message;
 use caprock_tls::{Connector, Tls, Validity};
 use futures::TryStreamExt;
-use rand::Rng;
+use rand::RngExt;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

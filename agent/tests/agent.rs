@@ -138,7 +138,7 @@ fn send(
     body: impl Into<reqwest::Body>,
 ) -> reqwest::Response {
     // The client needs a TLS configuration even for plain HTTP.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = caprock_tls::provider().install_default();
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
     let request = client.build().unwrap();
     let request = request.request(method.parse().unwrap(), url).body(body);

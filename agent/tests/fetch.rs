@@ -103,7 +103,7 @@ impl Host {
         let trusted = tempfile::NamedTempFile::new().unwrap();
         fs::write(&trusted, made.cert.pem()).unwrap();
         let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(caprock_tls::provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -17,7 +17,7 @@ use caprock_model::{ContainerId, Millis, Resources};
 use caprock_proto::caprock::session::{FromMaster, from_master};
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_tls::{Role, Tls};
-use rand::Rng;
+use rand::RngExt;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 

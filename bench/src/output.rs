@@ -18,7 +18,7 @@ const SIZE_TITLES: [&str; 1 + scale::FIGURES.len()] = [
 
 fn table(titles: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.set_header(titles.to_vec()).add_rows(rows);
     format!("{table}\n")
 }

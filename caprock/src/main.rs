@@ -130,7 +130,8 @@ fn watch() -> ExitCode {
         // The empty write flushes the `print!` above, whose output must appear before any error.
         let result = output::write_out(b"").and_then(|()| run(cli));
         if let Err(error) = result {
-            failure(&connection::explain(error));
+            // The next round may succeed, so the error is only shown.
+            let _ = failure(&connection::explain(error));
         }
         if output::is_closed() {
             return ExitCode::SUCCESS;

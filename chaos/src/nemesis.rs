@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde::Serialize;

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::history::History;
 use crate::settings::Settings;
@@ -155,7 +155,7 @@ impl Operator {
         let started = Instant::now();
         // There is no way back from an unlock key, so some rounds have generated keys.
         let rounds_without_key = self.random.random_range(0..3);
-        for round in 0.. {
+        for round in 0..u32::MAX {
             let mut procedures = Procedure::ALL;
             procedures.shuffle(&mut self.random);
             for procedure in procedures {

@@ -88,7 +88,7 @@ impl Cluster {
     async fn token(&self, role: &str, uses: u32) -> Result<PathBuf> {
         let (role, uses) = (format!("--role={role}"), format!("--uses={uses}"));
         let token = self.ask(&["token", "create", &role, &uses]).await?;
-        let name = format!("token-{}", &token[token.len().saturating_sub(9)..].trim());
+        let name = format!("token-{}", token[token.len().saturating_sub(9)..].trim());
         let file = self.machines.dir.path().join(name);
         std::fs::write(&file, token)?;
         Ok(file)

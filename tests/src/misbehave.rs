@@ -178,7 +178,7 @@ pub async fn subscribe_as_operator(address: &str) -> Result<Asked> {
 /// Causes ten operator events of 100 KB per second.
 pub async fn cause_events(address: &str) -> Result<()> {
     let scheduler = subscribe(address, BALLAST_BYTES, false).await?;
-    for round in 1.. {
+    for round in 1..usize::MAX {
         let update = call::UpdateFramework {
             framework_info: FrameworkInfo {
                 id: Some(scheduler.framework_id.as_str().into()),

@@ -334,7 +334,7 @@ fn tcp_probe(protocol: Protocol, port: u32) -> Option<Probe> {
 /// name this address.
 async fn ask(url: &str, style: Style) -> reqwest::Result<StatusCode> {
     // The client uses the process-wide crypto provider. Installing it again has no effect.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = caprock_tls::provider().install_default();
     let client = reqwest::Client::builder()
         .tls_danger_accept_invalid_certs(true)
         .no_proxy()

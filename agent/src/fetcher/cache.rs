@@ -170,7 +170,7 @@ pub fn forget(directory: &Path, uri: &str) -> Result<(), Error> {
 }
 
 fn entry_of(directory: &Path, uri: &str) -> PathBuf {
-    directory.join(format!("{:x}", Sha256::digest(uri)))
+    directory.join(hex::encode(Sha256::digest(uri)))
 }
 
 fn open_or_download(
@@ -269,7 +269,7 @@ mod tests {
             .unwrap()
             .unwrap();
         let directory = cache.directory_of(None).unwrap();
-        let entry = |uri: &str| format!("{:x}", Sha256::digest(uri));
+        let entry = |uri: &str| hex::encode(Sha256::digest(uri));
         let files = [
             (entry("old"), 10),
             (entry("middle"), 60),

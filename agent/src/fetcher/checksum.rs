@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use digest_io::IoWrapper;
 use sha2::{Digest, Sha256};
 
 use super::error::Error;
@@ -22,10 +23,10 @@ pub(super) fn verify(path: &Path, expected: Option<&str>) -> Result<(), Error> {
     let Some(expected) = expected else {
         return Ok(());
     };
-    let mut hasher = Sha256::new();
+    let mut hasher = IoWrapper(Sha256::new());
     let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hasher));
     read.map_err(|error| Error::file("read", path, error))?;
-    let actual = format!("{:x}", hasher.finalize());
+    let actual = hex::encode(hasher.0.finalize());
     if actual.eq_ignore_ascii_case(expected) {
         return Ok(());
     }

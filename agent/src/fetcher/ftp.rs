@@ -34,7 +34,7 @@ pub async fn download(url: &Url, saving: &mut Saving) -> Result<(), DownloadErro
     let next = async || {
         let mut piece = BytesMut::with_capacity(PIECE_BYTES);
         let length = transfer.read_buf(&mut piece).await?;
-        Ok(Some(Bytes::from(piece)).filter(|_| length > 0))
+        Ok((length > 0).then(|| Bytes::from(piece)))
     };
     saving.save(next).await?;
     // Only the final reply shows whether the transfer was complete.

@@ -7,7 +7,7 @@ use caprock_jobs::JobId;
 use caprock_jobs::api::Submitted;
 use caprock_jobs::view::Queue;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::cli::ScaleFlags;

@@ -36,7 +36,7 @@ pub fn run(flags: &QuorumFlags) -> anyhow::Result<ExitCode> {
                     members::identify(&query.target, &leader, address).await
                 })??,
             };
-            let wait = Some(flags.wait).filter(|_| !flags.learner);
+            let wait = (!flags.learner).then_some(flags.wait);
             let added = block_on(members::add(&query.target, (id, address), wait))??;
             members::print(query.output, &added)
         }

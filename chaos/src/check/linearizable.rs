@@ -125,7 +125,7 @@ fn lives(calls: &[Call]) -> Vec<Life> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::super::search;
     use super::*;

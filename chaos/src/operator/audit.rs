@@ -2,7 +2,7 @@
 //! that the cluster should have kept.
 
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use caprock_local_cluster::{Process, Signal};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::Value;
 
 use super::Operator;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use caprock_local_cluster::Signal;
-use rand::Rng;
+use rand::RngExt;
 
 use super::Operator;
 use super::cli::{eventually, flag};

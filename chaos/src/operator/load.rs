@@ -41,7 +41,7 @@ async fn change(cli: &Cli, journal: &Journal, words: &[&str], item: Item) -> Res
 /// Works until an error occurs on this machine. A refused change is no error.
 pub async fn run(cli: &Cli, journal: &Journal, tasks: &Tasks) -> Result<()> {
     let names = |number| (format!("secret-{number}"), format!("batch-{number}"));
-    for number in 0u64.. {
+    for number in 0..u64::MAX {
         let (secret, job) = names(number);
         set_secret(cli, journal, &secret).await?;
         tokio::time::sleep(PAUSE).await;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use caprock_local_cluster::{Process, Signal};
-use rand::Rng;
+use rand::RngExt;
 
 use super::Operator;
 use super::site::{Master, free_address};

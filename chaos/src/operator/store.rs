@@ -2,7 +2,7 @@
 //! moves it after a backup, and submits it again after the restore.
 
 use anyhow::{Result, ensure};
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::Operator;

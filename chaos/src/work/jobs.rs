@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use procfs::process::Process;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use super::SETTLE;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
@@ -186,7 +186,7 @@ async fn ask_for_launches(shared: Arc<Shared>, rate: f64, mut random: StdRng) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let started = Instant::now();
     let mut long = 0;
-    for number in 0u64.. {
+    for number in 0..u64::MAX {
         ticks.tick().await;
         if shared.stopped.load(Ordering::Relaxed) {
             return;

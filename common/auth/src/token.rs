@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
 /// The claims of a token.
@@ -69,7 +69,7 @@ mod tests {
         let mac = Key::new(b"Jefe").mac(b"what do ya want for nothing?");
         let code = mac.finalize().into_bytes();
         let expected = "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843";
-        assert_eq!(format!("{code:x}"), expected);
+        assert_eq!(hex::encode(code), expected);
     }
 
     #[test]

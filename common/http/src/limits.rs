@@ -140,7 +140,7 @@ impl Memory {
         let take = |in_use: usize| in_use.checked_add(more).filter(|sum| *sum <= limit);
         if self
             .in_use
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, take)
             .is_err()
         {
             let text = "Too many concurrent large requests (--max-request-memory); retry later";

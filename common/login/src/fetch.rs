@@ -45,7 +45,7 @@ impl Client {
         for authority in authorities {
             roots.add(authority.clone()).context("invalid ca_file")?;
         }
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(caprock_tls::provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -96,7 +96,7 @@ impl Files {
 fn own(path: &Path, key_path: &Path) -> Result<OwnCertificate, FilesError> {
     let mut chain = certificates(path)?;
     let key = key(key_path)?;
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = crate::provider();
     let signer = provider.key_provider.load_private_key(key.clone_key());
     let signer = signer.map_err(|error| {
         let cure = "use an RSA key of 2048 bits or more, ECDSA with P-256 or P-384, or Ed25519";

@@ -277,7 +277,7 @@ impl Tls {
 
 impl Settings {
     fn new(material: &Material) -> Result<Self, TlsError> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crate::provider());
         let load = |own: OwnCertificate| {
             let key = CertifiedKey::from_der(own.chain, own.key, &provider);
             key.map_err(|error| match error {
@@ -323,7 +323,7 @@ impl Settings {
 
     /// Builds the settings for connections to one server.
     pub(crate) fn client(&self, expected: Expected, anybody: bool) -> Result<ClientConfig, Error> {
-        let provider = Arc::new(ring::default_provider());
+        let provider = Arc::new(crate::provider());
         let trust = match anybody || self.trust.has_authorities() {
             true => Arc::clone(&self.trust),
             // Use the system's CAs, as curl does without --cacert.

@@ -45,3 +45,9 @@ pub use roles::Roles;
 pub use stream::Stream;
 pub use trust::VerifiedChain;
 pub use validity::Validity;
+
+/// Returns the cryptography of every TLS connection.
+#[expect(deprecated, reason = "certificates and tokens use ring too")]
+pub fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

@@ -3,7 +3,7 @@
 
 use caprock_auth::credentials::{Credentials, same};
 use caprock_proto::mesos::internal::AuthenticationStepMessage;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use md5::Md5;
 
 use crate::Message;
@@ -44,7 +44,7 @@ pub fn principal<'a>(credentials: &Credentials, proof: &'a str) -> Option<&'a st
     let (challenge, response) = proof.split_once(' ')?;
     let (principal, digest) = response.rsplit_once(' ')?;
     let mac = Hmac::<Md5>::new_from_slice(credentials.secret(principal)?.as_bytes()).ok()?;
-    let expected = format!("{:x}", mac.chain_update(challenge).finalize().into_bytes());
+    let expected = hex::encode(mac.chain_update(challenge).finalize().into_bytes());
     same(expected.as_bytes(), digest.as_bytes()).then_some(principal)
 }
 

@@ -29,7 +29,7 @@ impl Pid {
     /// Returns a hash for use in file names and keys. The PID itself would let others impersonate
     /// its owner.
     pub fn fingerprint(&self) -> String {
-        format!("{:.32x}", Sha256::digest(self.to_string()))
+        hex::encode(&Sha256::digest(self.to_string())[..16])
     }
 }
 
@@ -64,6 +64,12 @@ impl fmt::Display for Pid {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fingerprint_is_stable_because_it_is_stored() {
+        let pid: Pid = "slave(1)@10.0.0.1:5051".parse().unwrap();
+        assert_eq!(pid.fingerprint(), "046523a1b3d00e6039777bfd3ecbd45c");
+    }
 
     #[test]
     fn id_must_be_a_single_path_segment() {

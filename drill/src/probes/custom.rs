@@ -28,7 +28,7 @@ impl Custom {
         }
         let url = Url::parse(text).context("invalid URL in --probe")?;
         // The client uses the process-wide crypto provider. Installing it again has no effect.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = caprock_tls::provider().install_default();
         // Each attempt connects again, as a new user would.
         let mut client = Client::builder()
             .pool_max_idle_per_host(0)

@@ -155,7 +155,7 @@ async fn keep(
 }
 
 async fn watch_master(masters: Arc<Masters>, master: String) {
-    for attempt in 0.. {
+    for attempt in 0..usize::MAX {
         let server = caprock_resolver::server_for_attempt(&master, attempt).await;
         let Err(error) = watch_once(&masters, &master, &server).await;
         tracing::debug!(%master, %error, "cannot watch the leader through this master");

@@ -24,7 +24,7 @@ async fn child_proposes_until_it_is_killed() {
     let workers = (0..8).map(|worker| {
         let store = member.store.clone();
         async move {
-            for number in 0u64.. {
+            for number in 0..u64::MAX {
                 let line = format!("{worker}-{number}-{}", std::process::id());
                 store.propose(Bytes::from(line.clone())).await.unwrap();
                 let mut out = std::io::stdout().lock();

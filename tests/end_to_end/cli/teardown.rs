@@ -28,7 +28,7 @@ async fn proxy(listener: TcpListener, master: String, loss: Loss, is_lost: Arc<A
     loop {
         tokio::select! {
             Ok((client, _)) = listener.accept() => {
-                let loss = Some(loss).filter(|_| !is_lost.load(Ordering::SeqCst));
+                let loss = (!is_lost.load(Ordering::SeqCst)).then_some(loss);
                 connections.spawn(forward(client, master.clone(), loss));
             }
             Some(ended) = connections.join_next() => if matches!(ended, Ok(Ok(true))) {

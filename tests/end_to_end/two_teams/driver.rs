@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_proto::mesos::internal::{AuthenticationStepMessage, SubscribeCall};
 use caprock_proto::{MediaType, MesosMessage};
 use caprock_tests::{eventually, wire};
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use md5::Md5;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -69,7 +69,11 @@ impl<'a> Driver<'a> {
         let challenge = step("AuthenticationStartMessage", "CRAM-MD5", "Step").await?;
         let challenge = AuthenticationStepMessage::decode_checked(challenge)?.data;
         let mac = Hmac::<Md5>::new_from_slice(PASSWORD.as_bytes())?.chain_update(challenge);
-        let proof = format!("{} {:x}", self.caller.name, mac.finalize().into_bytes());
+        let proof = format!(
+            "{} {}",
+            self.caller.name,
+            hex::encode(mac.finalize().into_bytes())
+        );
         step("AuthenticationStepMessage", &proof, "Completed").await?;
         Ok(())
     }

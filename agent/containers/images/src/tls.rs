@@ -34,7 +34,7 @@ pub fn config(ca_files: &[PathBuf], endpoint: &Endpoint) -> Result<ClientConfig,
             })?;
         }
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(caprock_tls::provider());
     let unverified = match (endpoint.is_insecure, endpoint.is_local()) {
         (true, _) => Unverified::All,
         (false, true) => Unverified::Loopback,

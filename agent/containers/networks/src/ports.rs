@@ -219,12 +219,12 @@ mod tests {
         take_offered(&mut mappings, &[31001..=31002, 31005..=31005]).unwrap();
         let ports: Vec<u16> = mappings.iter().map(|mapping| mapping.host_port).collect();
         assert_eq!(ports, [31001, 31002, 31005]);
-        let error = take_offered(&mut mappings, &[31001..=31002])
+        let error = take_offered(&mut mappings, std::slice::from_ref(&(31001..=31002)))
             .unwrap_err()
             .to_string();
         assert!(error.starts_with("Port [31005] not included"), "{error}");
         let mut none_left = published("80-81").unwrap();
-        let error = take_offered(&mut none_left, &[31001..=31001])
+        let error = take_offered(&mut none_left, std::slice::from_ref(&(31001..=31001)))
             .unwrap_err()
             .to_string();
         assert!(error.contains("container port 81"), "{error}");

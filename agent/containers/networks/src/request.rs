@@ -451,7 +451,7 @@ mod tests {
                 r#"{{"type":"DOCKER","network_infos":[{{"name":"n","port_mappings":[{copied}]}}],
                 "docker":{{"image":"a","network":"{network}","port_mappings":[{own}]}}}}"#
             ))?;
-            request.take_ports(&[31000..=31001])?;
+            request.take_ports(std::slice::from_ref(&(31000..=31001)))?;
             let ports = joined(Ok(request)).remove(0).ports.into_iter();
             let mut pairs: Vec<_> = ports.map(|it| (it.host_port, it.container_port)).collect();
             pairs.sort_unstable();
@@ -485,7 +485,9 @@ mod tests {
     #[test]
     fn ports_are_taken_from_the_offer() {
         let mut request = docker("BRIDGE", &[("publish", "81")], MAPPED).unwrap();
-        request.take_ports(&[31000..=31001]).unwrap();
+        request
+            .take_ports(std::slice::from_ref(&(31000..=31001)))
+            .unwrap();
         let ports = &joined(Ok(request.clone()))[0].ports;
         let mut found: Vec<_> = ports
             .iter()
@@ -493,6 +495,10 @@ mod tests {
             .collect();
         found.sort_unstable();
         assert_eq!(found, [(80, 31000), (81, 31001)]);
-        assert!(request.take_ports(&[31001..=31002]).is_err());
+        assert!(
+            request
+                .take_ports(std::slice::from_ref(&(31001..=31002)))
+                .is_err()
+        );
     }
 }

@@ -38,7 +38,7 @@ pub fn reuse(runtime: &Runtime, spec: &mut Spec, bundle: &Path) -> io::Result<()
     hash.update(program.mtime().to_le_bytes());
     hash.update(program.size().to_le_bytes());
     hash.update(kernel.release().to_bytes());
-    let path = dir(runtime).join(format!("{:x}", hash.finalize()));
+    let path = dir(runtime).join(hex::encode(hash.finalize()));
     match fs::read(&path) {
         Ok(compiled) => {
             let mut annotations = spec.annotations().clone().unwrap_or_default();

@@ -153,7 +153,7 @@ impl Container {
         let nodes = found.devices.iter().map(|device| device.node.clone());
         let paths = |paths: &[&str]| {
             let paths: Vec<String> = paths.iter().map(ToString::to_string).collect();
-            Some(paths).filter(|_| !self.unmasked)
+            (!self.unmasked).then_some(paths)
         };
         let mut linux = Linux::default();
         linux
@@ -297,7 +297,7 @@ impl Container {
 pub fn console_size(size: WindowSize) -> Option<oci_spec::runtime::Box> {
     let console = BoxBuilder::default().height(size.rows).width(size.columns);
     let console = console.build().expect("all parts are there");
-    Some(console).filter(|_| size.rows > 0 && size.columns > 0)
+    (size.rows > 0 && size.columns > 0).then_some(console)
 }
 
 fn of_kind(target: &str, kind: &str, options: &[&str]) -> SpecMount {

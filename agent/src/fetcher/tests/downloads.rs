@@ -193,7 +193,7 @@ fn serve_ftp(file: &'static str, content: &'static [u8]) -> (String, JoinHandle<
                 ("RETR", _) => "550 No such file",
                 _ => "502 What?",
             };
-            commands.push(line.clone());
+            commands.push(line);
             // The client may disconnect without QUIT.
             let _ = stream.write_all(format!("{answer}\r\n").as_bytes());
         }

@@ -62,7 +62,8 @@ pub(super) async fn run(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
     }
     match query.output {
         Format::Table => {
-            report(Format::Table, id, name, "draining")?;
+            // The exit status depends on --wait.
+            let _ = report(Format::Table, id, name, "draining")?;
         }
         Format::Json => {
             let drain = watch.last;

@@ -40,7 +40,7 @@ impl Mesos {
     pub fn new(from: &str) -> anyhow::Result<Self> {
         let url = parse(from)?;
         // The client uses the process-wide crypto provider. Installing it again has no effect.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = caprock_tls::provider().install_default();
         let mut client = Client::builder()
             .no_proxy()
             .redirect(redirect::Policy::none())

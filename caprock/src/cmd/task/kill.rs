@@ -158,7 +158,8 @@ fn report_all(format: Format, outcomes: Outcomes<'_>) -> anyhow::Result<ExitCode
             eprintln!("caprock: {}", visible(error.trim_end()));
             entry["error"] = error.into();
         } else if !is_list {
-            report(format, id, id, result)?;
+            // The exit status covers all tasks.
+            let _ = report(format, id, id, result)?;
         }
         list.push(entry);
     }

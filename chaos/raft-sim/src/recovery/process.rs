@@ -51,7 +51,7 @@ pub async fn run(id: MemberId, machine: Host, world: World, site: Site) -> turmo
         }
     };
     let write = async {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             if serves()
                 && store
                     .propose(large_entries::entry(number, 64))

@@ -80,7 +80,7 @@ impl<'a> Stored<'a> {
         let origin = record.origin.as_ref().filter(|_| with_requester);
         // The owner of a task may learn who has killed it.
         let is_kill = record.kind.strip_prefix(KIND_PREFIX) == Some("kill");
-        let who = Some(&record.principal).filter(|_| with_requester || is_kill);
+        let who = (with_requester || is_kill).then_some(&record.principal);
         Event {
             index: record.index,
             time_ms: record.time_ms,

@@ -129,7 +129,7 @@ mod tests {
         let accepts = |certificate: &CertificateDer<'_>, name: &str, unverified| {
             let mut roots = RootCertStore::empty();
             roots.add(trusted.clone()).unwrap();
-            let provider = rustls::crypto::ring::default_provider();
+            let provider = caprock_tls::provider();
             let verifier = Verifier {
                 roots,
                 pinned: vec![trusted.clone(), expired.clone()],

@@ -178,7 +178,7 @@ fn each_part_and_the_first_event_match_the_state() {
         let event: Event = decode(media, &out);
         assert_eq!(event.r#type(), event::Type::Subscribed);
         let expected = event::Subscribed {
-            get_state: state.clone(),
+            get_state: state,
             heartbeat_interval_seconds: Some(15.0),
         };
         assert_eq!(event.subscribed, Some(expected));
