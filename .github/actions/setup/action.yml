@@ -1,5 +1,5 @@
 name: Set up
-description: Adds what Caprock's scripts need to the container rust:1.95-bookworm, in which steps run as root
+description: Adds what Caprock's scripts need to the container rust:1.100-bookworm, in which steps run as root
 
 runs:
   using: composite
@@ -18,10 +18,17 @@ runs:
     # A container's /dev lacks the loop devices that the kernel creates after its start.
     - run: for number in {0..63}; do [ -e "/dev/loop$number" ] || mknod "/dev/loop$number" b 7 "$number"; done
       shell: bash
-    # Debian 12 has Node.js 18.
+    # Debian 12 has older versions of these languages.
+    - uses: actions/setup-go@v5
+      with:
+        go-version-file: tests/frameworks/go/go.mod
+    - uses: actions/setup-java@v4
+      with:
+        distribution: temurin
+        java-version: 25
     - uses: actions/setup-node@v4
       with:
-        node-version: 20
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
