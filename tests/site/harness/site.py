@@ -20,6 +20,8 @@ NAME_SERVERS = ["m1", "m2"]
 # These are off and empty until a test adds them.
 RESERVE = {"m4": 4, "m5": 5, "m6": 6}
 NUMBERS = {**SERVERS, **RESERVE, "laptop": 100}
+# The virtual environment and its interpreter. The machines have their own /usr.
+PYTHON = [Path(it) for it in sorted({sys.prefix, sys.base_prefix} - {"/usr"})]
 ACLS = {"role_bindings": [{"role": "admin", "principals": ["ops"]}]}
 NAME_SERVER_UNIT = """\
 [Unit]
@@ -80,7 +82,7 @@ class Site:
             if (directory / "programs").exists():
                 layers.insert(1, (directory / "programs").readlink())
             # The laptop can run the checkout's scripts, with the Python that runs this one.
-            mounts = [CHECKOUT, Path(sys.prefix)] if name == "laptop" else []
+            mounts = [CHECKOUT, *PYTHON] if name == "laptop" else []
             group = self.reserve if name in RESERVE else self.machines
             group[name] = Machine(own, name, number, layers, mounts)
         self.servers = [self.machines[name] for name in SERVERS]
