@@ -16,7 +16,7 @@ token = Path(token_file).read_text()
 key = jwt.PyJWKClient(provider["jwks_uri"], ssl_context=context).get_signing_key_from_jwt(token)
 claims = jwt.decode(
     token,
-    key.key,
+    key,
     algorithms=provider["id_token_signing_alg_values_supported"],
     issuer=provider["issuer"],
     audience=audience,
