@@ -32,6 +32,13 @@ runs:
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
+    # Ray has no build for the project's Python, which comes last so that it is first on PATH.
+    - run: |
+        for version in 3.14 "$(cat .python-version)"; do
+          micromamba create --quiet --yes --prefix "$HOME/python$version" --channel conda-forge "python=$version" pip
+          echo "$HOME/python$version/bin" >>"$GITHUB_PATH"
+        done
+      shell: bash
     # The real Mesos needs Python 2.7, which Debian no longer packages.
     - run: |
         micromamba create --quiet --yes --prefix "$HOME/python2" --channel conda-forge python=2.7 pip
