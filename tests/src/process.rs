@@ -30,11 +30,11 @@ pub fn binary() -> PathBuf {
         return path.into();
     }
     let test = std::env::current_exe().expect("a running test has an executable");
-    // `caprock-load` is beside the binary, and tests are one directory below it.
+    // `caprock-load` is beside the binary, and tests are in `build/PACKAGE/HASH/out` below it.
     let mut paths = test
         .ancestors()
         .skip(1)
-        .take(2)
+        .take(5)
         .map(|dir| dir.join("caprock"));
     paths
         .find(|path| path.is_file())
