@@ -22,8 +22,10 @@ fn sh(script: &str) -> String {
 /// Builds an image from BusyBox, binaries of the host (shell patterns) with their libraries, and
 /// additional files.
 fn image_with(binaries: &str, mut files: Files) -> TestImage {
+    // The image searches only the system's directories, and the host may prefer another GCC's.
     let paths = sh(&format!(
-        "ls {binaries}; ldd {binaries} | grep -o '/[^ ]* (' | tr -d ' ('"
+        "ls {binaries}; LD_LIBRARY_PATH=/lib/$(uname -m)-linux-gnu ldd {binaries} \
+         | grep -o '/[^ ]* (' | tr -d ' ('"
     ));
     for path in paths.lines().collect::<BTreeSet<_>>() {
         files = files.program(&path[1..], &fs::read(path).unwrap());
