@@ -63,6 +63,8 @@ fn translated_filter_table_is_reported_and_its_remedy_works() {
         assert!(is_reachable(31080) && is_reachable(31081));
         let found = networks.test_published_ports(&mut last).await.unwrap();
         assert_eq!(found, None);
+        // After any flush, the plugin first fails on its missing chain, and the agent retries.
+        networks.detach("c31080").await;
         networks.detach("c31080").await;
         networks.detach("c31081").await;
         assert_eq!(fixture.states(), [""; 0]);
