@@ -27,6 +27,13 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - name: Check that the tag names this version
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Install the Python of the wheel
+        run: |
+          micromamba create --quiet --yes --prefix "$HOME/python" --channel conda-forge "python=$(cat .python-version)" pip
+          echo "$HOME/python/bin" >>"$GITHUB_PATH"
       - run: script/package --profile-guided --out packages
       - name: Add the architecture to the name of the image
         run: for image in packages/*-image.tar; do mv "$image" "${image%.tar}-${{ matrix.architecture }}.tar"; done
