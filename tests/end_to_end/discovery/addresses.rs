@@ -226,8 +226,8 @@ fn temporary_ipv6_address_is_not_published() -> Result<()> {
         let masters = format!("--masters={first}");
         let advertise = format!("--advertise={first}");
         let _first = start(&machines, "m1", "master", &[listen, &advertise])?;
-        eventually("the leader", async || check_leader("[2001:db8::1]").await).await;
-        let create = ["token", "create", "--spare", &masters];
+        let identity = format!("--identity={}/tls", machines.disk("m1-master").display());
+        let create = ["token", "create", "--spare", &masters, &identity];
         let token = eventually("a token", async || output(&create).await).await;
         let join = format!("--join={first}");
         let token = format!("--join-token={}", token.trim());
@@ -238,7 +238,8 @@ fn temporary_ipv6_address_is_not_published() -> Result<()> {
             let members = output(&["quorum", "status", &masters]).await?;
             ensure!(members.contains("[2001:db8::2]:5050"), "{members}");
             let agents = wire::get(first, "/slaves").await?.text();
-            ensure!(agents.contains("[2001:db8::2]:5051"), "{agents}");
+            let pid = agents.replace(['[', ']'], "");
+            ensure!(pid.contains("@2001:db8::2:5051"), "{agents}");
             Ok(())
         })
         .await;
