@@ -33,7 +33,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("user", r#""you""#, r#""""#, &[Replaces, Sidecar]),
     ("cpus", "2", "0", &[Replaces]),
     ("mem", "64", "0", &[Replaces]),
-    ("disk", "64", "1e13", &[Replaces]),
+    ("disk", "64", "2e12", &[Replaces]),
     ("gpus", "1", ANY, &[Replaces]),
     ("ports", "2", "101", &[Replaces, Sidecar]),
     ("count", "3", "10001", &[Sidecar]),
