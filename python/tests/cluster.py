@@ -15,6 +15,8 @@ from unittest.mock import patch
 from caprock import Operator
 
 START_SECONDS = 60
+# The services of other suites, which may run at the same time, have the default ports.
+TASK_PORTS = {"CAPROCK_RESOURCES": "ports:[25000-25999]"}
 
 
 class Cluster:
@@ -58,7 +60,7 @@ class Cluster:
         """Kills the agent and restarts it."""
         command = Path(f"/proc/{self._agent_pid}/cmdline").read_bytes().split(b"\0")[:-1]
         os.kill(self._agent_pid, signal.SIGKILL)
-        with subprocess.Popen(command) as agent:
+        with subprocess.Popen(command, env={**os.environ, **TASK_PORTS}) as agent:
             try:
                 yield
             finally:
@@ -79,7 +81,7 @@ def running_cluster(
             [program, "dev", *options, "--data-dir", str(directory / "data")],
             stdout=output,
             stderr=subprocess.STDOUT,
-            env={**os.environ, **settings},
+            env={**os.environ, **TASK_PORTS, **settings},
         )
     try:
 

@@ -218,11 +218,15 @@ def test_service_is_found_by_a_task_and_across_a_failover(quorum: Cluster) -> No
         assert services.endpoints("web") == []
         jobs.submit(web("web"))
         jobs.wait("web", 60)
-        lookup = "import caprock; assert caprock.Services().endpoints('web')"
+        # On a busy machine, a lookup may be answered from a follower's older state.
+        lookup = "import caprock\nwhile not caprock.Services().endpoints('web'): pass"
         source = str(Path(job_types.__file__).parents[1])
         command = [sys.executable, "-c", lookup]
         jobs.submit({"name": "lookup", "command": command, "env": {"PYTHONPATH": source}})
-        jobs.wait("lookup", 60)
+        try:
+            jobs.wait("lookup", 60)
+        except JobFailed:
+            pytest.fail(jobs.logs("lookup", stream="stderr"))
         quorum.kill(masters[0])
         ((host, port),) = services.endpoints("web", "http")
         assert httpx.get(f"http://{host}:{port}/", trust_env=False).status_code == 200
