@@ -26,6 +26,8 @@ const NEEDS: [&str; 6] = [
 const WEB_SERVER: &str = "python3 -m http.server ";
 /// Prints what a program can see. Long numbers are ports, which differ in every run.
 const STAND_IN: &str = "echo \"$@\" | sed -E 's/[0-9]{4,}/PORT/g'\nls\nenv | cut -d= -f1\n";
+/// Hides the ports that a template has put into a variable.
+const WITHOUT_PORTS: &str = "sed -E 's/:3[12][0-9]{3}/:PORT/g'";
 const SUBMIT: &str = "job submit --wait --deadline 150s $NAME.json";
 
 /// Copies the job files into the run's directory, and returns their paths relative to it. Other
@@ -171,7 +173,7 @@ fn runnable(original: &Value, prefix: &str) -> Option<Value> {
     }
     let mut script = STAND_IN.to_owned();
     for (variable, _) in entries(&original["env"]).chain(entries(&original["secrets"])) {
-        writeln!(script, "echo \"{variable}=${variable}\"").ok()?;
+        writeln!(script, "echo \"{variable}=${variable}\" | {WITHOUT_PORTS}").ok()?;
     }
     if has(original, "service") {
         script.push_str("exec sleep 1000\n");
