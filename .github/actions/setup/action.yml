@@ -12,9 +12,6 @@ runs:
       shell: bash
     - run: rustup component add clippy rustfmt
       shell: bash
-    # tests/mesos/fetch needs pip.
-    - run: . script/lib/env && ensure_packages python3-pip
-      shell: bash
     # A container's /dev lacks the loop devices that the kernel creates after its start.
     - run: for number in {0..63}; do [ -e "/dev/loop$number" ] || mknod "/dev/loop$number" b 7 "$number"; done
       shell: bash
