@@ -5,7 +5,7 @@
 //! selects any new behaviour, and [`to_revision`](crate::to_revision) removes that field.
 
 /// The newest revision of the log that this build supports.
-pub const REVISION: u32 = 11;
+pub const REVISION: u32 = 12;
 
 /// The floor: the oldest revision that this build writes, which is the newest one of
 /// [the previous release](caprock_model::release::PREVIOUS). A leader commits it before it serves.
@@ -41,10 +41,9 @@ impl Feature {
     }
 }
 
-// A row has this form:
-//
-//     12 => {
-//         /// What the feature adds.
-//         Name,
-//     }
-features! {}
+features! {
+    12 => {
+        /// The record of a run counts how often a machine has crashed under its task.
+        MachineCrashes,
+    }
+}
