@@ -348,7 +348,9 @@ impl Loop {
             } => self.containerizer.update(&container, resources),
             Effect::TendVolume(work) => self.containerizer.tend_volume(work),
             Effect::ProbeLaunch(subject) => self.containerizer.probe_launch(subject),
-            Effect::FreeDiskSpace { stopped } => self.containerizer.free_disk_space(stopped),
+            Effect::FreeDiskSpace { stopped, logs } => {
+                self.containerizer.free_disk_space(stopped, logs);
+            }
             Effect::DeleteYoungSandboxes => self.containerizer.delete_young_sandboxes(),
             Effect::Checkpoint(_) | Effect::Exit { .. } => {}
         }

@@ -97,6 +97,7 @@ impl Monitor {
             tokio::join!(
                 join_all(disks.into_iter().map(|disk| self.watch_disk(disk))),
                 self.watch_volumes(listing),
+                self.containerizer.watch_baseline(),
                 self.watch_kernel(),
                 self.watch_runtime(),
                 self.watch_engine()
@@ -253,7 +254,9 @@ impl Monitor {
             free,
             lack,
             used,
+            logs: BTreeMap::new(),
             volumes: BTreeMap::new(),
+            finished: BTreeMap::new(),
         })
     }
 

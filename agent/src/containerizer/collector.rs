@@ -2,15 +2,17 @@
 //!
 //! A sandbox is deleted when `--gc-delay` has passed. Below `--gc-disk-headroom`, sandboxes that
 //! are no longer young go earlier. Once the disk is too full to start tasks, the fetcher cache and
-//! unused images follow, which can be downloaded again, and young sandboxes go last. Before that,
-//! `disk_survey` deletes logs, and the state machine may stop a task, whose sandbox is not kept.
+//! unused images follow, which can be downloaded again, and young sandboxes go last, if that ends
+//! the shortage. Before that, the state machine may delete logs, or stop a task, whose sandbox is
+//! not kept.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_agent_core::collection::{Space, YOUNG_FOR};
-use caprock_model::{ContainerId, DurationMs, Millis};
-use caprock_process::supervise;
+use caprock_model::{ContainerId, Millis};
+use caprock_process::{clock, supervise};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, mpsc, oneshot};
 
@@ -34,6 +36,9 @@ pub(super) struct Collector {
     /// Locked for reading by each terminated container that is about to be collected.
     announced: Arc<RwLock<()>>,
     pub deletions: Arc<Deletions>,
+    ended: Arc<Mutex<Ended>>,
+    /// When the disk was last measured for a baseline.
+    baseline_at: Mutex<Millis>,
 }
 
 /// The task handles these in order.
@@ -50,16 +55,29 @@ impl Collector {
         let (sender, receiver) = mpsc::unbounded_channel();
         let deletions = Arc::new(Deletions::open(&settings.work_dir));
         let ended = Ended::resume(&settings.work_dir, counts, Arc::clone(&deletions));
+        let ended = Arc::new(Mutex::new(ended));
         let task = Task {
             settings: Arc::new(settings.clone()),
-            ended: Arc::new(Mutex::new(ended)),
+            ended: Arc::clone(&ended),
         };
         tokio::spawn(supervise::essential("sandbox cleanup", task.run(receiver)));
         Self {
             sender,
             announced: Arc::default(),
             deletions,
+            ended,
+            baseline_at: Mutex::new(clock::now()),
         }
+    }
+
+    pub fn note_baseline(&self) {
+        *self.baseline_at.lock() = clock::now();
+    }
+
+    /// Returns the sizes of the sandboxes that were collected since the last baseline. This blocks.
+    pub fn finished_since_baseline(&self) -> BTreeMap<ContainerId, Space> {
+        let since = *self.baseline_at.lock();
+        self.ended.lock().sizes_since(since)
     }
 
     /// Frees space with everything but young sandboxes. Those of `stopped` are not kept.
@@ -76,7 +94,7 @@ impl Collector {
         let _ = freed.await;
     }
 
-    /// Frees space with sandboxes of any age.
+    /// Frees space with sandboxes of any age, if that is enough.
     pub fn free_young(&self) {
         self.send(Message::FreeYoung);
     }
@@ -123,8 +141,11 @@ impl Task {
             if lacks_reserve {
                 self.free_expendable().await;
                 // An agent that is in service keeps young sandboxes, unless its own writes fail.
-                let is_exhausted =
-                    |it: &Settings, _: &mut Ended| disk_reserve::is_exhausted(&it.work_dir);
+                // Below the threshold, the state machine looks for a culprit first.
+                let is_exhausted = |it: &Settings, _: &mut Ended| {
+                    disk_reserve::is_exhausted(&it.work_dir)
+                        && it.collection.lack_of_minimum(&it.work_dir).is_zero()
+                };
                 if self.on_disk(is_exhausted).await {
                     self.on_disk(free_young).await;
                 }
@@ -217,7 +238,12 @@ fn routine(settings: &Settings, ended: &mut Ended) -> bool {
 }
 
 fn free_young(settings: &Settings, ended: &mut Ended) {
-    ended.free(lack_of_minimum(settings), DurationMs::ZERO, Cause::Pressure);
+    ended.free_if_enough(lack_of_minimum(settings));
+    // Even if the shortage remains, the agent needs space for its checkpoints.
+    if disk_reserve::is_exhausted(&settings.work_dir) {
+        let bytes = disk_reserve::lack(&settings.work_dir);
+        ended.free_if_enough(Space { bytes, inodes: 0 });
+    }
     take_reserve(settings);
 }
 

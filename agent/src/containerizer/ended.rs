@@ -67,6 +67,26 @@ impl Ended {
         self.free_among(keys.cloned().collect(), lack, Cause::Pressure);
     }
 
+    /// Deletes sandboxes of any age, but only for the part of `lack` that this ends.
+    pub fn free_if_enough(&mut self, lack: Space) {
+        if lack.is_zero() {
+            return;
+        }
+        let sizes = self.sizes_since(Millis(0)).into_values();
+        let lack = lack.covered_by(sizes.fold(Space::default(), Space::plus));
+        self.free(lack, DurationMs::ZERO, Cause::Pressure);
+    }
+
+    /// Returns the sizes of the sandboxes whose containers have terminated since this time.
+    pub fn sizes_since(&mut self, since: Millis) -> BTreeMap<ContainerId, Space> {
+        let keys = self.containers.keys().filter(|(at, _)| *at >= since);
+        let keys = Vec::from_iter(keys.cloned());
+        let sizes = keys
+            .into_iter()
+            .map(|key| (key.1.clone(), self.size_of(key)));
+        sizes.collect()
+    }
+
     fn free_among(&mut self, keys: Vec<Key>, lack: Space, cause: Cause) {
         if lack.is_zero() {
             return;

@@ -77,6 +77,12 @@ impl CollectionPolicy {
         lack(dir, |total| self.minimum(total))
     }
 
+    /// Returns what must be free on the disk of a directory for its conditions to clear, and what
+    /// is free.
+    pub fn minimum_and_free(&self, dir: &Path) -> Option<(Space, Space)> {
+        total_and_free(dir).map(|(total, free)| (self.minimum(total), free))
+    }
+
     /// Returns what the disk of a directory lacks to have its headroom as well.
     pub fn lack_of_headroom(&self, dir: &Path) -> Space {
         lack(dir, |total| {

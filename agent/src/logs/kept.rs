@@ -75,7 +75,7 @@ pub fn free(mut logs: Vec<Log>, lack: u64) {
         let freed = match log.turn {
             _ if freed_bytes >= lack => break,
             Turn::Rotated { .. } => log.delete(),
-            Turn::Current(_) if log.bytes < CURRENT_MIN_BYTES => break,
+            _ if !log.is_expendable() => break,
             Turn::Current(_) => log.empty(),
         };
         match freed {
@@ -89,6 +89,11 @@ pub fn free(mut logs: Vec<Log>, lack: u64) {
 }
 
 impl Log {
+    /// Returns whether [`free`] may take this file.
+    pub fn is_expendable(&self) -> bool {
+        matches!(self.turn, Turn::Rotated { .. }) || self.bytes >= CURRENT_MIN_BYTES
+    }
+
     fn delete(&self) -> io::Result<()> {
         let path = self.inner.join(&self.name);
         Ok(caprock_process::tree::remove_below(&self.base, &path)?)

@@ -233,6 +233,34 @@ async fn idle_task_that_holds_the_disk_is_stopped_and_its_sandbox_goes_before_la
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn logs_and_results_stay_if_deleting_them_would_not_end_the_shortage() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (mut master, _agent) = beside_a_home(&disk).await;
+    let sandbox = |id| super::sandbox(&disk.path().join("work"), id);
+    master.launch(command_task("done", "head -c 2M /dev/zero > result"));
+    master.receive_state("done", TaskState::TaskFinished).await;
+    launch_limited(&master, "quiet", "head -c 2M /dev/zero");
+    let script = "until [ -e go ]; do sleep 0.1; done; \
+                  while :; do head -c 1M /dev/zero >> big; sleep 0.5; done";
+    launch_limited(&master, "writer", script);
+    master.receive_state("writer", TaskState::TaskRunning).await;
+    let pid = text_of(&sandbox("quiet").join("pid"));
+    let logged = || fs::metadata(sandbox("quiet").join("stdout")).unwrap().len();
+    until("it has logged", || logged() == 2 << 20);
+
+    let excess = free_on(&disk) - (20 << 20);
+    fs::write(disk.path().join("home/syslog"), vec![1; excess]).unwrap();
+    File::create(sandbox("writer").join("go")).unwrap();
+    master.receive_state("writer", TaskState::TaskFailed).await;
+    until("its space is free", || free_on(&disk) > 18 << 20);
+    assert!(!super::has_exited(pid.trim()) && sandbox("done").join("result").exists());
+    assert_eq!(logged(), 2 << 20);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn large_current_log_is_emptied_and_its_task_keeps_logging() {
     if caprock_process::prerequisites::skip_without_root() {
         return;

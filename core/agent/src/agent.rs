@@ -204,6 +204,7 @@ impl Agent {
             Input::CheckResult { container, status } => self.check_result(&container, &status),
             Input::Measured(readings) => self.measured(readings),
             Input::UsageMeasured(usage) => self.usage_measured(usage),
+            Input::DiskMeasured(baseline) => self.baseline_measured(&baseline),
             Input::DiskSurveyed(shortages) => self.disk_surveyed(&shortages),
             Input::ProcessesCounted(shortage) => self.processes_counted(&shortage),
             Input::MasterTried {

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use caprock_model::DurationMs;
 
-/// A sandbox is young for this long. It is kept unless the agent cannot start tasks.
+/// A sandbox is young for this long. It is kept unless deleting it lets the agent start tasks.
 pub const YOUNG_FOR: DurationMs = DurationMs::from_secs(60 * 60);
 
 /// A sandbox with less than this is small. It is deleted only if that ends the shortage.
@@ -37,6 +37,16 @@ impl Space {
         Self {
             bytes: self.bytes.saturating_add(other.bytes),
             inodes: self.inodes.saturating_add(other.inodes),
+        }
+    }
+
+    /// Returns those parts of a lack that freeing `available` would end.
+    #[must_use]
+    pub fn covered_by(self, available: Self) -> Self {
+        let part = |lack, available| if lack <= available { lack } else { 0 };
+        Self {
+            bytes: part(self.bytes, available.bytes),
+            inodes: part(self.inodes, available.inodes),
         }
     }
 

@@ -65,13 +65,15 @@ pub enum Effect {
     /// Launch a container of the agent's own that needs this part of the machine, and answer with a
     /// reading of [`crate::conditions::Kind::LaunchesFailing`].
     ProbeLaunch(crate::launch_subject::Subject),
-    /// A disk is so full that the agent is not offered. Delete what can be downloaded again, old
-    /// sandboxes and logs, and answer with [`crate::Input::DiskSurveyed`].
+    /// A disk is so full that the agent is not offered. Delete what can be downloaded again and
+    /// old sandboxes, and answer with [`crate::Input::DiskSurveyed`].
     FreeDiskSpace {
         /// The containers that were stopped to free their space. Their sandboxes go first.
         stopped: Vec<ContainerId>,
+        /// The containers whose logs go last, as far as the disk still needs it.
+        logs: Vec<ContainerId>,
     },
-    /// Delete as many of the remaining sandboxes of terminated containers as the disk needs.
+    /// Delete remaining sandboxes of terminated containers, if that ends the shortage.
     DeleteYoungSandboxes,
     /// Add these volumes to a running container.
     LinkVolumes {

@@ -142,6 +142,8 @@ pub enum Input {
     Measured(Vec<crate::conditions::Reading>),
     /// The shell has measured the containers of the running executors.
     UsageMeasured(Vec<crate::ContainerUsage>),
+    /// The shell has measured who uses the disk before it is short, as a baseline.
+    DiskMeasured(Vec<crate::shortage::Shortage>),
     /// The shell has freed disk space, and has then measured that disk.
     DiskSurveyed(Vec<crate::shortage::Shortage>),
     /// Process IDs are short, and the shell has counted those of each container.

@@ -1,23 +1,24 @@
-//! Stops the task that exceeds its share most when disk space, inodes or process IDs are short.
+//! Relieves a shortage of disk space, inodes or process IDs. [`remedy`] decides how.
 //!
-//! A task may use more than its share while there is enough for all. The agent stops one at a time,
-//! and measures again when it has exited, so that it stops no more than it must. It stops only
-//! tasks whose confinement has limits, and only if that makes a difference.
+//! A task may use more than its share while there is enough for all. The agent takes one step at a
+//! time and then measures again, so that it takes no more than it must. It stops only tasks whose
+//! confinement has limits.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub mod remedy;
+
+use std::collections::BTreeMap;
 
 use caprock_model::log_line::LogLine;
 use caprock_model::{ContainerId, DurationMs, Millis, Protection};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{Resource, TaskState};
 
+use self::remedy::{History, Remedy, Sample, Usage};
 use crate::agent::Agent;
 use crate::conditions::Kind;
 use crate::effect::Effect;
 use crate::executor::{Executor, Termination};
 
-/// An excess or a growth of less than this part of what should be free stops no task.
-const NEGLIGIBLE_PART: u64 = 16;
 /// How long a stopped task that does not exit keeps the next one from being stopped.
 const EXIT_TIMEOUT: DurationMs = DurationMs::from_secs(10);
 /// How long the shell may take for a survey before it is asked again.
@@ -26,8 +27,6 @@ const SURVEY_TIMEOUT: DurationMs = DurationMs::from_secs(60);
 /// its duration, and at least for [`PAUSE_MIN`] unless the disk keeps filling.
 const PAUSE_FACTOR: i64 = 3;
 const PAUSE_MIN: DurationMs = DurationMs::from_secs(1);
-/// How long the agent watches whether a volume grows, before it takes it for idle.
-const WATCH: DurationMs = DurationMs::from_secs(5);
 /// A task of any size may have this many processes and threads, unless the machine has few.
 const PROCESSES_MIN: u64 = 4096;
 /// On such a machine it may have this part of them.
@@ -109,71 +108,33 @@ pub struct Shortage {
     pub free: u64,
     /// What must be freed for the condition to clear.
     pub lack: u64,
-    /// What stopping the container of each running executor would free.
+    /// What stopping the container of each running executor would free, without its logs.
     pub used: BTreeMap<ContainerId, u64>,
+    /// Its logs that can be deleted while it runs.
+    pub logs: BTreeMap<ContainerId, u64>,
     /// What its volumes hold besides.
     pub volumes: BTreeMap<ContainerId, u64>,
+    /// The sandboxes of the containers that have terminated since the last baseline.
+    pub finished: BTreeMap<ContainerId, u64>,
 }
 
 impl Shortage {
-    /// Returns the amount that is not worth stopping a task for.
-    fn negligible(&self) -> u64 {
-        self.free.saturating_add(self.lack) / NEGLIGIBLE_PART
-    }
-
     fn share_of<'a>(&self, resources: impl Iterator<Item = &'a Resource>) -> u64 {
         self.supply.share(self.of.request_in(resources))
     }
 
-    /// Returns the usage that counts against the share of an executor. Stopping it frees nothing
-    /// in its volumes, and its team needs it in order to delete data. So what they hold beyond
-    /// their size counts only while they grow.
-    fn usage_of(&self, executor: &Executor, are_volumes_growing: bool) -> u64 {
+    fn usage_of(&self, executor: &Executor) -> Usage {
         let amount = |all: &BTreeMap<_, u64>| all.get(&executor.container).copied().unwrap_or(0);
-        if are_volumes_growing {
-            return amount(&self.used) + amount(&self.volumes);
-        }
         let is_volume = |it: &&Resource| it.disk.iter().any(|disk| disk.persistence.is_some());
-        let size = self.share_of(executor.allocated().filter(is_volume));
-        amount(&self.used) + amount(&self.volumes).min(size)
-    }
-}
-
-/// What the surveys of one shortage have found.
-#[derive(Debug, Default)]
-struct Trend {
-    /// The time of the first survey, and what was free then.
-    first: Option<(Millis, u64)>,
-    free: Option<u64>,
-    /// The size of each container's volumes from which their growth is counted.
-    volumes: BTreeMap<ContainerId, u64>,
-}
-
-impl Trend {
-    /// Returns whether the disk may be filling, and the containers whose volumes have grown. Growth
-    /// adds up over surveys until it is no longer negligible, so a slow writer is found too.
-    fn note(&mut self, at: Millis, now: &Shortage) -> (bool, BTreeSet<ContainerId>) {
-        let (before, mut growing) = (std::mem::take(self), BTreeSet::new());
-        self.first = before.first.or(Some((at, now.free)));
-        for (container, size) in &now.volumes {
-            let mut start = *before.volumes.get(container).unwrap_or(size).min(size);
-            if size - start > now.negligible() {
-                growing.insert(container.clone());
-                start = *size;
-            }
-            self.volumes.insert(container.clone(), start);
+        let is_killed = executor.termination.is_some() && executor.eviction().is_none();
+        Usage {
+            own: amount(&self.used),
+            logs: amount(&self.logs),
+            volumes: amount(&self.volumes),
+            volume_size: self.share_of(executor.allocated().filter(is_volume)),
+            share: self.share_of(executor.allocated()),
+            may_stop: executor.confinement.has(Protection::Limits) && !is_killed,
         }
-        self.free = Some(now.free);
-        let has_fallen = |free: u64| free.saturating_sub(now.free) > now.negligible();
-        (before.free.is_none_or(has_fallen), growing)
-    }
-
-    /// Returns whether it is too early to take a volume for idle. Twice the negligible amount
-    /// cannot be written to it unnoticed, so such a loss has another cause.
-    fn is_new(&self, at: Millis, now: &Shortage) -> bool {
-        self.first.is_some_and(|(began, free)| {
-            at.since(began) < WATCH && free.saturating_sub(now.free) <= 2 * now.negligible()
-        })
     }
 }
 
@@ -184,13 +145,17 @@ pub(crate) struct Relief {
     requested_at: Option<Millis>,
     /// No survey is requested before this time.
     next_survey: Millis,
+    /// The containers whose logs the next survey deletes first.
+    logs: Vec<ContainerId>,
     /// The container that was stopped last, and when.
     victim: Option<(ContainerId, Millis)>,
     /// The containers that were stopped for each condition.
     stopped: BTreeMap<ContainerId, Kind>,
     /// The text that names a task in each condition, and whether that task was stopped.
     culprits: BTreeMap<Kind, (String, bool)>,
-    trends: BTreeMap<Kind, Trend>,
+    histories: BTreeMap<Kind, History>,
+    /// What was free in the last survey.
+    free: BTreeMap<Kind, u64>,
 }
 
 impl Relief {
@@ -205,7 +170,13 @@ impl Relief {
     pub fn retain(&mut self, holds: impl Fn(Kind) -> bool) {
         self.stopped.retain(|_, kind| holds(*kind));
         self.culprits.retain(|kind, _| holds(*kind));
-        self.trends.retain(|kind, _| holds(*kind));
+        self.free.retain(|kind, _| holds(*kind));
+        for (_, history) in self.histories.iter_mut().filter(|(kind, _)| !holds(**kind)) {
+            history.end_shortage();
+        }
+        if !holds(Kind::DiskPressure) {
+            self.logs.clear();
+        }
     }
 }
 
@@ -217,12 +188,29 @@ fn name_of(executor: &Executor) -> String {
     }
 }
 
-fn largest(excesses: Vec<(&Executor, u64)>) -> Option<&Executor> {
-    let (executor, _) = excesses.into_iter().max_by_key(|(_, excess)| *excess)?;
-    Some(executor)
-}
-
 impl Agent {
+    /// Notes the shortages of the disk that were checkpointed before a restart.
+    pub(crate) fn inherit_shortages(&mut self) {
+        for kind in [Kind::DiskPressure, Kind::InodePressure] {
+            if self.has_condition(kind) {
+                self.relief.histories.insert(kind, History::inherited());
+            }
+        }
+    }
+
+    /// Notes what the tasks use before a shortage. An agent that starts close to its threshold has
+    /// no better baseline than its first measurement.
+    pub(crate) fn baseline_measured(&mut self, measured: &[Shortage]) {
+        for shortage in measured {
+            let (kind, sample) = (shortage.of.condition(), self.sample_of(shortage));
+            let is_short = self.has_condition(kind);
+            let history = self.relief.histories.entry(kind).or_default();
+            if shortage.lack == 0 || !(is_short || history.has_baseline()) {
+                history.note_baseline(sample);
+            }
+        }
+    }
+
     /// Asks the shell to delete what is expendable, and to report who uses the rest.
     pub(crate) fn request_disk_survey(&mut self) {
         let is_exiting = |victim: &ContainerId| {
@@ -237,7 +225,8 @@ impl Agent {
         let stopped = self.relief.stopped.iter();
         let stopped = stopped.filter(|(_, kind)| **kind != Kind::PidPressure);
         let stopped = stopped.map(|(container, _)| container.clone()).collect();
-        self.emit(Effect::FreeDiskSpace { stopped });
+        let logs = std::mem::take(&mut self.relief.logs);
+        self.emit(Effect::FreeDiskSpace { stopped, logs });
     }
 
     pub(crate) fn disk_surveyed(&mut self, measured: &[Shortage]) {
@@ -246,32 +235,40 @@ impl Agent {
         if measured.iter().all(|it| it.lack == 0) {
             return;
         }
-        let mut is_filling = false;
+        let (mut is_urgent, mut is_settled) = (false, true);
         for shortage in measured.iter().filter(|it| it.lack > 0) {
-            let trend = self.relief.trends.entry(shortage.of.condition());
-            let trend = trend.or_default();
-            let (has_fallen, growing) = trend.note(self.now, shortage);
-            if trend.is_new(self.now, shortage) && self.suspects_a_volume(shortage, &growing) {
-                return self.review_health();
-            }
-            is_filling |= has_fallen && self.has_condition(shortage.of.condition());
-            if self.relieve(shortage, &growing) {
-                return self.review_health();
+            let kind = shortage.of.condition();
+            let before = self.relief.free.insert(kind, shortage.free);
+            let margin = remedy::negligible(shortage.free.saturating_add(shortage.lack));
+            let has_fallen = before.is_none_or(|it| it.saturating_sub(shortage.free) > margin);
+            is_urgent |= has_fallen && self.has_condition(kind);
+            match self.relieve(shortage) {
+                Remedy::Stop(_) => return self.review_health(),
+                Remedy::DeleteLogs(owners) => {
+                    self.relief.logs = owners;
+                    (is_urgent, is_settled) = (true, false);
+                }
+                Remedy::Watch => is_settled = false,
+                Remedy::Spare => {}
             }
         }
         let pause = DurationMs(self.now.since(requested_at).0.saturating_mul(PAUSE_FACTOR));
-        self.relief.next_survey = self.after(match is_filling {
-            true => pause,
-            false => pause.max(PAUSE_MIN),
-        });
-        self.emit(Effect::DeleteYoungSandboxes);
+        let least = if is_urgent {
+            DurationMs::ZERO
+        } else {
+            PAUSE_MIN
+        };
+        self.relief.next_survey = self.after(pause.max(least));
+        if is_settled {
+            self.emit(Effect::DeleteYoungSandboxes);
+        }
         self.review_health();
     }
 
     pub(crate) fn processes_counted(&mut self, shortage: &Shortage) {
         let is_counted = |victim: &ContainerId| shortage.used.contains_key(victim);
         if !self.recent_victim().is_some_and(is_counted) {
-            self.relieve(shortage, &BTreeSet::new());
+            self.relieve(shortage);
             self.review_health();
         }
     }
@@ -281,51 +278,46 @@ impl Agent {
         (self.now.since(*at) < EXIT_TIMEOUT).then_some(victim)
     }
 
-    /// Returns the executors whose excess over their share matters, with that excess.
-    fn excesses(
-        &self,
-        shortage: &Shortage,
-        has_growing_volumes: impl Fn(&ContainerId) -> bool,
-    ) -> Vec<(&Executor, u64)> {
-        let is_killed = |it: &Executor| it.termination.is_some() && it.eviction().is_none();
-        let excesses = self.running_executors().filter_map(|executor| {
-            let used = shortage.usage_of(executor, has_growing_volumes(&executor.container));
-            let excess = used.saturating_sub(shortage.share_of(executor.allocated()));
-            (excess > shortage.negligible() && !is_killed(executor)).then_some((executor, excess))
+    fn sample_of(&self, shortage: &Shortage) -> Sample {
+        let finished = shortage.finished.iter().map(|(container, size)| {
+            let usage = Usage {
+                own: *size,
+                share: u64::MAX,
+                ..Usage::default()
+            };
+            (container.clone(), usage)
         });
-        excesses.collect()
+        let running = self.running_executors();
+        let running = running.map(|it| (it.container.clone(), shortage.usage_of(it)));
+        Sample {
+            free: shortage.free,
+            lack: shortage.lack,
+            users: finished.chain(running).collect(),
+        }
     }
 
-    /// Returns whether another task would be stopped if all volumes turned out to be growing.
-    fn suspects_a_volume(&self, shortage: &Shortage, growing: &BTreeSet<ContainerId>) -> bool {
-        let choice = |are_all_growing: bool| {
-            let mut all = self.excesses(shortage, |it| are_all_growing || growing.contains(it));
-            all.retain(|(it, _)| it.confinement.has(Protection::Limits));
-            largest(all).map(|it| &it.container)
-        };
-        choice(true) != choice(false)
-    }
-
-    /// Stops the task with the largest excess, or else names it. Returns whether it was stopped.
-    fn relieve(&mut self, shortage: &Shortage, growing: &BTreeSet<ContainerId>) -> bool {
+    /// Decides on a remedy. It stops the victim, or else names the task with the largest excess.
+    fn relieve(&mut self, shortage: &Shortage) -> Remedy {
         let kind = shortage.of.condition();
         if !self.has_condition(kind) {
-            return false;
+            return Remedy::Spare;
         }
-        let mut stoppable = self.excesses(shortage, |it| growing.contains(it));
-        stoppable.retain(|(it, _)| it.confinement.has(Protection::Limits));
-        // With another cause, stopping is in vain until the tasks hold more than is left.
-        let total: u64 = stoppable.iter().map(|(_, excess)| excess).sum();
-        let helps = total >= shortage.lack.min(shortage.free);
-        if let Some(victim) = largest(stoppable).filter(|_| helps) {
-            let container = victim.container.clone();
-            self.stop_culprit(shortage, container);
-            return true;
+        let sample = self.sample_of(shortage);
+        let history = self.relief.histories.entry(kind).or_default();
+        history.note(self.now, &sample);
+        let remedy = remedy::decide(history, self.now, &sample);
+        if let Remedy::Stop(container) = &remedy {
+            self.stop_culprit(shortage, container.clone());
+            return remedy;
         }
-        let name = largest(self.excesses(shortage, |_| true)).map(name_of);
+        let excess = |it: &&Executor| shortage.usage_of(it).excess_with_volumes();
+        let largest = self.running_executors().max_by_key(excess);
+        let name = largest
+            .filter(|it| excess(it) > sample.negligible())
+            .map(name_of);
         let text = name.map(|name| format!("{name} exceeds its share most, and keeps running"));
         self.name_spared(kind, text);
-        false
+        remedy
     }
 
     /// Replaces the text about a task that was spared. Without one, a stopped task stays named.
@@ -343,8 +335,8 @@ impl Agent {
         else {
             return;
         };
-        let used = of.show(shortage.usage_of(victim, true));
-        let share = of.show(shortage.share_of(victim.allocated()));
+        let usage = shortage.usage_of(victim);
+        let (used, share) = (of.show(usage.own + usage.volumes), of.show(usage.share));
         let name = name_of(victim);
         let text = format!("stopped {name}, which used {used} with a share of {share}");
         let (what, resource, reason) = of.terms();
@@ -352,13 +344,13 @@ impl Agent {
             state: TaskState::TaskFailed,
             reason,
             message: format!(
-                "The agent ran short of {what}, and this task exceeded its share most: it used \
-                 {used}, and its share is {share}. Use less, or request more `{resource}`"
+                "The agent ran short of {what}, and this task exceeded its share: it used {used}, \
+                 and its share is {share}. Use less, or request more `{resource}`"
             ),
             exceeded: Vec::new(),
         };
         let (framework, executor) = (victim.framework_id.clone(), victim.id.clone());
-        let line = LogLine::warn("stopping the task that exceeds its share most in a shortage");
+        let line = LogLine::warn("stopping a task that exceeds its share in a shortage");
         let line = line.framework(&framework).executor(&executor);
         self.log(line.detail(format!("{}: {text}", kind.name())));
         self.relief.stopped.insert(container.clone(), kind);

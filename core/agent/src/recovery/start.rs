@@ -103,6 +103,7 @@ impl Agent {
         self.take_over(loaded);
         let conditions = self.identity.conditions.clone();
         self.health.conditions.restore(conditions, self.now);
+        self.inherit_shortages();
         self.repeat_launch_probes();
         self.restore_volumes(converted);
         self.review_reservations();

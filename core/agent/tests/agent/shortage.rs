@@ -51,7 +51,7 @@ fn measure(rig: &mut AgentRig, kind: Kind, finding: Finding) -> Effects {
 fn requested_survey(rig: &mut AgentRig) -> Option<Vec<ContainerId>> {
     let effects = measure(rig, Kind::DiskPressure, Finding::Bad("full".into()));
     effects.iter().find_map(|it| match it {
-        Effect::FreeDiskSpace { stopped } => Some(stopped.clone()),
+        Effect::FreeDiskSpace { stopped, .. } => Some(stopped.clone()),
         _ => None,
     })
 }
@@ -74,7 +74,9 @@ fn disk(free: u64, used: &[(&ContainerId, u64)]) -> Shortage {
             .iter()
             .map(|(id, it)| ((*id).clone(), it * MB))
             .collect(),
+        logs: [].into(),
         volumes: [].into(),
+        finished: [].into(),
     }
 }
 
@@ -165,34 +167,42 @@ fn task_that_cannot_be_killed_does_not_protect_the_others() {
 }
 
 #[test]
-fn idle_task_that_holds_the_disk_is_stopped_and_not_the_last_one_to_write() {
-    let mut rig = AgentRig::attached();
-    let [hoard, last] = ["hoard", "last"].map(|id| confined(&mut rig, id, "mem:32"));
-    let measured = disk(1200, &[(&hoard, 1500), (&last, 450)]);
-    assert_eq!(killed(&survey(&mut rig, measured)), [hoard]);
+fn idle_task_is_stopped_for_the_files_of_tasks_but_not_for_others() {
+    for (finished, is_stopped) in [(450, true), (0, false)] {
+        let mut rig = AgentRig::attached();
+        let hoard = confined(&mut rig, "hoard", "mem:32");
+        rig.step(Input::DiskMeasured(vec![disk(1650, &[(&hoard, 1500)])]));
+        let mut measured = disk(1200, &[(&hoard, 1500)]);
+        measured.finished.insert("done".into(), finished * MB);
+        let effects = survey(&mut rig, measured.clone());
+        assert_eq!(killed(&effects).len(), usize::from(is_stopped));
+        assert!(!deletes(&effects));
+        if !is_stopped {
+            rig.restart(alive);
+            rig.attach();
+            assert!(killed(&survey(&mut rig, measured.clone())).is_empty());
+            rig.advance(5_000);
+            let effects = survey(&mut rig, measured);
+            assert!(killed(&effects).is_empty() && deletes(&effects));
+        }
+    }
 }
 
-/// A pod was evicted for using 92 KB with a request of 0 (kubernetes#91600).
 #[test]
-fn no_task_is_stopped_in_vain() {
-    for (case, request, free, used, is_stopped) in [
-        ("within the margin", 0, 0, &[100, 100][..], false),
-        ("within its request", 3000, 0, &[3000], false),
-        ("less than the shortfall", 0, 1000, &[599], false),
-        ("the shortfall", 0, 1000, &[600], true),
-        ("the shortfall together", 0, 1000, &[350, 250], true),
-        ("less than is free", 1000, 300, &[1299], false),
-        ("as much as is free", 1000, 300, &[1300], true),
-    ] {
-        let mut rig = AgentRig::attached();
-        let resources = format!("mem:32;disk:{request}");
-        let start = |at| confined(&mut rig, &format!("t{at}"), &resources);
-        let tasks = Vec::from_iter((0..used.len()).map(start));
-        let used = Vec::from_iter(tasks.iter().zip(used.iter().copied()));
-        let effects = survey(&mut rig, disk(free, &used));
-        assert_eq!(killed(&effects), tasks[..usize::from(is_stopped)], "{case}");
-        assert_eq!(deletes(&effects), !is_stopped, "{case}");
-    }
+fn next_survey_deletes_the_logs_of_tasks_beyond_their_request() {
+    let mut rig = AgentRig::attached();
+    let web = confined(&mut rig, "web", "mem:32");
+    let shop = confined(&mut rig, "shop", "mem:32;disk:500");
+    let mut measured = disk(1200, &[]);
+    measured.logs = [(web.clone(), 400 * MB), (shop, 400 * MB)].into();
+    let effects = survey(&mut rig, measured);
+    assert!(killed(&effects).is_empty() && !deletes(&effects));
+    let effects = measure(&mut rig, Kind::DiskPressure, Finding::Bad("full".into()));
+    let owners = effects.into_iter().find_map(|it| match it {
+        Effect::FreeDiskSpace { logs, .. } => Some(logs),
+        _ => None,
+    });
+    assert_eq!(owners, Some(vec![web]));
 }
 
 /// Evicting a pod freed nothing, because its files were on the host (kubernetes#35017).
@@ -200,8 +210,8 @@ fn no_task_is_stopped_in_vain() {
 fn excess_of_a_volume_counts_only_while_it_grows() {
     for (steps, is_stopped) in [
         ([(300, 2700), (300, 2700), (290, 2710)], false),
-        ([(300, 2700), (240, 2760), (180, 2820)], true),
-        ([(300, 2700), (900, 2100), (700, 2300)], true),
+        ([(300, 2700), (240, 2760), (150, 2850)], true),
+        ([(300, 2700), (900, 2100), (400, 2600)], true),
         ([(700, 500), (500, 700), (300, 900)], false),
         // It grew while its excess was small, and something else has written since.
         ([(1000, 1100), (800, 1300), (100, 1300)], false),
@@ -212,35 +222,6 @@ fn excess_of_a_volume_counts_only_while_it_grows() {
             !killed(&survey(&mut rig, volumes(free, &[(&db, used)]))).is_empty()
         });
         assert_eq!(stops, [false, false, is_stopped], "{steps:?}");
-    }
-}
-
-#[test]
-fn nothing_is_lost_before_a_larger_volume_has_been_watched() {
-    // Each step has the free space, and what the volume and the other task use.
-    for (steps, is_volume_stopped) in [
-        (
-            &[(300, 3000, 400), (300, 3000, 400), (150, 3150, 400)][..],
-            true,
-        ),
-        (
-            &[(300, 3000, 400), (190, 3090, 400), (140, 3160, 400)],
-            true,
-        ),
-        (&[(300, 3000, 400), (50, 3000, 650)], false),
-        (&[(300, 3000, 400); 6], false),
-    ] {
-        let mut rig = AgentRig::attached();
-        let [db, small] = ["db", "small"].map(|id| confined(&mut rig, id, "mem:32"));
-        for (number, (free, volume, other)) in steps.iter().enumerate() {
-            let mut measured = volumes(*free, &[(&db, *volume)]);
-            measured.used.insert(small.clone(), other * MB);
-            let effects = survey(&mut rig, measured);
-            let victim = if is_volume_stopped { &db } else { &small };
-            let expected = (number + 1 == steps.len()).then(|| victim.clone());
-            assert_eq!(killed(&effects), expected.as_slice(), "{steps:?}");
-            assert!(!deletes(&effects), "{steps:?}");
-        }
     }
 }
 
@@ -286,7 +267,9 @@ fn task_that_leaks_threads_is_stopped_once_they_are_short() {
         free: 0,
         lack: 500,
         used: [(large, 4200), (leak.clone(), 1000)].into(),
+        logs: [].into(),
         volumes: [].into(),
+        finished: [].into(),
     };
     let count = |rig: &mut AgentRig| killed(&rig.step(Input::ProcessesCounted(counted.clone())));
     assert!(count(&mut rig).is_empty());
