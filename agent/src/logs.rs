@@ -83,8 +83,8 @@ pub struct Writer {
     index: VecDeque<(u64, u64)>,
     /// The length of the current file after the last write.
     length: u64,
-    /// Whether the last write left a line unfinished.
-    is_inside_line: bool,
+    /// The length of the unfinished line at its end.
+    unfinished: u64,
 }
 
 impl Writer {
@@ -101,7 +101,7 @@ impl Writer {
             name,
             index: VecDeque::from([(metadata.ino(), 0)]),
             length: metadata.len(),
-            is_inside_line: false,
+            unfinished: 0,
             file,
             rotation,
         })
@@ -112,22 +112,15 @@ impl Writer {
         &self.file
     }
 
-    /// Appends data, and rotates at the end of a line where possible. If rotation fails, the data
-    /// is still appended.
+    /// Appends data, and rotates between two lines. If rotation fails, the data is still appended.
     pub fn append(&mut self, mut data: &[u8]) -> io::Result<()> {
         let measured = self.measure();
         while let Some(rotation) = self.rotation {
-            let limit = rotation.max_bytes.max(FILE_MIN_BYTES);
-            let free = limit.saturating_sub(self.length);
-            let Some(fitting) = usize::try_from(free).ok().filter(|free| *free < data.len()) else {
+            let share = self.share_of(data, rotation.max_bytes.max(FILE_MIN_BYTES));
+            if share == data.len() {
                 break;
-            };
-            let cut = match data[..fitting].iter().rposition(|byte| *byte == b'\n') {
-                Some(newline) => newline + 1,
-                None if self.length > 0 && !self.is_inside_line => 0,
-                None => fitting,
-            };
-            let (head, rest) = data.split_at(cut);
+            }
+            let (head, rest) = data.split_at(share);
             self.write(head)?;
             data = rest;
             if let Err(error) = self.rotate(rotation.max_files) {
@@ -137,12 +130,35 @@ impl Writer {
         self.write(data).and(measured)
     }
 
+    /// Returns how much of the data belongs in the current file. A line that has begun there is
+    /// completed beyond the limit, because holding it back would hide a prompt or a progress bar.
+    /// Only a line that is itself longer than the limit is cut.
+    fn share_of(&self, data: &[u8], limit: u64) -> usize {
+        let first = |bytes: u64| &data[..data.len().min(bytes.try_into().unwrap_or(usize::MAX))];
+        let is_newline = |byte: &u8| *byte == b'\n';
+        let fitting = first(limit.saturating_sub(self.length));
+        if fitting.len() == data.len() {
+            return data.len();
+        }
+        if let Some(newline) = fitting.iter().rposition(is_newline) {
+            return newline + 1;
+        }
+        if self.length > 0 && self.unfinished == 0 {
+            return 0;
+        }
+        let line = first(limit.saturating_sub(self.unfinished));
+        line.iter()
+            .position(is_newline)
+            .map_or(line.len(), |it| it + 1)
+    }
+
     fn write(&mut self, data: &[u8]) -> io::Result<()> {
         self.file.write_all(data)?;
         self.length += data.len() as u64;
-        if let Some(last) = data.last() {
-            self.is_inside_line = *last != b'\n';
-        }
+        self.unfinished = match data.iter().rev().position(|byte| *byte == b'\n') {
+            Some(after_newline) => after_newline as u64,
+            None => self.unfinished + data.len() as u64,
+        };
         Ok(())
     }
 
@@ -153,6 +169,7 @@ impl Writer {
         if self.length >= previous {
             return Ok(());
         }
+        self.unfinished = self.unfinished.min(self.length);
         if let Some((_, start)) = self.index.front_mut() {
             *start += previous - self.length;
         }
@@ -190,7 +207,8 @@ impl Writer {
             allow_missing(linkat(directory, name, directory, &first, AtFlags::empty()))?;
         }
         renameat(directory, &next_name, directory, name)?;
-        (self.file, self.index, self.length) = (next, index, 0);
+        (self.file, self.index) = (next, index);
+        (self.length, self.unfinished) = (0, 0);
         Ok(())
     }
 
@@ -344,23 +362,42 @@ mod tests {
             assert!(kept == lines.as_bytes()[usize::try_from(first).unwrap()..]);
             let size = |number| fs::metadata(directory.join(file_name("stdout", number)));
             let sizes: Vec<u64> = (0..max_files).map(|n| size(n).unwrap().len()).collect();
-            assert!(sizes.iter().all(|size| *size <= 1024) && size(max_files).is_err());
+            let most = 1024 + "line 1999".len() as u64;
+            assert!(sizes.iter().all(|size| *size <= most) && size(max_files).is_err());
             assert_eq!(sizes.iter().sum::<u64>(), kept.len() as u64);
         }
     }
 
-    #[test]
-    fn lines_that_arrive_one_by_one_are_not_split() {
+    /// Writes a text in chunks of one size. Returns the files, oldest first, which hold all of it.
+    fn files_of(text: &str, chunk_bytes: usize) -> Vec<String> {
         let directory = tempfile::tempdir().unwrap();
-        let mut writer = writer(directory.path(), 4);
-        for number in 0..500 {
-            writer
-                .append(format!("line {number}\n").as_bytes())
-                .unwrap();
+        let mut writer = writer(directory.path(), 40);
+        for chunk in text.as_bytes().chunks(chunk_bytes) {
+            writer.append(chunk).unwrap();
         }
-        for number in 0..4 {
-            let text = fs::read(directory.path().join(file_name("stdout", number))).unwrap();
-            assert!(text.starts_with(b"line ") && text.ends_with(b"\n"));
+        let read = |number| fs::read_to_string(directory.path().join(file_name("stdout", number)));
+        let files = Vec::from_iter((0..40).rev().filter_map(|number| read(number).ok()));
+        assert!(files.concat() == text && read_from(directory.path(), 0).1 == text.as_bytes());
+        files
+    }
+
+    #[test]
+    fn rotation_cuts_no_line_however_the_output_arrives() {
+        let lengths = (0..150).chain([1023, 5, 1023, 1023, 700, 700]);
+        let text: String = lengths.map(|it| "x".repeat(it) + "\n").collect();
+        for chunk_bytes in [1, 7, 100, 512, 1024, 4096, 65_536] {
+            for file in files_of(&text, chunk_bytes) {
+                assert!(file.ends_with('\n') && file.len() < 2048, "{chunk_bytes}");
+            }
+        }
+    }
+
+    #[test]
+    fn line_that_is_longer_than_a_file_is_cut() {
+        let text = format!("short\n{}\nlast\n", "x".repeat(5000));
+        for chunk_bytes in [1, 100, 65_536] {
+            let files = files_of(&text, chunk_bytes);
+            assert!(files.iter().all(|it| it.len() <= 1030), "{chunk_bytes}");
         }
     }
 

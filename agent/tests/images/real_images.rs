@@ -199,7 +199,8 @@ async fn logs_are_rotated_and_can_be_read_across_files() {
         let names = ["stdout.3", "stdout.2", "stdout.1", "stdout"];
         let kept = names.map(|name| log(&world, &id, name));
         assert_eq!(kept.iter().filter(|text| !text.is_empty()).count(), files);
-        assert!(kept.iter().all(|text| text.len() <= size) && all.ends_with(&kept.concat()));
+        let most = size + "20000".len();
+        assert!(kept.iter().all(|text| text.len() <= most) && all.ends_with(&kept.concat()));
 
         let path = sandbox(world.work.path(), &id).join("stdout");
         let url = format!("/files/download?rotated=true&path={}", path.display());
