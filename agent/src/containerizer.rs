@@ -9,8 +9,9 @@
 //!                 disk_report, self_test ─► canary
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► description ─► home ─► container_config
+//!                 launch ─► waiting
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, features, identity, namespaces
-//!  shared state   state ─► collector, enclosures, launchers, exits, counts, settings
+//!  shared state   state ─► collector, descriptors, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
 //!                 java_library
 //!  pure rules     environment, limits, subject, supported, error
@@ -27,6 +28,7 @@ mod container_config;
 mod counts;
 mod deletions;
 mod description;
+mod descriptors;
 mod disk;
 mod disk_report;
 mod disk_survey;
@@ -70,6 +72,7 @@ mod supported;
 mod templates;
 pub mod tools;
 mod unused_images;
+mod waiting;
 
 pub use error::Error;
 pub use exits::ContainerPath;

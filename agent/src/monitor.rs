@@ -1,7 +1,6 @@
 //! Measures the machine for the agent's conditions and the containers for their slack, and lists
 //! the directories of volumes.
 
-mod gauges;
 mod probe;
 
 use std::collections::BTreeMap;
@@ -19,11 +18,11 @@ use caprock_proto::mesos::v1::Resource;
 use caprock_runtime::Runtime;
 use futures::future::join_all;
 
-use self::gauges::{Gauge, Unreachable};
 use self::probe::Probe;
 use crate::config::Health;
 use crate::containerizer::Containerizer;
 use crate::containerizer::tools::Tools;
+use crate::gauges::{Gauge, Unreachable};
 use crate::inbox::Inbox;
 use crate::volumes;
 
@@ -226,7 +225,10 @@ impl Monitor {
         let gauges = of_kernel(&self.thresholds, &self.containerizer.settings().tools);
         let [memory, pids] = gauges.map(Gauge::reading);
         let is_short = pids.finding != Finding::Good;
-        self.inbox.input(Input::Measured(vec![memory, pids])).await;
+        let descriptors = self.containerizer.judge_descriptors();
+        let descriptors = reading(Kind::DescriptorPressure, "", descriptors);
+        let readings = vec![memory, pids, descriptors];
+        self.inbox.input(Input::Measured(readings)).await;
         is_short
     }
 

@@ -17,6 +17,7 @@ mod nested;
 mod networks;
 mod ordinary;
 mod pods;
+mod short;
 mod surroundings;
 
 use std::fs;

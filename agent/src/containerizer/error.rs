@@ -14,6 +14,7 @@ use super::gpus::GpuError;
 use crate::config::ConfigError;
 use crate::container::account::AccountError;
 use crate::container::engine::EngineError;
+use crate::lack;
 use crate::volumes::MountError;
 
 /// Why a job with `image_user` cannot run, in the terms of its user.
@@ -194,6 +195,12 @@ pub enum Error {
     /// The error that the launcher or the fetcher printed. They are separate processes.
     #[error("{0}")]
     Reported(String),
+    /// The launcher has run out of something before it could start the command.
+    #[error("{0}")]
+    LauncherLacks(String),
+    /// The launcher has failed when the command may already have run.
+    #[error("{0}")]
+    Aborted(String),
     #[error("Failed to {action}: {source}")]
     Io {
         action: &'static str,
@@ -230,13 +237,59 @@ impl Error {
     pub(super) fn io(action: &'static str, source: io::Error) -> Self {
         Self::Io { action, source }
     }
+
+    /// Returns whether a launch has certainly failed because the agent lacks something. Whether a
+    /// full disk is the agent's problem or the task's depends on who was writing.
+    pub(super) fn is_lack(&self) -> bool {
+        match self {
+            Self::LauncherLacks(_) => true,
+            Self::Sandbox(_) | Self::Cgroup(_) | Self::Volumes(_) | Self::Io { .. } => {
+                lack::of_kernel(self) || lack::of_disk(self)
+            }
+            _ => self.may_be_lack() && lack::of_kernel(self),
+        }
+    }
+
+    /// Returns whether a launch has failed before its command ran, in a step that a shortage can
+    /// break. Other programs perform some of these steps, and report only a text.
+    pub(super) fn may_be_lack(&self) -> bool {
+        matches!(
+            self,
+            Self::Sandbox(_)
+                | Self::Secrets(_)
+                | Self::Cgroup(_)
+                | Self::Volumes(_)
+                | Self::FetcherExited(_)
+                | Self::Reported(_)
+                | Self::Io { .. }
+                | Self::Task(_)
+                | Self::Account(_)
+                | Self::Mount(_)
+                | Self::Runtime(_)
+                | Self::Image(_)
+                | Self::Network(_)
+        )
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use caprock_images::{Images, Settings};
 
-    use super::SetupError;
+    use rustix::io::Errno;
+
+    use super::{Error, SetupError};
+
+    #[test]
+    fn only_exhausted_resources_are_a_lack_of_the_agent() {
+        for errno in [Errno::MFILE, Errno::AGAIN, Errno::NOMEM, Errno::NOSPC] {
+            assert!(Error::Sandbox(errno.into()).is_lack(), "{errno}");
+            assert!(Error::io("fetch URIs", errno.into()).is_lack(), "{errno}");
+        }
+        assert!(!Error::Sandbox(Errno::ACCESS.into()).is_lack());
+        let aborted = Error::Aborted(Errno::NOSPC.to_string());
+        assert!(!aborted.is_lack() && !aborted.may_be_lack());
+    }
 
     #[test]
     fn invalid_docker_config_prevents_a_restart_but_a_missing_one_does_not() {

@@ -23,6 +23,7 @@ use super::rootfs::Provided;
 use super::state::Containerizer;
 use super::subject;
 use super::templates::Templates;
+use super::waiting::Waits;
 use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
 use crate::container::signal;
@@ -52,13 +53,7 @@ impl Containerizer {
         let container = spec.container.clone();
         let needed = subject::of_launch(&spec, self.settings().tools.engine.is_some());
         // The launch is boxed, because its future is much larger than that of the wait.
-        let started = match Box::pin(self.with_secrets(spec, signals.clone())).await {
-            Ok((spec, templates)) => {
-                Box::pin(self.start(|this| this.config_of(spec, templates), signals)).await
-            }
-            Err(error) => Err(error),
-        };
-        match started {
+        match Box::pin(self.start_when_able(spec, &needed, signals)).await {
             Ok(Started {
                 mut launcher,
                 processes,
@@ -87,6 +82,34 @@ impl Containerizer {
                 self.notify(Input::ContainerFailed { container, message })
                     .await;
             }
+        }
+    }
+
+    /// Starts the container of an executor or a task, as soon as the agent lacks nothing for it.
+    async fn start_when_able(
+        &self,
+        spec: LaunchSpec,
+        needed: &Subject,
+        signals: Signals,
+    ) -> Result<Started, Error> {
+        let mut waits = Waits::new(spec.container.clone(), signals.clone());
+        loop {
+            let permit = self.wait_for_descriptors(&spec, &mut waits).await?;
+            let attempt = async {
+                let (spec, templates) = self.with_secrets(spec.clone(), signals.clone()).await?;
+                let describe = |this: &Self| this.config_of(spec, templates);
+                self.start(describe, signals.clone()).await
+            };
+            let error = match Box::pin(attempt).await {
+                Ok(started) => return Ok(started),
+                Err(error) => error,
+            };
+            drop(permit);
+            // No gauge shows a limit such as `ulimit -u`, but a canary fails under it too.
+            if error.is_lack() {
+                self.notify(Input::LaunchSuspect(needed.clone())).await;
+            }
+            self.outwait(&spec, error, &mut waits).await?;
         }
     }
 
@@ -133,7 +156,7 @@ impl Containerizer {
             if let (Some(id), Ok(networks)) = (network, &self.settings().tools.networks) {
                 networks.detach(&id).await;
             }
-            forget(run);
+            forget(run).await;
         }
         started
     }
@@ -361,10 +384,9 @@ pub(super) fn limitation_of(run: &RunDir) -> Option<Limitation> {
     })
 }
 
-fn forget(run: RunDir) {
-    tokio::task::spawn_blocking(move || {
-        if let Err(error) = run.clear() {
-            tracing::warn!(%error, "cannot clear a run directory");
-        }
-    });
+async fn forget(run: RunDir) {
+    // Awaiting the task fails only during shutdown.
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || run.clear()).await {
+        tracing::warn!(%error, "cannot clear a run directory");
+    }
 }

@@ -44,10 +44,12 @@ impl Launcher {
             return Ok(processes);
         }
         self.exited().await;
-        read.map_err(|error| Error::io("start the launcher", error))?;
-        Err(match line.strip_prefix("error ") {
-            Some(cause) => Error::Reported(cause.trim_end().to_owned()),
-            None => Error::LauncherSilent,
+        read.map_err(|error| Error::Aborted(format!("Failed to start the launcher: {error}")))?;
+        Err(match line.trim_end().split_once(' ') {
+            Some(("error", cause)) => Error::Reported(cause.to_owned()),
+            Some(("lacks", cause)) => Error::LauncherLacks(cause.to_owned()),
+            Some(("aborted", cause)) => Error::Aborted(cause.to_owned()),
+            _ => Error::LauncherSilent,
         })
     }
 

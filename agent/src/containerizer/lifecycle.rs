@@ -15,6 +15,7 @@ use super::collector::Collector;
 use super::confinement;
 use super::counts::Counts;
 use super::deletions::Deletion;
+use super::descriptors::Descriptors;
 use super::enclosures::Enclosures;
 use super::engine::arguments;
 use super::error::Error;
@@ -52,6 +53,7 @@ impl Containerizer {
                 exits: Exits::default(),
                 collector,
                 fork_server: ForkServer::default(),
+                descriptors: Descriptors::default(),
                 counts,
             }),
         })

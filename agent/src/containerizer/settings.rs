@@ -9,7 +9,7 @@ use caprock_model::DurationMs;
 
 use super::environment;
 use super::tools::Tools;
-use crate::config::ImageGc;
+use crate::config::{Health, ImageGc};
 use crate::secrets::Resolver;
 
 /// The containerizer's settings.
@@ -29,6 +29,7 @@ pub struct Settings {
     pub launcher_program: PathBuf,
     pub launcher_arguments: Vec<String>,
     pub collection: CollectionPolicy,
+    pub health: Health,
     /// How long unused images are kept (`--image_gc_delay`).
     pub image_gc_delay: DurationMs,
     /// The policy for deleting images when disk space is low (`--image_gc_config`).

@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch as channel};
 
 use super::collector::Collector;
 use super::counts::Counts;
+use super::descriptors::Descriptors;
 use super::enclosures::Enclosures;
 use super::exits::{ContainerPath, Exit, Exits};
 use super::launchers::ForkServer;
@@ -54,6 +55,7 @@ pub(super) struct Shared {
     pub exits: Exits,
     pub collector: Collector,
     pub fork_server: ForkServer,
+    pub descriptors: Descriptors,
     pub counts: Arc<Counts>,
 }
 

@@ -35,6 +35,8 @@ pub(super) fn suspected(needed: Subject, error: &Error) -> Option<Subject> {
         | Error::LauncherSilent
         | Error::Io { .. }
         | Error::Reported(_)
+        | Error::LauncherLacks(_)
+        | Error::Aborted(_)
         | Error::Runtime(_) => Some(needed),
         _ => None,
     }

@@ -1,6 +1,5 @@
 //! Runs one container, from the start of its command to the record of its exit.
 
-use std::fmt::Display;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
@@ -13,6 +12,7 @@ use caprock_runtime::container::Namespace;
 use rustix::net::SendFlags;
 use rustix::process::{Pid, Signal};
 
+use super::charge::Charge;
 use super::children::{
     end_descendants, end_leftovers, end_orphans, exits_within, signal_descendants, wait_for,
 };
@@ -27,16 +27,16 @@ use super::{bundle, command, holder, inside, shutdown};
 use crate::container::run_dir::{HOLDER, LaunchInfo, RunDir};
 use crate::container::view::View;
 use crate::logs::Rotation;
-use crate::mounts;
 use crate::processes::Identity;
+use crate::{lack, mounts};
 
 /// The threads that watch a container and hold its namespaces start after this time, because they
 /// cost as much as a short command. An OOM kill before that is still found, since the cgroup counts
 /// it, and a check or a session waits for the holder.
 const SHORT_COMMAND: Duration = Duration::from_millis(50);
 
-/// The interval between attempts to record the holder on a full disk.
-const RECORD_AGAIN: Duration = Duration::from_secs(1);
+/// The interval between attempts to record the holder on a full disk, or to start a thread.
+const TRY_AGAIN: Duration = Duration::from_secs(1);
 
 /// The launcher's link to the agent that has ordered the container.
 #[derive(Debug)]
@@ -51,8 +51,16 @@ impl<'a> Agent<'a> {
         Self { reply, fork_server }
     }
 
-    pub fn report_failure(&self, error: &dyn Display) {
-        self.send(&format!("error {error}\n"));
+    /// Reports that the command has not run.
+    pub fn report_failure(&self, error: &Error) {
+        let is_lack = lack::of_kernel(error) || lack::of_disk(error);
+        let word = if is_lack { "lacks" } else { "error" };
+        self.send(&format!("{word} {error}\n"));
+    }
+
+    /// Reports a failure after the start of the command, which the agent must not repeat.
+    fn report_abort(&self, error: &Error) {
+        self.send(&format!("aborted {error}\n"));
     }
 
     fn send(&self, line: &str) {
@@ -85,6 +93,7 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>, turns: &Turns) -> Result<
     // exit.
     let mut output = None;
     let mut namespaces = None;
+    let mut has_run = false;
     let started = prepare(&run, &info).and_then(|bundle| {
         output = redirect_output(&info, bundle.as_ref())?;
         let group = info.group.as_ref().map(Group::open).transpose()?;
@@ -110,6 +119,7 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>, turns: &Turns) -> Result<
                     turns.take(|| Namespaces::create(view, run.path(), team.as_ref()))
                 };
                 (child, namespaces) = command::spawn(&info, group.as_ref(), confine)?;
+                has_run = true;
                 // Without a cgroup, the holder is how the orphans of a command are found.
                 if let Some(namespaces) = namespaces.take_if(|_| group.is_none()) {
                     record_holder(&run, &holder::start(namespaces)?)?;
@@ -117,20 +127,24 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>, turns: &Turns) -> Result<
                 (child, None)
             }
         };
-        let charge = group.as_ref().map(|it| it.charge.clone());
-        let copying = output.as_mut().map_or(Ok(()), |it| it.start(charge));
-        copying.map_err(|error| Error::io("start copying the output", error))?;
         Ok((group, child, running))
     });
     let (group, child, running) = match started {
         Ok(started) => started,
         Err(error) => {
             end_descendants();
-            agent.report_failure(&error);
+            if has_run {
+                agent.report_abort(&error);
+            } else {
+                agent.report_failure(&error);
+            }
             return Err(error);
         }
     };
     report_start(&run, agent, child, group.is_none() || info.inside.is_some());
+    if let Some(output) = &mut output {
+        copy_output(output, group.as_ref().map(|it| &it.charge), child);
+    }
     let mut meter = Meter::start(&run, &info, group.as_ref());
     let mut watch = None;
     if !exits_within(child, SHORT_COMMAND) {
@@ -198,12 +212,18 @@ fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<
         .map_err(|error| Error::io("create pipes for the output", error))
 }
 
+/// Starts copying the output. While the machine has no thread for that, the output waits in the
+/// pipes, and what is left there is copied when the command has exited.
+fn copy_output(output: &mut Output, charge: Option<&Charge>, child: u32) {
+    while output.start(charge.cloned()).is_err() && !exits_within(child, TRY_AGAIN) {}
+}
+
 /// Makes the namespaces of a running command available to checks and sessions.
 fn hold(run: &RunDir, namespaces: Namespaces, child: u32) -> Result<(), Error> {
     let holder = holder::start(namespaces)?;
     loop {
         let recorded = record_holder(run, &holder);
-        if recorded.is_ok() || exits_within(child, RECORD_AGAIN) {
+        if recorded.is_ok() || exits_within(child, TRY_AGAIN) {
             return recorded;
         }
     }
@@ -225,7 +245,7 @@ fn report_start(run: &RunDir, agent: &Agent<'_>, child: u32, needs_identity: boo
     match recorded {
         Ok(()) => agent.send(&format!("started {launcher} {child}\n")),
         Err(error) => {
-            agent.report_failure(&format!("cannot record the process: {error}"));
+            agent.report_abort(&Error::io("record the process", error));
             signal_descendants(Signal::KILL);
         }
     }

@@ -111,6 +111,7 @@ pub fn containerizer(
             min_free_disk: config.health.disk(),
             min_free_inodes: config.health.inodes(),
         },
+        health: config.health.clone(),
         image_gc_delay: config.containers.image_gc_delay,
         image_gc: config.containers.image_gc_config.clone(),
         tools,

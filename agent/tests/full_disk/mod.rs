@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use caprock_model::{Confinement, Protection};
 use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::command_info::Uri;
 use caprock_proto::mesos::v1::task_status::Reason;
 use rustix::process::Signal;
 
@@ -149,6 +150,41 @@ async fn task_that_fills_the_disk_is_stopped_before_the_output_of_others_is_dele
         until("its space is free", || free() + (2 << 20) > before);
         assert!(executors.join("done/runs/latest/result").exists());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn launch_waits_for_a_full_disk_but_not_for_a_download_that_can_never_fit() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let (mut master, _agent) = beside_a_home(&disk).await;
+    let source = tempfile::tempdir().unwrap();
+    let launch = |master: &FakeMaster, id: &str, megabytes: usize| {
+        let path = source.path().join(id);
+        fs::write(&path, vec![1; megabytes << 20]).unwrap();
+        let mut task = command_task(id, &format!("cmp {id} {}", path.display()));
+        task.command.as_mut().unwrap().uris.push(Uri {
+            value: path.display().to_string(),
+            ..Uri::default()
+        });
+        master.launch(task);
+    };
+    let syslog = disk.path().join("home/syslog");
+    fs::write(&syslog, vec![1; free_on(&disk) - (4 << 20)]).unwrap();
+    launch(&master, "small", 24);
+    let runs = disk
+        .path()
+        .join("work/slaves/S0/frameworks/F0/executors/small/runs");
+    let latest = runs.join("latest");
+    until("an attempt has failed", || {
+        latest.is_symlink() && !latest.exists()
+    });
+    fs::remove_file(syslog).unwrap();
+    master.receive_state("small", TaskState::TaskFinished).await;
+
+    launch(&master, "large", 120);
+    master.receive_state("large", TaskState::TaskFailed).await;
 }
 
 /// Starts an agent that needs 40 MB, and has its work directory beside a directory `home`.

@@ -177,6 +177,7 @@ impl Agent {
             Input::KillSent(connection, task) => self.kill_sent(connection, task),
             Input::PullBegan(container) => self.pull_began(&container),
             Input::PullEnded(container) => self.pull_ended(container),
+            Input::LaunchDelayed { container, cause } => self.launch_delayed(&container, &cause),
             Input::ContainerStarted {
                 container,
                 pid,

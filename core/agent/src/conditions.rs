@@ -38,10 +38,12 @@ pub enum Kind {
     LaunchesFailing,
     /// The machine's firewall drops connections to the published ports of containers.
     PortsBlocked,
+    /// The agent's process has too few descriptors left for another container.
+    DescriptorPressure,
 }
 
 impl Kind {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::DiskPressure,
         Self::InodePressure,
         Self::MemoryPressure,
@@ -53,6 +55,7 @@ impl Kind {
         Self::DiskNotMounted,
         Self::LaunchesFailing,
         Self::PortsBlocked,
+        Self::DescriptorPressure,
     ];
 
     /// Returns the name of the gauge that is 1 while the condition holds.
@@ -69,6 +72,7 @@ impl Kind {
             Self::DiskNotMounted => "agent/conditions/disk_not_mounted",
             Self::LaunchesFailing => "agent/conditions/launches_failing",
             Self::PortsBlocked => "agent/conditions/ports_blocked",
+            Self::DescriptorPressure => "agent/conditions/descriptor_pressure",
         }
     }
 
@@ -93,6 +97,7 @@ impl Kind {
                 | Self::DiskUnresponsive
                 | Self::DiskNotMounted
                 | Self::PortsBlocked
+                | Self::DescriptorPressure
         )
     }
 }

@@ -120,10 +120,16 @@ pub fn refuse_unrecorded(effects: &mut Effects, cause: &str) -> Vec<Input> {
     let mut answers = Vec::new();
     effects.retain(|effect| {
         match effect {
-            Effect::Launch(spec) => answers.push(Input::ContainerFailed {
-                container: spec.container.clone(),
-                message: cause.to_owned(),
-            }),
+            Effect::Launch(spec) => {
+                answers.extend(spec.is_job.then(|| Input::LaunchDelayed {
+                    container: spec.container.clone(),
+                    cause: cause.to_owned(),
+                }));
+                answers.push(Input::ContainerFailed {
+                    container: spec.container.clone(),
+                    message: cause.to_owned(),
+                });
+            }
             Effect::TendVolume(work) if work.step != Step::Check => {
                 let outcome = Outcome::Failed(cause.to_owned());
                 answers.push(Input::VolumeTended(work.clone(), outcome));

@@ -100,6 +100,11 @@ pub enum Input {
     PullBegan(ContainerId),
     /// The image pull has succeeded or failed.
     PullEnded(ContainerId),
+    /// A launch has waited long for something that the agent lacks, and continues to wait.
+    LaunchDelayed {
+        container: ContainerId,
+        cause: String,
+    },
     /// The URIs have been fetched and the process is running.
     ContainerStarted {
         container: ContainerId,

@@ -63,6 +63,28 @@ impl Agent {
         }
     }
 
+    /// Drops the task of a job that cannot start here, so that it returns to the queue without
+    /// using a retry. A framework has chosen this agent, and a pod that has begun would repeat its
+    /// work, so those keep waiting.
+    pub(crate) fn launch_delayed(&mut self, container: &ContainerId, cause: &str) {
+        let Some(owner) = self.owners.get(container).cloned() else {
+            return;
+        };
+        let is_job = self.task_in(container).is_some_and(|it| it.job.is_some());
+        let has_run = |task: &Task| task.process.iter().any(|it| it.started_at.is_some());
+        let found = self.executor(&owner.framework, &owner.executor);
+        if !is_job || found.is_none_or(|it| it.tasks.values().any(has_run)) {
+            return;
+        }
+        let termination = Termination {
+            state: TaskState::TaskDropped,
+            reason: Reason::ContainerLaunchFailed,
+            message: format!("Returned to the queue, because its agent cannot start it: {cause}"),
+            exceeded: Vec::new(),
+        };
+        self.destroy_executor(&owner.framework, &owner.executor, Some(termination));
+    }
+
     pub(crate) fn container_failed(&mut self, container: &ContainerId, message: &str) {
         let Some(ContainerOwner {
             framework,

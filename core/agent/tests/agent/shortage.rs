@@ -1,13 +1,15 @@
-//! Which task the agent stops when disk space, inodes or process IDs run out.
+//! Which task the agent stops when disk space, inodes or process IDs run out, and what becomes
+//! of a task that it cannot start.
 
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
+use caprock_agent_core::effect::refuse_unrecorded;
 use caprock_agent_core::shortage::{Scarce, Shortage, Supply};
 use caprock_agent_core::{Effect, Effects, Input, Signal};
 use caprock_core_testing::agent::*;
 use caprock_model::{Confinement, ContainerId, Resources};
 use caprock_proto::caprock::session::{Launch, order::Order};
 use caprock_proto::mesos::v1::task_status::Reason;
-use caprock_proto::mesos::v1::{TaskInfo, TaskState};
+use caprock_proto::mesos::v1::{FrameworkInfo, TaskInfo, TaskState, framework_info};
 use proptest::prelude::*;
 
 use crate::health::report;
@@ -298,6 +300,44 @@ fn process_limit_grows_with_the_memory_and_leaves_room_for_other_tasks() {
         };
         assert_eq!(supply.process_limit(megabytes), limit);
     }
+}
+
+fn job_runner() -> FrameworkInfo {
+    FrameworkInfo {
+        id: Some("caprock-jobs-1".into()),
+        name: "jobs".to_owned(),
+        principal: None,
+        ..with_capabilities(&[framework_info::capability::Type::PartitionAware])
+    }
+}
+
+#[test]
+fn delayed_task_of_a_job_is_dropped_and_that_of_a_framework_keeps_waiting() {
+    for (owner, is_dropped) in [(job_runner(), true), (framework(), false)] {
+        let mut rig = AgentRig::attached();
+        let effects = rig.launch_of(owner, task("t"), true);
+        let container = launches(&effects).remove(0).container;
+        let effects = rig.step(Input::LaunchDelayed {
+            container: container.clone(),
+            cause: "too few".to_owned(),
+        });
+        assert_eq!(killed(&effects).len(), usize::from(is_dropped));
+        if is_dropped {
+            let message = "destroyed".to_owned();
+            let status = statuses(&rig.step(Input::ContainerFailed { container, message }));
+            assert_eq!(states(&status), [TaskState::TaskDropped]);
+            assert!(status[0].message().ends_with("too few"), "{status:?}");
+        }
+    }
+}
+
+#[test]
+fn task_of_a_job_is_dropped_while_checkpoints_cannot_be_written() {
+    let mut rig = AgentRig::attached();
+    let mut effects = rig.launch_of(job_runner(), task("t"), true);
+    let answers = refuse_unrecorded(&mut effects, "disk full").into_iter();
+    let reported = Vec::from_iter(answers.flat_map(|it| statuses(&rig.step(it))));
+    assert_eq!(states(&reported), [TaskState::TaskDropped]);
 }
 
 /// A task on a simulated disk. All amounts are megabytes.

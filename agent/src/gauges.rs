@@ -21,7 +21,7 @@ pub struct Unreachable {
 }
 
 /// The limits on one resource, which all apply.
-pub(super) struct Gauge {
+pub struct Gauge {
     kind: Kind,
     /// The directory whose disk is measured.
     subject: String,
@@ -82,6 +82,14 @@ impl Gauge {
                 Controller::Pids,
             ),
         ]
+    }
+
+    /// Returns the measurement as it would be if so much more were free.
+    pub fn with_more(mut self, amount: u64) -> Self {
+        for (allowance, _) in &mut self.limits {
+            allowance.free = allowance.free.saturating_add(amount);
+        }
+        self
     }
 
     /// Returns what is free under the tightest limit, and what it lacks to clear the condition.

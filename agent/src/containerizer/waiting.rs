@@ -1,0 +1,180 @@
+//! Makes a launch wait while the agent lacks descriptors, processes, memory or disk space, instead
+//! of failing its task. A launch is only repeated if its command has certainly not run.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use caprock_agent_core::conditions::Finding;
+use caprock_agent_core::{Input, LaunchSpec};
+use caprock_model::ContainerId;
+use rustix::process::Signal;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::descriptors::{self, Demand, Permit};
+use super::disk;
+use super::error::Error;
+use super::state::Containerizer;
+use crate::container::sandbox::Sandbox;
+use crate::gauges::Gauge;
+
+/// After this time, the state machine is told that the task may be better off on another agent.
+const LONG_WAIT: Duration = Duration::from_secs(30);
+/// The pause before a launch is repeated doubles between these limits.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The interval at which a waiting launch measures the machine.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How often a launch is repeated for an error that has only coincided with a shortage.
+const GUESSES_MAX: u32 = 3;
+
+/// What one launch has waited for.
+#[derive(Debug)]
+pub(super) struct Waits {
+    container: ContainerId,
+    signals: watch::Receiver<Option<Signal>>,
+    since: Option<Instant>,
+    pause: Duration,
+    guesses: u32,
+}
+
+impl Waits {
+    pub fn new(container: ContainerId, signals: watch::Receiver<Option<Signal>>) -> Self {
+        Self {
+            container,
+            signals,
+            since: None,
+            pause: PAUSE_MIN,
+            guesses: 0,
+        }
+    }
+}
+
+impl Containerizer {
+    /// Returns whether the agent has the descriptors for another launch.
+    pub fn judge_descriptors(&self) -> Finding {
+        let containers = self.live().len();
+        descriptors::judge(containers)
+    }
+
+    /// Returns when the agent has the descriptors for this launch.
+    pub(super) async fn wait_for_descriptors(
+        &self,
+        spec: &LaunchSpec,
+        waits: &mut Waits,
+    ) -> Result<Permit<'_>, Error> {
+        let containers = self.live().len();
+        let exists = |pod: &ContainerId| self.run_dir(pod).path().exists();
+        let demand = Demand {
+            containers,
+            continues_pod: spec.parent.as_ref().is_some_and(exists),
+        };
+        let descriptors = &self.shared.descriptors;
+        if let Some(permit) = descriptors.try_admit(demand) {
+            return Ok(permit);
+        }
+        let cause = "too few file descriptors are free";
+        self.delay(waits, cause, descriptors.admit(demand)).await
+    }
+
+    /// Returns when a failed launch may be repeated, or returns its error if no shortage caused it.
+    pub(super) async fn outwait(
+        &self,
+        spec: &LaunchSpec,
+        error: Error,
+        waits: &mut Waits,
+    ) -> Result<(), Error> {
+        let is_certain = error.is_lack();
+        if !is_certain && (!error.may_be_lack() || waits.guesses >= GUESSES_MAX) {
+            return Err(error);
+        }
+        let Ok(sandbox) = self.sandbox_of_launch(spec) else {
+            return Err(error);
+        };
+        let (this, cause) = (self.clone(), error.to_string());
+        let prepare = move || {
+            // A download that is too large for the disk is the task's own fault.
+            let (own, _) = disk::measure([sandbox.path.clone()].into_iter());
+            let is_short = is_certain || this.is_under_pressure(own.bytes, own.inodes);
+            // The next attempt must not find half of a download.
+            if is_short && let Err(error) = caprock_process::tree::remove(&sandbox.path) {
+                tracing::warn!(%error, "cannot empty the sandbox of a launch that is repeated");
+            }
+            is_short
+        };
+        if !tokio::task::spawn_blocking(prepare).await? {
+            return Err(error);
+        }
+        waits.guesses += u32::from(!is_certain);
+        self.settings().tools.gpus.release(&spec.container);
+        let pause = waits.pause;
+        waits.pause = PAUSE_MAX.min(pause * 2);
+        let relief = async {
+            tokio::time::sleep(pause).await;
+            loop {
+                let this = self.clone();
+                let measure = move || !is_certain && this.is_under_pressure(0, 0);
+                // Awaiting the task fails only during shutdown.
+                if !tokio::task::spawn_blocking(measure).await.unwrap_or(false) {
+                    break;
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+        };
+        self.delay(waits, &cause, relief).await
+    }
+
+    fn sandbox_of_launch(&self, spec: &LaunchSpec) -> std::io::Result<Sandbox> {
+        let sandbox = Sandbox::of_run(&self.settings().work_dir, spec)?;
+        match spec.parent {
+            Some(_) => Sandbox::of_pod_task(&sandbox.path, spec),
+            None => Ok(sandbox),
+        }
+    }
+
+    /// Returns whether anything is below its threshold, if so many more bytes and inodes were free.
+    fn is_under_pressure(&self, bytes: u64, inodes: u64) -> bool {
+        let settings = self.settings();
+        let disk = Gauge::of_disk(&settings.health, &settings.work_dir).into_iter();
+        let disk = disk
+            .zip([bytes, inodes])
+            .map(|(it, more)| it.with_more(more));
+        let containers = settings.tools.groups.as_ref().ok().map(|it| it.root());
+        let gauges = disk.chain(Gauge::of_kernel(&settings.health, containers.as_ref()));
+        let findings = gauges.map(|it| it.reading().finding);
+        let mut findings = findings.chain([self.judge_descriptors()]);
+        findings.any(|it| matches!(it, Finding::Bad(_)))
+    }
+
+    /// Waits for `relief`, unless the container is killed first. Like a pull, the wait does not
+    /// count towards the registration timeout.
+    async fn delay<T>(
+        &self,
+        waits: &mut Waits,
+        cause: &str,
+        relief: impl Future<Output = T>,
+    ) -> Result<T, Error> {
+        let container = &waits.container;
+        let since = *waits.since.get_or_insert_with(|| {
+            tracing::info!(%container, cause, "a launch waits for the agent's resources");
+            Instant::now()
+        });
+        self.notify(Input::PullBegan(container.clone())).await;
+        let wait = async {
+            let mut relief = pin!(relief);
+            if let Ok(relieved) = tokio::time::timeout_at(since + LONG_WAIT, &mut relief).await {
+                return relieved;
+            }
+            let (container, cause) = (container.clone(), cause.to_owned());
+            self.notify(Input::LaunchDelayed { container, cause }).await;
+            relief.await
+        };
+        let outcome = tokio::select! {
+            biased;
+            _ = waits.signals.wait_for(Option::is_some) => Err(Error::Killed),
+            relieved = wait => Ok(relieved),
+        };
+        self.notify(Input::PullEnded(container.clone())).await;
+        outcome
+    }
+}
