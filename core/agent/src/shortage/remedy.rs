@@ -179,9 +179,10 @@ impl History {
     fn is_caused_by_tasks(&self, now: &Sample) -> bool {
         match &self.before {
             Before::Judged => false,
+            // Without a baseline, only an excess that explains the whole shortage is a cause.
             Before::Unknown => {
                 let in_volumes = now.sum(|it| it.excess_with_volumes() - it.excess());
-                now.sum(Usage::excess) >= in_volumes
+                now.sum(Usage::excess) >= in_volumes.max(now.lack)
             }
             Before::Measured(before) => {
                 let (by_tasks, by_others) = now.consumed(before, Usage::legitimate);

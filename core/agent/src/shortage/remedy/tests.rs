@@ -157,7 +157,11 @@ cases! {
         (2000, &[], ""),
         (300, &[("a", files(500)), ("large", files(1200).within(1200))], "watch"),
     ];
+    small_excess_does_not_explain_a_shortage_without_a_baseline: [
+        (300, &[("a", files(1200).within(1000))], "watch"),
+    ];
     stop_frees_the_requested_space_too: [
+        (1500, &[], ""),
         (300, &[("a", files(1200).within(1000))], "stop a"),
     ];
     /// A pod was evicted for using 92 KB with a request of 0 (kubernetes#91600).
