@@ -219,6 +219,7 @@ impl Loop {
                 let input = self.connections.admit(*pending);
                 self.step(input);
             }
+            Message::Read(read) => read.0(&self.agent),
             Message::View(_) | Message::Stop => {}
         }
     }

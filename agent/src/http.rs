@@ -13,6 +13,7 @@ mod disk;
 mod executor;
 mod files;
 mod legacy;
+mod log_batch;
 mod metrics;
 mod nested;
 mod on_behalf;
@@ -21,6 +22,7 @@ mod output;
 mod permission;
 mod route;
 mod sandbox_file;
+mod sandboxes;
 mod state;
 pub mod table;
 

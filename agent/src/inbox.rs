@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use caprock_agent_core::view::AgentView;
-use caprock_agent_core::{Input, LinkId, Reply};
+use caprock_agent_core::{Agent, Input, LinkId, Reply};
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::executor::Call;
 use futures::FutureExt;
@@ -28,8 +28,19 @@ pub enum Message {
     Call(Box<PendingCall>),
     /// A reader requests the agent's current state.
     View(oneshot::Sender<Arc<AgentView>>),
+    /// A reader needs only a small part of it.
+    Read(Read),
     /// The agent received SIGTERM and must stop, leaving the containers running.
     Stop,
+}
+
+/// A function that the driver calls between two steps.
+pub struct Read(pub Box<dyn FnOnce(&Agent) + Send>);
+
+impl std::fmt::Debug for Read {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Read").finish_non_exhaustive()
+    }
 }
 
 /// A call that waits for its response.
@@ -115,6 +126,21 @@ impl Inbox {
         let (sender, view) = oneshot::channel();
         self.send(Message::View(sender)).await;
         view.await.ok()
+    }
+
+    /// Returns what a function reads from the agent's state, or `None` if the process is exiting.
+    /// The agent waits for the function, so it must be quick.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Agent) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, answer) = oneshot::channel();
+        let read = Read(Box::new(move |agent| {
+            // The reader may have gone away.
+            let _ = sender.send(read(agent));
+        }));
+        self.send(Message::Read(read)).await;
+        answer.await.ok()
     }
 
     async fn send(&self, message: Message) {

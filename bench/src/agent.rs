@@ -194,7 +194,7 @@ impl Simulated {
                 self.step(Input::LinkDown(link));
             }
             // A simulated agent has no executors, readers or operator.
-            Message::Call(_) | Message::View(_) | Message::Stop => {}
+            Message::Call(_) | Message::View(_) | Message::Read(_) | Message::Stop => {}
         }
     }
 

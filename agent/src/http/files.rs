@@ -28,6 +28,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::byte_range::{self, Wanted};
 use super::legacy::write;
 use super::sandbox_file::SandboxFile;
+use super::sandboxes::{self, Named};
 use super::{Context, Refusal, access};
 use crate::container::{account, sandbox, stored_owner};
 use crate::{logs, volumes};
@@ -37,8 +38,8 @@ type Query = BTreeMap<String, String>;
 /// Maximum size of one READ_FILE: 16 pages.
 const PART_MAX_BYTES: u64 = 16 * 4096;
 /// The size of a download chunk, and the number of chunks that wait for the reader.
-const CHUNK_BYTES: usize = 64 * 1024;
-const CHUNKS_WAITING: usize = 4;
+const CHUNK_BYTES: usize = 256 * 1024;
+const CHUNKS_WAITING: usize = 2;
 /// How long to wait for the rest of a UTF-8 character, because buffered output can end in the
 /// middle of one.
 const LETTER_TIME: Duration = Duration::from_secs(10);
@@ -386,11 +387,10 @@ async fn open(context: &Context, path: String) -> Result<File, Refusal> {
 
 /// Finds the file, and allows links to the volumes of its container.
 async fn find(context: &Context, path: &str) -> Result<SandboxFile, Refusal> {
-    let view = context.view().await?;
-    let agent_id = view.agent_id.as_ref().map(|id| id.as_str());
-    let work_dir = context.config.work_dir.clone();
-    let mut file = SandboxFile::parse(&work_dir, agent_id, path)
-        .ok_or_else(|| reply::status_line(StatusCode::NOT_FOUND))?;
+    let mut named = sandboxes::look_up(context, vec![path.to_owned()]).await?;
+    let Some(Named { mut file, runs }) = named.pop().flatten() else {
+        return Err(reply::status_line(StatusCode::NOT_FOUND).into());
+    };
     let settle = move || {
         let (settled, stored) = (file.settle(), stored_owner::read(file.sandbox()));
         // A deleted sandbox stays as long as a file system is mounted in it.
@@ -399,23 +399,25 @@ async fn find(context: &Context, path: &str) -> Result<SandboxFile, Refusal> {
     let (settled, stored, is_missing, mut file) = blocking(settle).await?;
     let deletion = || context.containerizer.deletion_of(file.sandbox());
     if let Some(deletion) = is_missing.then(deletion).flatten() {
-        let run = view.executor_of(&deletion.container);
+        let run = runs.of(&deletion.container);
         let owner = run.and_then(|run| run.owner.clone());
         access::check_sandbox(context, owner.or(stored)).await?;
         let text = format!("404 Not Found.\n{}", deletion.explanation);
         return Err(reply::text(StatusCode::NOT_FOUND, text).into());
     }
     let container = settled.map_err(|error| refusal(&error))?;
-    let run = view.executor_of(&container);
+    let run = runs.of(&container);
     let owner = run.and_then(|run| run.owner.clone());
     access::check_sandbox(context, owner.or(stored)).await?;
     let given = run.map(ExecutorView::volumes).unwrap_or_default();
-    let dirs = given.iter().map(|of| volumes::path_of(&work_dir, of));
+    let work_dir = &context.config.work_dir;
+    let dirs = given.iter().map(|of| volumes::path_of(work_dir, of));
     file.allow(dirs.filter_map(Result::ok).collect());
     Ok(file)
 }
 
-async fn blocking<T: Send + 'static>(
+/// Runs file operations on another thread, and converts their error to a response.
+pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Refusal> {
     let outcome = tokio::task::spawn_blocking(work)

@@ -17,7 +17,8 @@ use hyper::body::Incoming;
 
 use super::table::{Endpoint, ROUTES, WITH_JSON_SUFFIX};
 use super::{
-    Context, Refusal, access, containers, disk, executor, files, legacy, metrics, operator,
+    Context, Refusal, access, containers, disk, executor, files, legacy, log_batch, metrics,
+    operator,
 };
 use crate::auth::Caller;
 
@@ -99,7 +100,8 @@ async fn handle(
     request: Request<Incoming>,
 ) -> Result<Reply, Refusal> {
     let headers = request.headers();
-    let query = &query::parse(request.uri().query().unwrap_or_default());
+    let raw_query = request.uri().query().unwrap_or_default();
+    let query = &query::parse(raw_query);
     match route.endpoint {
         Endpoint::ExecutorApi => Ok(executor::handle(context, caller, request).await),
         Endpoint::OperatorApi => Ok(Box::pin(operator::handle(context, caller, request)).await),
@@ -111,6 +113,7 @@ async fn handle(
         Endpoint::FilesBrowse => files::browse(context, headers, query).await,
         Endpoint::FilesRead => files::read(context, headers, query).await,
         Endpoint::FilesDownload => files::download(context, headers, query).await,
+        Endpoint::FilesLogs => log_batch::read(context, raw_query).await,
         Endpoint::FilesDebug => files::debug(context, headers, query).await,
         Endpoint::Metrics => metrics::for_prometheus(context, headers).await,
         Endpoint::MetricsSnapshot => metrics::snapshot(context, headers, query).await,

@@ -10,7 +10,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf};
 
-use caprock_model::ContainerId;
+use caprock_model::{ContainerId, ExecutorId, FrameworkId};
 use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, Stat};
 
 /// Components of a sandbox's path below the work dir: `slaves/A/frameworks/F/executors/E/runs/R`.
@@ -84,6 +84,29 @@ impl SandboxFile {
 
     pub fn sandbox(&self) -> &Path {
         &self.root
+    }
+
+    /// Returns the path below the sandbox.
+    pub fn inner(&self) -> &Path {
+        &self.inner
+    }
+
+    /// Returns the executor that the path names.
+    pub fn executor(&self) -> Option<(FrameworkId, ExecutorId)> {
+        let mut upwards = self.root.iter().rev();
+        let executor = upwards.nth(2)?.to_str()?;
+        let framework = upwards.nth(1)?.to_str()?;
+        Some((framework.into(), executor.into()))
+    }
+
+    /// Returns the sandbox without `latest`. Unlike [`Self::settle`], it needs one system call.
+    pub fn run_directory(&self) -> io::Result<PathBuf> {
+        match fs::read_link(&self.root) {
+            Ok(run) => Ok(self.root.with_file_name(run)),
+            // It exists, and is not a link.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(self.root.clone()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns whether the sandbox lacks the first component of the path.
@@ -188,6 +211,11 @@ impl SandboxFile {
     }
 }
 
+/// Opens a file in a sandbox for reading, unless an absolute link or a volume is on its path.
+pub fn open_plain(sandbox: &File, inner: &Path) -> io::Result<File> {
+    Ok(open_beneath(sandbox, inner, OFlags::RDONLY | OFlags::NONBLOCK)?.into())
+}
+
 fn open_beneath(dir: impl AsFd, inner: &Path, how: OFlags) -> io::Result<OwnedFd> {
     let opened = rustix::fs::openat2(
         dir,
@@ -219,6 +247,7 @@ mod tests {
         let real = parse(&format!("/w/{RUN}/c1/a/b")).unwrap();
         assert_eq!(real.root, Path::new("/w").join(RUN).join("c1"));
         assert_eq!(real.inner, Path::new("a/b"));
+        assert_eq!(real.executor(), Some(("F".into(), "E".into())));
         let virtual_path = parse("/frameworks/F/executors/E/runs/latest").unwrap();
         assert_eq!(virtual_path.root, Path::new("/w").join(RUN).join("latest"));
         for bad in [

@@ -34,6 +34,7 @@ pub enum Endpoint {
     FilesBrowse,
     FilesRead,
     FilesDownload,
+    FilesLogs,
     FilesDebug,
 }
 
@@ -84,6 +85,7 @@ pub const ROUTES: &[Route<Endpoint>] = &[
     local(GET, "/files/browse", E::FilesBrowse, ReadOnly, SANDBOX, "List a sandbox directory"),
     local(GET, "/files/read", E::FilesRead, ReadOnly, SANDBOX, "Read a part of a sandbox file"),
     local(GET, "/files/download", E::FilesDownload, ReadOnly, SANDBOX, "Download a sandbox file"),
+    local(GET, "/files/logs", E::FilesLogs, ReadOnly, SANDBOX, "Read several logs"),
     local(GET, "/files/debug", E::FilesDebug, ReadOnly, Path,
         "Paths of the sandboxes, filtered by `view_executors`"),
 ];

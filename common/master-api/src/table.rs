@@ -66,6 +66,8 @@ pub const ROUTES: &[Route] = &[
         "Proxied: read a part of a file as text"),
     local(GET, "/agents/{agent_id}/files/download", E::AgentProxy, ReadOnly, SANDBOX,
         "Proxied: download a file"),
+    local(GET, "/agents/{agent_id}/files/logs", E::AgentProxy, ReadOnly, SANDBOX,
+        "Proxied: read several logs"),
     local(GET, "/agents/{agent_id}/containers", E::AgentProxy, ReadOnly, STATISTICS,
         "Proxied: containers and their usage, filtered by `view_containers`"),
     local(GET, "/agents/{agent_id}/monitor/statistics", E::AgentProxy, ReadOnly, STATISTICS,

@@ -436,7 +436,7 @@ impl Agent {
     }
 
     /// Returns the ID under which the agent was admitted.
-    pub(crate) fn agent_id(&self) -> Option<AgentId> {
+    pub fn agent_id(&self) -> Option<AgentId> {
         let id = &self.identity.agent_id;
         (!id.is_empty()).then(|| AgentId::from(id.as_str()))
     }

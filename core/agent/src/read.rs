@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use caprock_model::Resources;
+use caprock_model::{ExecutorId, FrameworkId, Resources};
 use caprock_proto::mesos::v1::TaskState;
 
 use crate::agent::Agent;
-use crate::view::{AgentView, AttachedView, ExecutorState, FrameworkView};
+use crate::view::{AgentView, AttachedView, ExecutorState, ExecutorView, FrameworkView};
 
 impl Agent {
     /// Returns a copy of the agent's state. This visits every task, so call it on demand instead of
@@ -49,6 +49,18 @@ impl Agent {
             total: &self.total + &lent.unwrap_or_default(),
             metrics,
         }
+    }
+
+    /// Returns the known runs of one executor, without copying the others.
+    pub fn runs_of(&self, framework: &FrameworkId, executor: &ExecutorId) -> Vec<ExecutorView> {
+        let completed = self.completed.iter().filter(|it| it.id == *framework);
+        let of_completed = completed.flat_map(|it| &it.completed_executors);
+        let live = self.frameworks.get(framework).into_iter();
+        let earlier = of_completed.chain(live.flat_map(|it| &it.completed));
+        let earlier = earlier.filter(|run| run.id == *executor).cloned();
+        let current = self.executor(framework, executor);
+        let current = current.map(|found| self.executor_view(framework, found));
+        earlier.chain(current).collect()
     }
 
     fn metrics(&self, registered: bool) -> BTreeMap<&'static str, f64> {

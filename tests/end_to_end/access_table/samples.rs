@@ -108,6 +108,10 @@ fn route(row: &Row, sandbox: &str) -> Sample {
         "/teardown" => format!("frameworkId={FRAMEWORK}"),
         "/reserve" | "/unreserve" => format!("slaveId=a&resources={resources}"),
         "/create-volumes" | "/destroy-volumes" => format!("slaveId=a&volumes={resources}"),
+        _ if pattern.ends_with("/files/logs") => {
+            path.push_str(&format!("?log=0:{sandbox}/stdout"));
+            String::new()
+        }
         _ if pattern.contains("/files/") => {
             path.push_str(&format!("?path={sandbox}"));
             String::new()

@@ -68,11 +68,12 @@ type Refusal = Box<Reply>;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The endpoints of an agent that masters proxy.
-const ENDPOINTS: [(&str, Kind); 8] = [
+const ENDPOINTS: [(&str, Kind); 9] = [
     ("/health", Kind::Health),
     ("/files/browse", Kind::Files),
     ("/files/read", Kind::Files),
     ("/files/download", Kind::Files),
+    ("/files/logs", Kind::Logs),
     ("/containers", Kind::Statistics),
     ("/monitor/statistics", Kind::Statistics),
     ("/disk", Kind::Disk),
@@ -83,6 +84,7 @@ const ENDPOINTS: [(&str, Kind); 8] = [
 enum Kind {
     Health,
     Files,
+    Logs,
     Statistics,
     Disk,
     Calls,
@@ -144,7 +146,14 @@ where
     };
     match kind {
         Kind::Health => request.send(reply::full(""), Some(HEALTH_TIMEOUT)).await,
-        Kind::Files => request.files().await,
+        Kind::Files => {
+            let query = query::parse(parts.uri.query().unwrap_or_default());
+            request
+                .files(query.get("path").map_or("", String::as_str))
+                .await
+        }
+        // Only the agent knows whose logs its response has.
+        Kind::Logs => request.files("").await,
         Kind::Statistics => request.statistics().await,
         Kind::Disk => request.disk().await,
         Kind::Calls if accept::content_type(&parts.headers) == Some(accept::RECORDIO) => {
@@ -226,9 +235,7 @@ impl Proxied<'_> {
     /// Forwards a request for a sandbox. The registry forgets tasks long before an agent deletes
     /// their sandboxes. The agent's response then names the owner, and is withheld unless the
     /// caller may read that owner's sandboxes.
-    async fn files(&self) -> Result<Reply, Refusal> {
-        let query = query::parse(self.parts.uri.query().unwrap_or_default());
-        let path = query.get("path").map_or("", String::as_str);
+    async fn files(&self, path: &str) -> Result<Reply, Refusal> {
         let holder = self.permission.sandbox_to_check(path);
         if let Some(holder) = holder.as_ref().filter(|it| !it.owners.is_empty()) {
             self.permission.check_sandbox(holder)?;
