@@ -6,7 +6,7 @@ import pytest
 from play import Play
 
 from caprock import CaprockError, JobFailed, Unreachable, WaitTimeout
-from caprock.job_requests import POLL_SECONDS, JobRequests
+from caprock.job_requests import POLL_SECONDS, RAW_LOG, JobRequests
 from caprock.masters import Masters
 from caprock.steps import Answer, Lost
 
@@ -69,6 +69,19 @@ def test_timeout_of_a_large_array_has_all_tasks() -> None:
     with pytest.raises(WaitTimeout, match="last seen running") as timeout:
         play.run(requests(play).wait(7, 10))
     assert len(timeout.value.status["runs"]) == 99
+
+
+def test_long_log_continues_as_bytes_or_as_json() -> None:
+    def piece(text: str, next_offset: int, more: bool) -> Answer:
+        fields = {"task": "t", "text": text, "next_offset": next_offset, "more": more}
+        return Answer(200, {}, json.dumps(fields).encode())
+
+    # Rotation has deleted the bytes from 2 to 10, and the piece ends inside a character.
+    raw = Answer(200, {"content-type": RAW_LOG, "caprock-offset": "10"}, b"c\xffgr\xc3")
+    play = Play([piece("a", 1, True), piece("b", 2, True), raw, piece("ün", 17, False)])
+    assert play.run(requests(play).logs(7)) == "abc\ufffdgrün"
+    assert play.urls[1:] == [f"http://m:1/jobs/7/logs?task=t&offset={it}" for it in (1, 2, 14)]
+    assert RAW_LOG in play.requests[1].request.headers["Accept"]
 
 
 def version(release: str) -> Answer:

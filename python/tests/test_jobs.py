@@ -70,13 +70,13 @@ def test_wait_for_a_large_array_reports_all_tasks(cluster: Cluster) -> None:
 
 
 def test_program_reads_the_exit_code_and_the_whole_output(cluster: Cluster) -> None:
-    command = "yes größe | head -n 100000; echo bad >&2; exit 75"
+    command = "yes größe | head -n 1000000; echo bad >&2; exit 75"
     with Jobs(cluster.masters) as jobs:
         (step,) = jobs.submit({"name": "step", "command": command, "labels": {"run": "a b"}})
         with pytest.raises(JobFailed) as failed:
             jobs.wait(step, 60)
         assert failed.value.status["runs"][0]["exit_code"] == 75
-        assert jobs.logs("step").count("größe\n") == 100_000
+        assert jobs.logs("step") == "größe\n" * 1_000_000
         assert jobs.read_log(step, stream="stderr")["text"].endswith("bad\n")
         assert [it["id"] for it in jobs.summaries(labels={"run": "a b"}, state="failed")] == [step]
 

@@ -1,5 +1,6 @@
 """The requests of the jobs API and of service discovery, without I/O."""
 
+import codecs
 import getpass
 import json
 import logging
@@ -43,6 +44,8 @@ DEFAULT_TEAM = "default"
 # The oldest release whose masters this client supports.
 PREVIOUS_RELEASE = (0, 8)
 KEY_HEADER = "Caprock-Idempotency-Key"
+# The media type in which a master may send a long piece of a log, instead of JSON.
+RAW_LOG = "application/vnd.caprock.log"
 
 # An ID, or a name, which means the newest job with that name.
 type JobRef = int | str
@@ -298,7 +301,7 @@ class JobRequests:
 
     def logs(self, job: JobRef, **parameters: object) -> Steps[str]:
         piece = yield from self.read_log(job, **parameters)
-        texts, age_ms = [piece["text"]], piece.get("state_age_ms")
+        text, age_ms = piece["text"], piece.get("state_age_ms")
         if age_ms is not None:
             log.warning(
                 "no leader is available; using the last known state, from %d s ago", age_ms // 1000
@@ -307,11 +310,22 @@ class JobRequests:
         if piece["more"] and not isinstance(job, int):
             path = _path("jobs", job) + ("" if age_ms is None else "?local")
             job = (yield from self._send("GET", path))["id"]
-        while piece["more"]:
-            parameters.update(task=piece["task"], offset=piece["next_offset"])
-            piece = yield from self.read_log(job, **parameters)
-            texts.append(piece["text"])
-        return "".join(texts)
+        has_more, offset = piece["more"], piece["next_offset"]
+        headers = {"Accept": f"{RAW_LOG}, application/json, {PROBLEM}"}
+        while has_more:
+            parameters.update(task=piece["task"], offset=offset)
+            path = f"{_path('jobs', job)}/logs?{_query(**parameters)}"
+            answer = yield from self._exchange("GET", path, headers=headers)
+            if answer.headers.get("content-type") == RAW_LOG:
+                # A character that is cut off is read again with the next piece.
+                more, length = codecs.utf_8_decode(answer.body, "replace", False)
+                offset = int(answer.headers["caprock-offset"]) + length
+            else:
+                piece = _decode(answer)
+                more, has_more, offset = piece["text"], piece["more"], piece["next_offset"]
+            # This grows the text in place, whereas a join would need its memory twice.
+            text += more
+        return text
 
     def set_secret(self, name: str, value: str | bytes) -> Steps[None]:
         body = value.encode() if isinstance(value, str) else value

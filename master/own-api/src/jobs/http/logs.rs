@@ -9,8 +9,8 @@ use caprock_http::{Reply, reply};
 use caprock_jobs::Index;
 use caprock_jobs::view::{LogFile, LogName, LogPiece, LogSource, Stream};
 use caprock_master_access::admission::{Admission, Kind};
-use http::StatusCode;
-use http::header::{AUTHORIZATION, CONTENT_RANGE, RANGE};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
@@ -18,9 +18,13 @@ use serde::Deserialize;
 
 use super::{JobName, Request};
 use crate::agent_proxy;
-use crate::api::{Answer, Json, Path, Query, State};
+use crate::api::{Answer, Json, Operation, Output, Path, Query, State};
 
 const PIECE_BYTES: usize = 256 << 10;
+/// A client that accepts this media type gets a long log as bytes, which the master only passes on.
+const RAW: &str = "application/vnd.caprock.log";
+/// The caller's access is checked again after this many bytes.
+const RAW_BYTES: usize = 4 << 20;
 /// How long an agent may take to send the bytes of a piece.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,6 +43,26 @@ pub(crate) struct LogQuery {
     offset: u64,
 }
 
+/// A piece of a log.
+pub(crate) enum Log {
+    Json(Json<LogPiece>),
+    Raw(Reply),
+}
+
+impl Output for Log {
+    fn into_reply(self, request: &HeaderMap) -> Reply {
+        match self {
+            Self::Json(piece) => piece.into_reply(request),
+            Self::Raw(reply) => reply,
+        }
+    }
+
+    /// Omits the raw form, because generated clients would accept it without knowing its rules.
+    fn describe(operation: Operation<'_>) -> Operation<'_> {
+        operation.returns::<LogPiece>()
+    }
+}
+
 impl Request {
     /// Reads a piece of a log. The slot is released before the agent is asked, so that a slow agent
     /// does not delay other requests.
@@ -47,7 +71,7 @@ impl Request {
         State(admission): State<Arc<Admission>>,
         Path(JobName { job }): Path<JobName>,
         Query(query): Query<LogQuery>,
-    ) -> Answer<Json<LogPiece>> {
+    ) -> Answer<Log> {
         let permit = admission
             .request(Kind::JobRead, self.caller.principal(), 0)
             .await?;
@@ -68,10 +92,36 @@ impl Request {
                     complete: is_finished,
                     ..LogPiece::default()
                 },
-                LogSource::File(file) => self.read_piece(&file, query.offset).await?,
+                LogSource::File(file) => match self.read_raw(&file, query.offset).await? {
+                    Some(reply) => return Ok(Log::Raw(reply)),
+                    None => self.read_piece(&file, query.offset).await?,
+                },
             };
         piece.state_age_ms = self.last_known().map(|it| it.age_ms);
-        Ok(Json::of(&piece))
+        Ok(Log::Json(Json::of(&piece)))
+    }
+
+    /// Streams the next bytes if the client accepts that, and if they would fill a piece. So the
+    /// end of a log always comes as JSON, which says whether it is complete.
+    async fn read_raw(&self, file: &LogFile, offset: u64) -> Answer<Option<Reply>> {
+        let accepted = self.parts.headers.get(ACCEPT);
+        if !accepted.is_some_and(|it| it.to_str().is_ok_and(|it| it.contains(RAW))) {
+            return Ok(None);
+        }
+        let Some((start, mut reply)) = self.open_range(file, offset, RAW_BYTES).await? else {
+            return Ok(None);
+        };
+        let length = reply.headers().get(CONTENT_LENGTH);
+        let length = length.and_then(|it| it.to_str().ok()?.parse::<usize>().ok());
+        if length.is_none_or(|length| length < PIECE_BYTES) {
+            return Ok(None);
+        }
+        *reply.status_mut() = StatusCode::OK;
+        let headers = reply.headers_mut();
+        headers.remove(CONTENT_RANGE);
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(RAW));
+        headers.insert("caprock-offset", HeaderValue::from(start));
+        Ok(Some(reply))
     }
 
     /// Reads until the piece is full or the log ends. An agent sends one rotated file at a time.
@@ -104,10 +154,26 @@ impl Request {
         offset: u64,
         length: usize,
     ) -> Result<Option<(u64, bytes::Bytes)>, Box<Reply>> {
-        let failed = |why: String| {
-            let text = format!("Cannot read the log from agent {}: {why}", file.agent_id);
-            Box::new(reply::text(StatusCode::BAD_GATEWAY, text))
+        let Some((start, response)) = self.open_range(file, offset, length).await? else {
+            return Ok(None);
         };
+        let body = Limited::new(response.into_body(), length).collect();
+        let body = tokio::time::timeout(TIMEOUT, body).await;
+        let body = body.map_err(|error| failed(file, &error))?;
+        let data = body.map_err(|error| failed(file, &error))?.to_bytes();
+        match data.is_empty() {
+            true => Err(failed(file, &"its response was interrupted")),
+            false => Ok(Some((start, data))),
+        }
+    }
+
+    /// Works like [`Self::read_range`], but returns the agent's response unread.
+    async fn open_range(
+        &self,
+        file: &LogFile,
+        offset: u64,
+        length: usize,
+    ) -> Answer<Option<(u64, Reply)>> {
         let [agent, path] =
             [&file.agent_id, &file.path].map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
         let uri = format!("/agents/{agent}/files/download?path={path}&rotated=true");
@@ -115,9 +181,7 @@ impl Request {
         let download = http::Request::get(uri)
             .header(RANGE, format!("bytes={offset}-{last}"))
             .body(());
-        let (mut parts, ()) = download
-            .map_err(|error| failed(error.to_string()))?
-            .into_parts();
+        let (mut parts, ()) = download.map_err(|error| failed(file, &error))?.into_parts();
         parts
             .headers
             .extend(relay::only(&self.parts.headers, &[AUTHORIZATION]));
@@ -140,16 +204,14 @@ impl Request {
             StatusCode::OK => None,
             _ => return Err(response.into()),
         };
-        let start = start.ok_or_else(|| failed("it does not support ranges: upgrade it".into()))?;
-        let body = Limited::new(response.into_body(), length).collect();
-        let body = tokio::time::timeout(TIMEOUT, body).await;
-        let body = body.map_err(|error| failed(error.to_string()))?;
-        let data = body.map_err(|error| failed(error.to_string()))?.to_bytes();
-        match data.is_empty() {
-            true => Err(failed("its response was interrupted".into())),
-            false => Ok(Some((start, data))),
-        }
+        let start = start.ok_or_else(|| failed(file, &"it does not support ranges: upgrade it"))?;
+        Ok(Some((start, response)))
     }
+}
+
+fn failed(file: &LogFile, why: &dyn std::fmt::Display) -> Box<Reply> {
+    let text = format!("Cannot read the log from agent {}: {why}", file.agent_id);
+    Box::new(reply::text(StatusCode::BAD_GATEWAY, text))
 }
 
 /// Returns the first number of `Content-Range: bytes FIRST-LAST/SIZE`.
