@@ -123,6 +123,17 @@ impl Agent {
         Ok(session)
     }
 
+    /// Fetches a whole body. The request is repeated if its connection breaks.
+    pub(crate) async fn get_bytes(&mut self, path: &str) -> Result<Bytes, ClientError> {
+        let http = &self.failover.http.clone();
+        let get = |route: String| async move {
+            let (address, response) = in_time(&route, TIMEOUT, http.get(&route, path)).await?;
+            let response = expect_status(&address, response, &[StatusCode::OK]).await?;
+            body_of(&address, response).await
+        };
+        self.through_any(Kind::Read, get).await
+    }
+
     async fn get(&mut self, path: &str) -> Result<(String, Response<Incoming>), ClientError> {
         let http = &self.failover.http.clone();
         let get = |route: String| async move {
@@ -214,6 +225,6 @@ fn with_path(endpoint: &str, path: &str) -> String {
     format!("{endpoint}?path={path}")
 }
 
-fn is_route_broken(error: &ClientError) -> bool {
+pub(crate) fn is_route_broken(error: &ClientError) -> bool {
     error.is_retryable() || matches!(error, ClientError::Status { status: 502.., .. })
 }

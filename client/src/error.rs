@@ -129,6 +129,12 @@ impl ClientError {
         }
     }
 
+    /// Returns whether a request for an agent has failed because that agent cannot be reached, is
+    /// still recovering or was removed, so that any other request for it would fail too.
+    pub fn is_agent_unavailable(&self) -> bool {
+        crate::agent::is_route_broken(self) || matches!(self, Self::Status { status: 410, .. })
+    }
+
     /// Returns whether the master does not know the stream that a call belongs to. The leader may
     /// have changed, or another scheduler may have taken over the framework. Subscribe again.
     pub fn is_stream_lost(&self) -> bool {

@@ -20,8 +20,8 @@
 //! types that methods take are exported here, in [`http`] and in [`tls`].
 //!
 //! Reading order: [`masters`], [`http`], [`failover`], [`members`], [`stream`], [`scheduler`],
-//! [`executor`], [`operator`], [`admin`], [`agent`], [`sandbox`], [`session`], [`tls`],
-//! [`credentials`], [`epochs`], [`retry_after`], [`error`].
+//! [`executor`], [`operator`], [`admin`], [`agent`], [`sandbox`], [`log_batch`], [`session`],
+//! [`tls`], [`credentials`], [`epochs`], [`retry_after`], [`error`].
 
 pub mod admin;
 pub mod agent;
@@ -32,6 +32,7 @@ pub mod executor;
 pub mod failover;
 pub mod http;
 pub mod lines;
+pub mod log_batch;
 pub mod masters;
 pub mod members;
 pub mod operator;

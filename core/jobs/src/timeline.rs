@@ -20,6 +20,8 @@ pub use cause::{Cause, EXCEEDED, EndReason, describe};
 
 /// The number of attempts that a service keeps of the instances that it no longer has.
 const REMOVED_MAX: usize = 50;
+/// The number of attempts that a run keeps even in a job with many runs.
+pub const PER_RUN_MIN: usize = 6;
 
 /// A finished attempt.
 #[derive(Clone, Debug, PartialEq)]

@@ -69,7 +69,7 @@ pub struct Framework {
     http: Http,
     /// The stream stays open until the end, because only a subscribed framework can be torn down.
     stream: Option<EventStream<Event>>,
-    outputs: BTreeMap<String, Output>,
+    outputs: BTreeMap<String, (Agent, Output)>,
     /// Some output could not be read or written.
     output_lost: bool,
 }
@@ -463,10 +463,10 @@ impl Framework {
             return;
         };
         let several = self.flags.instances > 1;
-        let output = self.outputs.entry(id.to_owned()).or_insert_with(|| {
+        let (agent, output) = self.outputs.entry(id.to_owned()).or_insert_with(|| {
             let (masters, (agent, address)) = (self.flags.target.masters.clone(), agent);
             let agent = Agent::new(self.http.clone(), masters, &agent, Some(&address));
-            Output::new(agent, &framework, id, several)
+            (agent, Output::new(&framework, id, several))
         });
         let mut write = |piece: &Piece| {
             let written = self.progress.suspend(|| match self.flags.output {
@@ -480,7 +480,7 @@ impl Framework {
             }
         };
         let failure = loop {
-            match output.read_next().await {
+            match output.read_next(agent).await {
                 Ok(Some(piece)) => write(&piece),
                 Ok(None) => break None,
                 Err(error) => break Some(error),

@@ -3,7 +3,9 @@
 
 use std::io::{self, Write};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
+use caprock_client::log_batch::LogPart;
+use caprock_client::sandbox::LogChunk;
 use caprock_client::{Agent, ClientError, sandbox};
 
 use crate::json_lines::JsonLines;
@@ -31,7 +33,6 @@ struct Tail {
 /// stdout and stderr of one instance.
 #[derive(Debug)]
 pub struct Output {
-    agent: Agent,
     prefix: Option<String>,
     tails: Vec<Tail>,
 }
@@ -44,9 +45,9 @@ pub struct Piece {
 }
 
 impl Output {
-    /// Creates a reader for the output of the command task `task` on an agent. With several
-    /// instances, each line is prefixed with the task's ID.
-    pub fn new(agent: Agent, framework: &str, task: &str, several: bool) -> Self {
+    /// Creates a reader for the output of the command task `task`. With several instances,
+    /// each line is prefixed with the task's ID.
+    pub fn new(framework: &str, task: &str, several: bool) -> Self {
         let tail = |file: &'static str, to_stderr: bool| Tail {
             path: sandbox::path_of(framework, task, file),
             file,
@@ -57,7 +58,6 @@ impl Output {
             started_line: Vec::new(),
         };
         Output {
-            agent,
             prefix: several.then(|| format!("{task}: ")),
             tails: vec![tail("stdout", false), tail("stderr", true)],
         }
@@ -103,29 +103,50 @@ impl Output {
     ///
     /// # Errors
     /// Fails if the agent does not respond or the sandbox is gone.
-    pub async fn read_next(&mut self) -> Result<Option<Piece>, ClientError> {
+    pub async fn read_next(&mut self, agent: &mut Agent) -> Result<Option<Piece>, ClientError> {
         for tail in &mut self.tails {
-            if let Some(lines) = tail.last_lines {
-                tail.offset = start_of_tail(&mut self.agent, &tail.path, lines).await?;
-                tail.last_lines = None;
+            let chunk = agent.read(&tail.path, tail.offset).await?;
+            if !chunk.data.is_empty() {
+                return Ok(Some(tail.piece(self.prefix.as_deref(), chunk)));
             }
-            let chunk = self.agent.read(&tail.path, tail.offset).await?;
-            let data = chunk.data;
-            if data.is_empty() {
-                continue;
-            }
-            warn_if_skipped(tail.offset, chunk.offset);
-            tail.offset = chunk.offset + data.len() as u64;
-            return Ok(Some(Piece {
-                to_stderr: tail.to_stderr,
-                data: match (&mut tail.json, &self.prefix) {
-                    (Some(json), _) => json.convert(&data).into(),
-                    (None, Some(prefix)) => tail.whole_lines(prefix, &data),
-                    (None, None) => data,
-                },
-            }));
         }
         Ok(None)
+    }
+
+    /// Returns the path of each stream, with the offset at which it continues.
+    pub fn positions(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.tails.iter().map(|it| (it.path.as_str(), it.offset))
+    }
+
+    /// Returns whether the start of a stream's last lines has yet to be found.
+    pub fn starts_at_end(&self, stream: usize) -> bool {
+        self.tails[stream].last_lines.is_some()
+    }
+
+    /// Takes what was read at the position of a stream, and returns what to write.
+    ///
+    /// # Errors
+    /// Fails if the last lines lie beyond this part, and the agent cannot be asked for them.
+    pub async fn accept(
+        &mut self,
+        agent: &mut Agent,
+        stream: usize,
+        part: LogPart,
+    ) -> Result<Option<Piece>, ClientError> {
+        let (tail, mut chunk) = (&mut self.tails[stream], part.chunk);
+        if let Some(lines) = tail.last_lines {
+            if part.has_more {
+                tail.offset = Box::pin(start_of_tail(agent, &tail.path, lines)).await?;
+                tail.last_lines = None;
+                return Ok(None);
+            }
+            let skipped = length_before_last(&chunk.data, lines);
+            chunk.data.advance(skipped);
+            chunk.offset += skipped as u64;
+            (tail.offset, tail.last_lines) = (chunk.offset, None);
+        }
+        let has_news = part.has_more || !chunk.data.is_empty();
+        Ok(has_news.then(|| tail.piece(self.prefix.as_deref(), chunk)))
     }
 
     /// Returns whether both streams were empty so far.
@@ -217,6 +238,15 @@ pub async fn start_of_tail(
     Ok(oldest)
 }
 
+/// Returns the number of bytes before the last `lines` lines.
+fn length_before_last(data: &[u8], lines: usize) -> usize {
+    let last = data
+        .split_inclusive(|byte| *byte == b'\n')
+        .rev()
+        .take(lines);
+    data.len() - last.map(<[u8]>::len).sum::<usize>()
+}
+
 /// Tells the user about output that log rotation deleted before it was read.
 pub fn warn_if_skipped(requested: u64, received: u64) {
     if received > requested {
@@ -231,6 +261,21 @@ pub fn is_not_found(error: &ClientError) -> bool {
 }
 
 impl Tail {
+    /// Moves past a chunk, and formats it.
+    fn piece(&mut self, prefix: Option<&str>, chunk: LogChunk) -> Piece {
+        let data = chunk.data;
+        warn_if_skipped(self.offset, chunk.offset);
+        self.offset = chunk.offset + data.len() as u64;
+        Piece {
+            to_stderr: self.to_stderr,
+            data: match (&mut self.json, prefix) {
+                (Some(json), _) => json.convert(&data).into(),
+                (None, Some(prefix)) => self.whole_lines(prefix, &data),
+                (None, None) => data,
+            },
+        }
+    }
+
     /// Returns the lines that this data completes, each with the prefix.
     fn whole_lines(&mut self, prefix: &str, data: &[u8]) -> Bytes {
         let Some(end) = data.iter().rposition(|byte| *byte == b'\n') else {
@@ -280,9 +325,7 @@ mod tests {
 
     #[test]
     fn lines_of_several_instances_are_whole_and_have_a_prefix() {
-        let http = caprock_client::http::Http::default();
-        let agent = Agent::new(http, "m:1".parse().unwrap(), "A", None);
-        let mut output = Output::new(agent, "F", "t.1", true);
+        let mut output = Output::new("F", "t.1", true);
         let lines = |output: &mut Output, data: &[u8]| output.tails[0].whole_lines("t.1: ", data);
         assert_eq!(&lines(&mut output, b"gr\xfcn\nha")[..], b"t.1: gr\xfcn\n");
         assert_eq!(&lines(&mut output, b"l")[..], b"");

@@ -4,14 +4,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use caprock_jobs::Index;
-use caprock_jobs::timeline::{Cause, EndReason, Ended, Redeployment};
+use caprock_jobs::timeline::{Cause, EndReason, Ended, PER_RUN_MIN, Redeployment};
 use caprock_model::{DurationMs, Millis};
 
 use super::{Eviction, Job, Live, Phase};
 
-/// The runs of a job keep about this many attempts together, each of them within these bounds.
+/// The runs of a job keep about this many attempts together, and each at most `PER_RUN_MAX`.
 const PER_JOB: usize = 100;
-const PER_RUN_MIN: usize = 6;
 const PER_RUN_MAX: usize = 20;
 /// A service is crashing if it has failed this often within [`CRASH_WINDOW`].
 const CRASHES_MIN: usize = 3;
