@@ -3,6 +3,7 @@
 mod batch_work;
 mod commands;
 mod large_queues;
+mod logs;
 mod reasons;
 mod scripts;
 

@@ -1,6 +1,7 @@
 //! `caprock task`: the status, output and files of one task, and killing it.
 
 mod files;
+mod forgotten;
 mod kill;
 mod logs;
 
@@ -16,7 +17,7 @@ use caprock_proto::mesos::v1::{Task, TaskState, TaskStatus};
 use serde::Serialize;
 
 use super::agents::summary;
-use super::lookup::{self, Intent, Named, Owners, State, container_of};
+use super::lookup::{self, Intent, Named, NoMatch, Owners, State, container_of};
 use super::run::output::{Output, is_not_found};
 use crate::block_on;
 use crate::cli::operate::{OneTask, TaskCommand, TaskFlags};
@@ -54,11 +55,26 @@ struct Found {
     cluster: State,
     task: Task,
     agent: Agent,
+    /// The virtual path of its sandbox, with a slash at its end.
+    sandbox: String,
 }
 
 impl Found {
     async fn new(named: &OneTask, target: &Target) -> anyhow::Result<Box<Self>> {
-        Self::through(&lookup::operator(target), named, target).await
+        let operator = lookup::operator(target);
+        let selection = Selection::fetch(&operator).await?;
+        let cluster = State::fetch(&operator).await?;
+        let task = remembered(&cluster, &selection, named)?;
+        Ok(Self::of(cluster, sandbox_of(&task), task, target))
+    }
+
+    fn of(cluster: State, sandbox: String, task: Task, target: &Target) -> Box<Self> {
+        Box::new(Self {
+            agent: cluster.agent_of(&task, target),
+            task,
+            cluster,
+            sandbox,
+        })
     }
 
     /// Finds a task for reading its sandbox, which any master serves without a leader.
@@ -67,6 +83,7 @@ impl Found {
         super::last_known::read(target, &lookup::operator(target), find).await
     }
 
+    /// Also finds a task that the masters have forgotten.
     async fn through(
         operator: &Operator,
         named: &OneTask,
@@ -74,37 +91,26 @@ impl Found {
     ) -> anyhow::Result<Box<Self>> {
         let selection = Selection::fetch(operator).await?;
         let cluster = State::fetch(operator).await?;
-        let framework = named.framework.as_deref();
-        let task = cluster.task(
-            Intent::Read,
-            &selection,
-            "task",
-            &named.task,
-            framework,
-            |_| true,
-        )?;
-        Ok(Box::new(Self {
-            agent: cluster.agent_of(task, target),
-            task: task.clone(),
-            cluster,
-        }))
+        let is_remembered = cluster.tasks.iter().any(|it| it.id() == named.task);
+        let is_missing = forgotten::is_missing(&cluster, &named.task);
+        let known = (!is_missing).then(|| remembered(&cluster, &selection, named));
+        let mut sandbox = None;
+        if let None | Some(Err(NoMatch::Unknown { .. } | NoMatch::InOtherTeam { .. })) = known {
+            sandbox = Box::pin(forgotten::in_job(operator, &selection, &cluster, named)).await?;
+            if sandbox.is_none() && !is_remembered {
+                sandbox = Box::pin(forgotten::on_agents(&cluster, named, target)).await?;
+            }
+        }
+        if let Some(sandbox) = sandbox {
+            return Ok(Self::of(cluster, sandbox.path(), sandbox.to_task(), target));
+        }
+        let task = known.unwrap_or_else(|| remembered(&cluster, &selection, named))?;
+        Ok(Self::of(cluster, sandbox_of(&task), task, target))
     }
 
     /// Returns the virtual path of a file in the task's sandbox.
     fn path_of(&self, file: &str) -> String {
-        let task = &self.task;
-        let framework = &task.framework_id.value;
-        let executor = task.executor_id.as_ref().map_or(task.id(), |id| &id.value);
-        // If the framework has reused the executor's ID, the latest run may belong to another task.
-        let run = match container_of(task) {
-            Some(own) => match &own.parent {
-                Some(pod) => format!("{}/containers/{}", pod.value, own.value),
-                None => own.value.clone(),
-            },
-            None => "latest".to_owned(),
-        };
-        let file = file.trim_start_matches('/');
-        format!("/frameworks/{framework}/executors/{executor}/runs/{run}/{file}")
+        format!("{}{}", self.sandbox, file.trim_start_matches('/'))
     }
 
     /// Builds the error for a file that cannot be read.
@@ -131,6 +137,27 @@ impl Found {
         (is_terminal(task.state()) && !has_run)
             .then(|| Output::describe_never_started(id, last.message()))
     }
+}
+
+/// Returns the task that a command names, among those that the masters remember.
+fn remembered(cluster: &State, selection: &Selection, named: &OneTask) -> Result<Task, NoMatch> {
+    let (word, framework) = (&named.task, named.framework.as_deref());
+    let task = cluster.task(Intent::Read, selection, "task", word, framework, |_| true);
+    task.cloned()
+}
+
+fn sandbox_of(task: &Task) -> String {
+    let framework = &task.framework_id.value;
+    let executor = task.executor_id.as_ref().map_or(task.id(), |id| &id.value);
+    // If the framework has reused the executor's ID, the latest run may belong to another task.
+    let run = match container_of(task) {
+        Some(own) => match &own.parent {
+            Some(pod) => format!("{}/containers/{}", pod.value, own.value),
+            None => own.value.clone(),
+        },
+        None => "latest".to_owned(),
+    };
+    format!("/frameworks/{framework}/executors/{executor}/runs/{run}/")
 }
 
 /// Returns the tasks that are not terminal.
