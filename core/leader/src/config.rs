@@ -127,7 +127,7 @@ impl Default for Config {
             roles: None,
             root_submissions: true,
             agent_removal_rate_limit: None,
-            mass_loss_percent: 20,
+            mass_loss_percent: 50,
             mass_loss_minimum: 3,
             recovery_removal_limit_percent: 100,
             heartbeat_interval: DurationMs(15_000),

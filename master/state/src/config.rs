@@ -257,7 +257,7 @@ pub struct MasterConfig {
     /// Stop marking agents unreachable while more than this percentage of agents is missing
     #[arg(
         long,
-        default_value_t = 20,
+        default_value_t = 50,
         value_name = "PERCENT",
         help_heading = "Tuning"
     )]

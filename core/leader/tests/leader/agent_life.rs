@@ -472,7 +472,7 @@ fn no_agent_is_marked_unreachable_during_a_mass_loss() {
         max_agent_ping_timeouts: 100,
         ..Config::default()
     };
-    let (mut harness, sessions) = crowd(config, 10);
+    let (mut harness, sessions) = crowd(config, 5);
     for session in &sessions[..3] {
         harness.step(Input::AgentDisconnected(*session));
     }
@@ -480,7 +480,7 @@ fn no_agent_is_marked_unreachable_during_a_mass_loss() {
     assert_eq!(harness.unreachable_agents(), 0);
     assert_eq!(harness.leader.view().mass_loss, Some(3));
     assert_eq!(harness.logged("ALARM"), 1);
-    assert_eq!(harness.logged("3 of 10 agents are missing"), 1);
+    assert_eq!(harness.logged("3 of 5 agents are missing"), 1);
     // An operator marks one agent gone, which brings the rest below the threshold.
     let gone = harness.only_agent();
     assert_eq!(mark_gone(&mut harness, &gone), Reply::Ok);

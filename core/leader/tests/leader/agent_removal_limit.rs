@@ -149,8 +149,8 @@ fn removal_rate_limit_applies_after_an_election() {
 }
 
 #[test]
-fn mass_loss_needs_over_a_fifth_and_at_least_three_agents() {
-    for (count, away, is_mass) in [(15, 3, false), (14, 3, true), (4, 2, false), (20, 5, true)] {
+fn mass_loss_needs_over_half_and_at_least_three_agents() {
+    for (count, away, is_mass) in [(9, 3, false), (8, 4, false), (7, 4, true), (3, 2, false)] {
         let mut harness = after_election(Config::default(), count, away);
         harness.pass(30 * MINUTE);
         let expected = if is_mass { 0 } else { away };
@@ -166,7 +166,7 @@ fn mass_loss_needs_over_a_fifth_and_at_least_three_agents() {
 
 #[test]
 fn marking_resumes_when_enough_agents_return() {
-    let mut harness = after_election(Config::default(), 10, 4);
+    let mut harness = after_election(Config::default(), 7, 4);
     harness.pass(30 * MINUTE);
     assert_eq!(
         (harness.unreachable_agents(), harness.logged("ALARM")),
