@@ -306,6 +306,7 @@ impl World {
         state
             .leader
             .set_paused(state.process.clock.paused(self.now));
+        self.oracles.conditions.note_input(member, now, &input);
         state.leader.step(&state.registry, now, input, &mut out);
         self.stats.steps += 1;
         self.observe_step(member, &out);

@@ -165,3 +165,19 @@ fn new_version_proves_itself_to_the_new_leader() {
         assert_ne!(ready(&rig), 0, "{command}");
     }
 }
+
+#[test]
+fn job_that_arrives_just_after_a_machine_has_died_runs_on_the_others() {
+    let mut rig = ClusterRig::new(&["cpus:1;mem:4096"; 3], &Lending::default());
+    rig.run(1.0);
+    rig.deaf.insert(1);
+    rig.submit(Spec {
+        user: "user".to_owned(),
+        cpus: 1.0,
+        count: 6,
+        ..Spec::new("sweep", "1")
+    });
+    rig.run(6.0);
+    assert_eq!((rig.processes.len(), rig.running().count()), (6, 0));
+    assert!(rig.processes.iter().all(|it| it.agent != 1));
+}

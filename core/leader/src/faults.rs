@@ -41,7 +41,7 @@ caprock_model::declare_faults! {
     OfferUnhealthy,
     /// Maintenance removes an agent while it still runs tasks of jobs.
     ShutDownAtOnce,
-    /// The launch of a job is committed for an agent that has not answered this leader.
+    /// The launch of a job is committed for an agent that has not answered recently.
     LaunchUnasked,
 
     // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.

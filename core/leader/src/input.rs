@@ -51,6 +51,8 @@ pub enum TimerKey {
     EndSync(AgentSessionId),
     /// Refuse this claim of the job runner if its agents have still not attached.
     HeldClaim(RequestId),
+    /// Stop waiting for the agents that were pinged for claims, unless answers are still arriving.
+    ClaimPings,
     /// Ping the attached agents and count the misses.
     PingAgents,
     /// Send the next batch of pings.

@@ -334,6 +334,7 @@ impl LeaderState {
             TimerKey::GiveTurns => self.give_turns(cx),
             TimerKey::EndSync(session) => self.attach_timed_out(cx, session),
             TimerKey::HeldClaim(request) => self.held_claim_expired(cx, request),
+            TimerKey::ClaimPings => self.claim_pings_expired(cx),
             TimerKey::PingAgents => self.ping_agents(cx),
             TimerKey::SendPings => self.send_pings(cx),
             TimerKey::Reregistration => self.reregistration_deadline(cx),

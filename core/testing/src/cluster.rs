@@ -318,14 +318,11 @@ impl ClusterRig {
     /// Passes the leader's messages on until none is left.
     fn deliver(&mut self) {
         while !self.leader.effects.is_empty() {
-            let (mut events, mut is_woken, term) = (Vec::new(), false, self.term);
+            let (mut events, mut is_woken) = (Vec::new(), false);
             for effect in self.leader.take() {
                 match effect {
-                    Effect::ToAgent { session, message }
-                        if self.deaf.contains(&(session.0 as usize))
-                            && matches!(*message, from_master::Message::Ping(_)) => {}
                     Effect::ToAgent { session, message } => {
-                        self.on_agent(session.0 as usize, |it| it.master(LINK, term, *message));
+                        self.deliver_to_agent(session, *message)
                     }
                     Effect::Event { session, event } if Some(session) == self.stream => {
                         events.push(event);
@@ -381,7 +378,7 @@ impl ClusterRig {
                 framework: self.runner.jobs.framework_id().into(),
                 call,
             });
-            let reply = self.leader.reply_to(request);
+            let reply = self.await_reply(request);
             assert!(
                 matches!(reply, Reply::Accepted | Reply::Conflict(_)),
                 "{reply:?}"
@@ -390,6 +387,39 @@ impl ClusterRig {
         }
         if self.leader.is_checked {
             assert_eq!(self.runner.jobs.check_invariants(), Ok(()));
+        }
+    }
+
+    /// Delivers the pings for which the leader holds a claim. If an agent is deaf, the leader's
+    /// clock advances to its timeout.
+    fn await_reply(&mut self, wanted: RequestId) -> Reply {
+        let is_answered = |rig: &Self| {
+            let mut effects = rig.leader.effects.iter();
+            effects.any(|it| matches!(it, Effect::Reply { request, .. } if *request == wanted))
+        };
+        if !is_answered(self) {
+            for effect in self.leader.take() {
+                match effect {
+                    Effect::ToAgent { session, message }
+                        if matches!(*message, from_master::Message::Ping(_)) =>
+                    {
+                        self.deliver_to_agent(session, *message);
+                    }
+                    other => self.leader.effects.push(other),
+                }
+            }
+        }
+        let deadline = self.now() + DurationMs::from_secs(1);
+        while !is_answered(self) && self.now() < deadline {
+            self.leader.pass(10);
+        }
+        self.leader.reply_to(wanted)
+    }
+
+    fn deliver_to_agent(&mut self, session: AgentSessionId, message: from_master::Message) {
+        let (agent, term) = (session.0 as usize, self.term);
+        if !(self.deaf.contains(&agent) && matches!(message, from_master::Message::Ping(_))) {
+            self.on_agent(agent, |it| it.master(LINK, term, message));
         }
     }
 

@@ -1,17 +1,22 @@
 //! Property: an agent is not offered once its leader has been told of a condition, and every
 //! condition clears after its cause has gone. An agent that has not attached is offered only while
-//! the leader holds its notice that it is in sync, and no job is launched on it.
+//! the leader holds its notice that it is in sync, and no job is launched on it. Neither is one
+//! launched on an agent that had been silent for seconds when the job claimed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_leader::Effect;
-use caprock_model::{AgentId, job_runner};
+use caprock_leader::{Effect, Input, JobCall};
+use caprock_model::{AgentId, DurationMs, Millis, job_runner};
 use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::session::from_master;
 use caprock_proto::mesos::v1::Offer;
 
 use super::property::CONDITIONS;
 use crate::network::PipeId;
 use crate::world::World;
+
+/// The longest silence after which a job may be launched, even on an agent that is slow.
+const SILENCE_MAX: DurationMs = DurationMs::from_secs(6);
 
 #[derive(Debug, Default)]
 pub struct Conditions {
@@ -22,9 +27,40 @@ pub struct Conditions {
     raised: BTreeSet<PipeId>,
     /// The agent ID in the last `InSync` notice that was delivered on each connection.
     in_sync: BTreeMap<PipeId, String>,
+    /// The connection on which each member last attached each agent.
+    pipes: BTreeMap<(usize, String), PipeId>,
+    /// The last message or attachment on each connection, in its member's running time.
+    contacts: BTreeMap<PipeId, Millis>,
+    /// When each member last received a claim on each agent.
+    claims: BTreeMap<(usize, String), Millis>,
 }
 
 impl Conditions {
+    /// Observes an input of a member's leader.
+    pub fn note_input(&mut self, member: usize, now: Millis, input: &Input) {
+        match input {
+            Input::AgentMessage { session, .. } => {
+                self.contacts.insert(session.0, now);
+            }
+            Input::Jobs {
+                call: JobCall::Claim(claim),
+                ..
+            } => {
+                let agents = claim.shares.keys();
+                self.claims
+                    .extend(agents.map(|id| ((member, id.to_string()), now)));
+            }
+            _ => {}
+        }
+    }
+
+    fn was_silent_when_claimed(&self, member: usize, agent: &str) -> bool {
+        let key = (member, agent.to_owned());
+        let contact = self.pipes.get(&key).and_then(|it| self.contacts.get(it));
+        let times = contact.zip(self.claims.get(&key));
+        times.is_some_and(|(contact, claim)| *contact + SILENCE_MAX < *claim)
+    }
+
     pub fn note_attached(&mut self, pipe: PipeId) {
         self.attached.insert(pipe);
     }
@@ -76,13 +112,24 @@ impl World {
     }
 
     pub fn judge_job_launches(&mut self, member: usize, effects: &[Effect]) {
+        let now = self.members[member].process.clock.running(self.now);
         for effect in effects {
+            let conditions = &mut self.oracles.conditions;
+            if let Effect::ToAgent { session, message } = effect
+                && let from_master::Message::Attached(attached) = &**message
+            {
+                let key = (member, attached.agent_id.clone());
+                conditions.pipes.insert(key, session.0);
+                conditions.contacts.insert(session.0, now);
+            }
             if let Effect::Propose { entry, .. } = effect
                 && let Some(Command::Launch(launch)) = &entry.command
                 && job_runner::is_reserved_id(&launch.framework_id)
             {
                 let (view, agent) = (self.members[member].leader.view(), &launch.agent_id);
-                if !view.attached_at.contains_key(agent.as_str()) {
+                if !view.attached_at.contains_key(agent.as_str())
+                    || conditions.was_silent_when_claimed(member, agent)
+                {
                     let text =
                         format!("a job is launched on agent {agent}, which has not answered");
                     return self.fail(CONDITIONS, text);

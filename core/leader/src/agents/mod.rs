@@ -61,6 +61,7 @@ pub(crate) enum Presence {
 pub(crate) struct Peer {
     pub presence: Presence,
     pub pings: Pings,
+    contact: contact::Contact,
     /// Resources held by uncommitted launches.
     pub holds: BTreeMap<ProposalId, Resources>,
     /// Whether a proposal to remove the agent or mark it unreachable is pending.
@@ -88,6 +89,7 @@ impl Peer {
         Self {
             presence: Presence::Recovered,
             pings: Pings::default(),
+            contact: contact::Contact::default(),
             holds: BTreeMap::new(),
             removing: false,
             attaching: None,
@@ -595,6 +597,7 @@ impl LeaderState {
         let Some(agent) = self.agents.attached_on(session).cloned() else {
             return cx.metrics.count(metrics::DROPPED_MESSAGES);
         };
+        self.note_contact(cx.now, &agent);
         match message {
             // The registry would reject the update. The agent resends it after it reregisters.
             Message::Update(_) | Message::OperationUpdate(_)

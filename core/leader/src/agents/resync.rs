@@ -122,6 +122,7 @@ impl LeaderState {
         }
         self.silent_agents.remove_mut(agent);
         self.unanswered.remove_mut(agent);
+        self.note_contact(cx.now, agent);
         self.apply_health(cx, session, agent);
         let known = cx.registry.agent(agent);
         if let Some(known) = known

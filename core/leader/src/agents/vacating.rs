@@ -88,8 +88,7 @@ impl LeaderState {
     }
 
     fn publish_vacating(&mut self, cx: &mut StepContext<'_>, id: &AgentId) {
-        self.agents.touch(id);
-        self.allocation.jobs.is_supply_outdated = true;
+        self.republish_agent(id);
         self.allocation.mark_dirty(cx, id);
     }
 }

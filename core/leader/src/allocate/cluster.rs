@@ -122,6 +122,7 @@ impl<'a> Cluster<'a> {
 
     /// Describes an agent to the job runner. `free` is what may be offered, if the agent may be.
     pub fn stock(&self, agent: &Agent, free: Option<&Resources>) -> Stock {
+        let free = free.filter(|_| !self.agents.is_overdue(&agent.id));
         let ids = self.offers.of_agent(&agent.id).into_iter();
         let offers = ids.filter_map(|id| {
             let offer = self.offers.get(&id)?;

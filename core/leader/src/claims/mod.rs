@@ -10,7 +10,7 @@
 //! The runner decides on a copy that may be out of date, so the leader judges each claim again,
 //! with the same code. `supply` has that code, and `waiting` keeps the runner's demand.
 //! `places` and `keeping` set aside the resources of instances that are between two tasks.
-//! `held` makes a claim wait for agents that have not answered this leader yet.
+//! `held` makes a claim wait for agents that have not answered recently.
 
 pub(crate) mod held;
 pub(crate) mod keeping;

@@ -68,7 +68,7 @@ pub struct Stock {
     pub launch_problems: Vec<LaunchProblem>,
     /// What it is not set up for.
     pub missing_features: Vec<MissingFeature>,
-    /// Whether it may be offered or claimed now.
+    /// Whether it may be claimed now: it may be offered, and owes no answer to an earlier claim.
     pub is_offerable: bool,
     pub freed_ports: FreedPorts,
     /// What the tasks of jobs use, in allocated form.

@@ -13,7 +13,7 @@ use caprock_proto::MesosMessage;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
 use caprock_proto::caprock::session::{
-    Attach, Hello, InSync, from_agent, from_master, order::Order,
+    Attach, Hello, InSync, Pong, from_agent, from_master, order::Order,
 };
 use caprock_proto::mesos::v1::framework_info::capability::Type;
 use caprock_proto::mesos::v1::scheduler::{call, event};
@@ -40,7 +40,6 @@ fn subscription() -> call::Subscribe {
 pub fn with_service() -> (Harness, AgentSessionId) {
     let mut cluster = Cluster::new(0);
     let session = cluster.harness.agent_as("a", "", AGENT);
-    cluster.harness.answers_pings = true;
     cluster.harness.pass(2);
     let agent = cluster.harness.only_agent();
     let offer = Offer {
@@ -76,6 +75,7 @@ struct Cluster {
 impl Cluster {
     fn new(agents: usize) -> Self {
         let mut harness = Harness::new();
+        harness.answers_pings = true;
         let sessions = (0..agents).map(|_| harness.agent(AGENT)).collect();
         let caller = Caller {
             is_job_runner: true,
@@ -570,4 +570,93 @@ fn agent_with_a_stream_is_not_absent_until_it_has_had_the_time_to_answer() {
     cluster.attach(1);
     cluster.harness.pass(500);
     assert_eq!(waiting(&cluster), [false, false, true]);
+}
+
+impl Cluster {
+    /// Creates agents that have been quiet for three seconds, and answer only on request.
+    fn quiet(agents: usize) -> Self {
+        let mut cluster = Self::new(agents);
+        cluster.harness.answers_pings = false;
+        cluster.harness.pass(3_000);
+        cluster
+    }
+
+    fn answer(&mut self, agent: usize) {
+        let pong = from_agent::Message::Pong(Pong::default());
+        self.harness.receive(self.sessions[agent], pong);
+    }
+
+    fn pings(&self, agent: usize) -> usize {
+        let messages = self.harness.messages(self.sessions[agent]).into_iter();
+        let pings = messages.filter(|it| matches!(it, from_master::Message::Ping(_)));
+        pings.count()
+    }
+
+    fn is_refused(&self, request: RequestId) -> bool {
+        matches!(self.harness.reply_to(request), Reply::Conflict(_))
+    }
+}
+
+#[test]
+fn quiet_agent_is_pinged_once_for_all_claims_and_a_busy_one_not_at_all() {
+    let mut cluster = Cluster::quiet(1);
+    let claims = [(); 2].map(|()| cluster.start_claim(&[0], "cpus:1"));
+    assert_eq!((cluster.pings(0), cluster.launches_in_the_log()), (1, 0));
+    cluster.answer(0);
+    let replies = claims.map(|it| cluster.harness.reply_to(it));
+    assert_eq!(replies, [Reply::Accepted, Reply::Accepted]);
+
+    cluster.harness.pass(50);
+    assert_eq!(cluster.claim(&[0], "cpus:1"), Reply::Accepted);
+    assert_eq!(cluster.pings(0), 1);
+}
+
+#[test]
+fn claims_on_dead_agents_are_refused_after_one_timeout() {
+    let mut cluster = Cluster::quiet(3);
+    let dead = [&[0][..], &[1, 2]].map(|agents| cluster.start_claim(agents, "cpus:1"));
+    let alive = cluster.start_claim(&[2], "cpus:1");
+    cluster.answer(2);
+    cluster.harness.pass(500);
+    assert!(dead.iter().all(|it| cluster.is_refused(*it)));
+    assert_eq!(cluster.harness.reply_to(alive), Reply::Accepted);
+    assert_eq!(cluster.launches_in_the_log(), 1);
+
+    // The runner sees that, and an outdated claim does not wait again.
+    let supply = cluster.harness.leader.view().supply;
+    let offerable = cluster
+        .agents
+        .iter()
+        .map(|it| supply.agents[it].is_offerable);
+    assert_eq!(Vec::from_iter(offerable), [false, false, true]);
+    let again = cluster.start_claim(&[0], "cpus:1");
+    assert!(cluster.is_refused(again));
+
+    // As in Mesos, frameworks are offered an agent until its stream breaks.
+    let scheduler = cluster.framework();
+    assert_eq!(cluster.harness.offers(scheduler.session).len(), 3);
+}
+
+#[test]
+fn agent_that_always_answers_late_still_gets_tasks() {
+    let mut cluster = Cluster::quiet(1);
+    let first = cluster.start_claim(&[0], "cpus:1");
+    cluster.harness.pass(800);
+    assert!(cluster.is_refused(first));
+    cluster.answer(0);
+    let supply = cluster.harness.leader.view().supply;
+    assert!(supply.agents[&cluster.agents[0]].is_offerable);
+    cluster.harness.pass(1_000);
+    assert_eq!(cluster.claim(&[0], "cpus:1"), Reply::Accepted);
+}
+
+#[test]
+fn claims_wait_while_answers_keep_arriving() {
+    let mut cluster = Cluster::quiet(3);
+    let gang = cluster.start_claim(&[0, 1, 2], "cpus:1");
+    for agent in 0..3 {
+        cluster.harness.pass(400);
+        cluster.answer(agent);
+    }
+    assert_eq!(cluster.harness.reply_to(gang), Reply::Accepted);
 }
