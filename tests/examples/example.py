@@ -129,8 +129,8 @@ class Example:
         eventually("a new leader", lambda: self.site.leader() not in (None, leader))
         leader.run("systemctl start caprock-master")
 
-    def drain(self, machine: Machine) -> None:
-        command = ["caprock", "agent", "drain", "--yes", "--wait", machine.name]
+    def drain(self, machine: Machine, *flags: str) -> None:
+        command = ["caprock", "agent", "drain", "--yes", "--wait", *flags, machine.name]
         self.site.laptop.run(command, seconds=LIMIT_SECONDS)
 
     def reactivate(self, machine: Machine) -> None:

@@ -39,7 +39,7 @@ def test_words_are_counted_through_a_failover_and_a_drain_and_survive_a_restart(
         example.wait_for("a task of MapReduce", lambda: pause_a_task(example))
         victim = application_master(example)
         example.kill_leader()
-        example.drain(victim)
+        example.drain(victim, "--force-after=0s")
 
         assert counts_in(example.finish()) == expected
         assert [example.exits(it) for it in SERVICES] == [["drain"], [], ["drain"], []]

@@ -9,7 +9,7 @@ def test_training_survives_a_failover_and_resumes_after_a_drain() -> None:
         example.wait_for("a checkpoint", (example.site.shared / "train/checkpoint").exists)
         victim = example.machine_of("train", 1)
         example.kill_leader()
-        example.drain(victim)
+        example.drain(victim, "--force-after=0s")
         output = example.finish()
 
         example.check_promised_output(output)

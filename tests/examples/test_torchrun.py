@@ -24,7 +24,7 @@ def test_training_on_two_machines_survives_a_failover_and_a_drain() -> None:
         example.start(commands)
         victim = example.wait_for("rank 1", pause_a_rank)
         example.kill_leader()
-        example.drain(victim)
+        example.drain(victim, "--force-after=0s")
 
         example.check_promised_output(example.finish())
         assert example.exits("train") == ["completed", "completed", "drain", "gang"]

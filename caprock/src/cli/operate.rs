@@ -31,14 +31,15 @@ pub struct OneAgent {
 pub enum AgentCommand {
     /// Show the state, resources and tasks of an agent
     Status(OneAgent),
-    /// Move services off an agent, kill its other tasks, and stop offering its resources
+    /// Empty an agent: move its services, let its batch tasks finish, and kill its other tasks
     ///
-    /// The drain never takes a service below its minimum of ready instances, unless you pass
-    /// --force-after. It waits instead, and 'caprock agent status' shows what it is waiting for.
+    /// Unless you pass --force-after, the drain takes no service below its minimum of ready
+    /// instances, and kills no batch task that is not preemptible. It waits instead, and 'caprock
+    /// agent status' shows what it is waiting for.
     Drain(DrainFlags),
     /// Stop offering the resources of an agent. Its tasks keep running
     Deactivate(OneAgent),
-    /// Offer the resources of an agent again, and cancel a drain that is waiting for services
+    /// Offer the resources of an agent again, and cancel a drain that is waiting for jobs
     Reactivate(OneAgent),
     /// Remove an agent permanently, and report its tasks as gone
     Gone {
@@ -56,8 +57,8 @@ pub struct DrainFlags {
     /// Maximum time that tasks get to exit [default: their own kill policy]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub max_grace_period: Option<Duration>,
-    /// Stop the agent's instances after this time, even if their services then have too few
-    /// [default: wait until the services can spare them]
+    /// Stop all tasks after this time, even if batch tasks are unfinished or services have too few
+    /// instances [default: wait for them]
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub force_after: Option<Duration>,
     /// Remove the agent permanently once it is drained

@@ -58,6 +58,12 @@ impl<'a> Host<'a> {
         matches!(self.stock.state, AgentState::Draining | AgentState::Down)
     }
 
+    /// Returns whether a drain or maintenance is killing the agent's batch tasks.
+    pub fn kills_tasks(self) -> bool {
+        self.stock.state == AgentState::Down
+            || (self.is_draining() && !self.stock.is_drain_postponed)
+    }
+
     /// Returns whether the agent is in service. It may still wait for its turn to attach.
     pub fn accepts_tasks(self) -> bool {
         self.stock.state == AgentState::Active

@@ -31,7 +31,7 @@ impl LeaderState {
             TimerKey::Reregistration,
         );
         if !faults::is(Fault::ForgetDrains) {
-            self.drains.recover(cx.registry, cx.timestamp());
+            self.resume_drains(cx);
         }
         self.resume_maintenance(cx);
         self.departures.note_step(cx);

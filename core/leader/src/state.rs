@@ -7,7 +7,6 @@ use caprock_model::{AgentId, DurationMs, FrameworkId, Millis};
 use caprock_proto::mesos::v1::MasterInfo;
 
 use crate::agents::Agents;
-use crate::agents::drains::Drains;
 use crate::agents::machines::Windows;
 use crate::agents::pacing::Pace;
 use crate::agents::removal_limit::RemovalLimit;
@@ -69,7 +68,6 @@ pub(crate) struct LeaderState {
     pub disconnecting: BTreeSet<FrameworkId>,
     /// Frameworks whose removal may or may not be in the log.
     pub doubtful_removals: BTreeSet<FrameworkId>,
-    pub drains: Drains,
     /// See [`LeaderView::silent_agents`].
     pub silent_agents: rpds::RedBlackTreeMapSync<caprock_model::AgentId, Millis>,
     /// See [`LeaderView::unanswered`].
@@ -116,7 +114,6 @@ impl LeaderState {
             awaited: BTreeMap::new(),
             disconnecting: BTreeSet::new(),
             doubtful_removals: BTreeSet::new(),
-            drains: Drains::default(),
             silent_agents: rpds::RedBlackTreeMapSync::new_sync(),
             unanswered: rpds::RedBlackTreeMapSync::new_sync(),
             windows: Windows::default(),

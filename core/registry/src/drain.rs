@@ -11,11 +11,11 @@ pub struct Drain {
     pub started_at: Millis,
     /// Whether the agent has no tasks left.
     pub finished: bool,
-    /// Without a deadline, the drain waits for services for as long as they need.
+    /// Without a deadline, the drain waits for jobs for as long as they need.
     pub deadline: Option<DrainDeadline>,
 }
 
-/// When a drain stops waiting for services.
+/// When a drain stops waiting for jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainDeadline {
     /// The duration that the operator has asked for.

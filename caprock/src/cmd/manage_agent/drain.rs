@@ -80,9 +80,9 @@ async fn confirm(
     tasks: usize,
     flags: &DrainFlags,
 ) -> anyhow::Result<()> {
-    let mut action = format!("drain {} and stop its {tasks} task(s)", agent.name());
+    let mut action = format!("drain {} of its {tasks} task(s)", agent.name());
     if flags.force_after.is_some() {
-        action += ", even if services then have too few instances";
+        action += ", even if batch tasks lose their progress or services have too few instances";
     }
     let (kind, action) = match flags.mark_gone {
         true => ("drain_and_remove", action + ", then remove it permanently"),
@@ -127,7 +127,7 @@ fn limit(drain: &Drain) -> Option<String> {
         return None;
     }
     Some(match drain.force_at_ms {
-        Some(at) => format!("{}; the instances are then stopped", output::utc(at)),
+        Some(at) => format!("{}; the remaining tasks are then stopped", output::utc(at)),
         None => format!(
             "none; set one with --force-after, or cancel the drain with 'caprock agent reactivate \
              {}'",

@@ -6,6 +6,7 @@ mod certificates;
 mod conditions;
 mod deadlines;
 mod digests;
+mod drains;
 mod end;
 mod evictions;
 mod harm;
@@ -177,6 +178,7 @@ impl World {
             return;
         }
         self.judge_job_launches(member, effects);
+        self.judge_drain_orders(member, effects);
         self.judge_reconciliation(member, effects);
         // Check this last, because the other oracles give more specific reports.
         self.judge_soundness(member);

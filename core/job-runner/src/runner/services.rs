@@ -10,7 +10,7 @@
 //! | `volume_bindings` | the agents that hold the instances' volumes |
 //! | `successors` | why the next task of an instance cannot start |
 //! | `port_swaps` | updates that exchange their fixed ports |
-//! | `drains` | why instances are still on a draining agent |
+//! | `drains` | why tasks are still on a draining agent |
 //! | `moving` | moving a service and its volumes to another team |
 //! | `routing` | the routes that proxies serve |
 

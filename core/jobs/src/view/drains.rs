@@ -15,20 +15,20 @@ pub struct Drain {
     pub agent_id: String,
     pub hostname: String,
     pub started_ms: i64,
-    /// When the drain stops waiting for services. Without it, it waits as long as they need.
+    /// When the drain stops waiting for jobs. Without it, it waits as long as they need.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub force_at_ms: Option<i64>,
-    /// The instances of services on the agent. Its other tasks are killed when these have exited.
+    /// The instances and batch jobs on the agent. Its other tasks are killed after these.
     pub waiting_for: Vec<Wait>,
 }
 
-/// Why an instance is still on a draining agent.
+/// Why an instance or a batch job is still on a draining agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "DrainWait")]
 pub struct Wait {
     pub reason: Reason,
     pub message: String,
-    /// Absent if the caller may not see the service.
+    /// Absent for a batch job, and if the caller may not see the service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<Instance>,
 }
@@ -44,6 +44,8 @@ pub enum Reason {
     Minimum,
     /// Its replacement on another agent is not ready.
     Replacement,
+    /// A batch job that is not preemptible has unfinished tasks.
+    BatchJob,
     /// It has been asked to stop.
     Stopping,
     /// It cannot move to another agent, so it stops after other tasks.

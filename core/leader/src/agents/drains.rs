@@ -2,9 +2,9 @@
 //! marked gone if the operator requested it (Mesos: Master::checkAndTransitionDrainingAgent). All
 //! drain state is in the log, so the next leader can resume a drain.
 //!
-//! While an agent runs instances of `caprock job` services, the order to kill its tasks is
-//! postponed, so that the job runner can start replacements first. Only the operator ends that
-//! wait early, because the order may take a service below its minimum.
+//! While an agent runs instances of services, or batch tasks that are not preemptible, the order to
+//! kill its tasks is postponed, so that the instances can move and the batch tasks can finish. Only
+//! the operator ends that wait early, because the order may take a service down or repeat work.
 
 use std::collections::BTreeSet;
 
@@ -31,19 +31,10 @@ pub(crate) struct Drains {
 }
 
 impl Drains {
-    pub fn recover(&mut self, registry: &Registry, now: Millis) {
-        for agent in registry
-            .irregular_agents()
-            .filter(|agent| agent.drain.is_some())
-        {
-            self.watch(registry, &agent.id, now);
-        }
-    }
-
     /// Starts tracking a drain. `now` is a timestamp, like the drain's deadline.
     pub fn watch(&mut self, registry: &Registry, id: &AgentId, now: Millis) {
         let waits = |agent: &Agent| {
-            agent.drain.is_some_and(|it| !it.is_forced(now)) && runs_services(registry, agent)
+            agent.drain.is_some_and(|it| !it.is_forced(now)) && has_jobs_to_await(registry, agent)
         };
         if self.watched.insert(id.clone()) && registry.agent(id).is_some_and(|it| waits(it)) {
             self.postponed.insert(id.clone());
@@ -59,9 +50,13 @@ impl Drains {
     }
 }
 
-/// Returns whether the job runner still has instances to move or to stop. An instance that drains
-/// last waits for all other tasks, so it postpones the drain only if there are none.
-fn runs_services(registry: &Registry, agent: &Agent) -> bool {
+/// Returns whether instances still have to move or to stop, or batch tasks to finish. An instance
+/// that drains last waits for all other tasks, so it postpones the drain only if there are none.
+fn has_jobs_to_await(registry: &Registry, agent: &Agent) -> bool {
+    // The log lists no tasks for an unreachable agent, but they may return with it.
+    if !agent.is_reachable() {
+        return true;
+    }
     let (mut has_last, mut has_others) = (false, false);
     for (framework, task) in &agent.tasks {
         let Some(task) = registry.task(framework, task).filter(|it| !it.has_ended()) else {
@@ -72,7 +67,7 @@ fn runs_services(registry: &Registry, agent: &Agent) -> bool {
             .and_then(|it| it.job_task(task))
         {
             Some(job) if job.drains_last => has_last = true,
-            Some(job) if job.is_instance() => return true,
+            Some(job) if job.is_instance() || job.eviction_priority.is_none() => return true,
             Some(_) | None => has_others = true,
         }
     }
@@ -80,12 +75,23 @@ fn runs_services(registry: &Registry, agent: &Agent) -> bool {
 }
 
 impl LeaderState {
+    /// Tracks the drains that an earlier leader has started.
+    pub(crate) fn resume_drains(&mut self, cx: &mut StepContext<'_>) {
+        let registry = cx.registry;
+        for agent in registry.irregular_agents().filter(|it| it.drain.is_some()) {
+            self.agents
+                .drains
+                .watch(registry, &agent.id, cx.timestamp());
+            self.republish_agent(&agent.id);
+        }
+    }
+
     /// Advances any drains that can make progress. This is cheap when no agent is draining.
     pub(crate) fn advance_drains(&mut self, cx: &mut StepContext<'_>) {
-        if self.drains.watched.is_empty() {
+        if self.agents.drains.watched.is_empty() {
             return;
         }
-        for id in self.drains.watched.clone() {
+        for id in self.agents.drains.watched.clone() {
             self.order_postponed_drain(cx, &id);
             let agent = cx.registry.agent(&id);
             match agent.and_then(|agent| Some((agent, agent.drain?))) {
@@ -94,29 +100,28 @@ impl LeaderState {
                 }
                 Some((agent, drain)) if !drain.finished => self.finish_drain(cx, agent),
                 Some(_) | None => {
-                    self.drains.watched.remove(&id);
+                    self.agents.drains.watched.remove(&id);
                 }
             }
         }
     }
 
     fn order_postponed_drain(&mut self, cx: &mut StepContext<'_>, id: &AgentId) {
-        if !self.drains.is_postponed(id) {
+        if !self.agents.drains.is_postponed(id) {
             return;
         }
         let agent = cx.registry.agent(id);
         if let Some((agent, drain)) = agent.and_then(|agent| Some((agent, agent.drain?))) {
-            if runs_services(cx.registry, agent) {
+            if has_jobs_to_await(cx.registry, agent) {
                 if !drain.is_forced(cx.timestamp()) {
                     return;
                 }
-                cx.log(
-                    LogLine::warn("deadline of a drain has passed; stopping services").agent(id),
-                );
+                cx.log(LogLine::warn("deadline of a drain has passed; stopping jobs").agent(id));
             }
             orders::drain(cx, &self.agents, id, &drain);
         }
-        self.drains.postponed.remove(id);
+        self.agents.drains.stop_waiting(id);
+        self.republish_agent(id);
     }
 
     /// Completes a drain. The agent must be attached, because otherwise it may be running tasks
@@ -128,7 +133,7 @@ impl LeaderState {
             let attached = matches!(peer.presence, Presence::Attached(_));
             attached && !peer.removing && peer.attaching.is_none()
         });
-        if !empty || !present || !self.drains.finishing.insert(id.clone()) {
+        if !empty || !present || !self.agents.drains.finishing.insert(id.clone()) {
             return;
         }
         let command = Command::FinishDrain(FinishDrain {
@@ -145,7 +150,7 @@ impl LeaderState {
         id: &AgentId,
         verdict: &Verdict,
     ) {
-        self.drains.finishing.remove(id);
+        self.agents.drains.finishing.remove(id);
         if matches!(verdict, Verdict::Applied(_)) {
             cx.log(LogLine::info("agent is drained").agent(id));
         }

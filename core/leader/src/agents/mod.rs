@@ -156,6 +156,7 @@ pub(crate) struct Agents {
     swept: JournalMark,
     /// The agents on machines that are down, each with the time by which its jobs have to stop.
     pub vacating: BTreeMap<AgentId, Millis>,
+    pub drains: drains::Drains,
 }
 
 impl Agents {

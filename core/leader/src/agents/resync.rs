@@ -137,7 +137,7 @@ impl LeaderState {
             ping_timeout_ms: u32::try_from(cx.config.agent_ping_timeout.0).unwrap_or(u32::MAX),
             max_ping_timeouts: cx.config.max_agent_ping_timeouts,
             drain: known
-                .filter(|agent| !self.drains.is_postponed(&agent.id))
+                .filter(|agent| !self.agents.drains.is_postponed(&agent.id))
                 .and_then(|agent| agent.drain)
                 .map(|d| orders::drain_order(&d)),
             applied_index: cx.registry.applied(),

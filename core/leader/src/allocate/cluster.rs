@@ -169,6 +169,7 @@ impl<'a> Cluster<'a> {
                 (_, false) => AgentState::Inactive,
                 (_, true) => AgentState::Active,
             },
+            is_drain_postponed: self.agents.drains.is_postponed(&agent.id),
             is_legacy: agent.is_mesos() || self.agents.is_outdated(&agent.id),
             conditions: conditions.map(|it| it.kind.clone()).collect(),
             launch_problems: health.map_or_else(Vec::new, |it| it.launch_problems.clone()),

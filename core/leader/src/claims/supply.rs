@@ -59,6 +59,8 @@ pub struct Stock {
     /// All of its resources, in unallocated form.
     pub total: Resources,
     pub state: AgentState,
+    /// Whether its drain is waiting for jobs, and kills no task yet.
+    pub is_drain_postponed: bool,
     /// Whether it runs Mesos, or a release before the previous one. Such an agent knows no orders
     /// that Caprock has added, such as to rename a volume or to extend a time limit.
     pub is_legacy: bool,

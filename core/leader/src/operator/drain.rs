@@ -32,7 +32,7 @@ pub(crate) struct PendingAgentCall {
 enum Kind {
     Drain,
     /// A drain in progress is repeated with a grace period of zero, which ends its wait for
-    /// services. This works with clients and masters that do not know `force_after`.
+    /// jobs. This works with clients and masters that do not know `force_after`.
     ForcedDrain,
     Deactivate,
     Reactivate,
@@ -79,15 +79,8 @@ impl LeaderState {
             return;
         };
         let id = &agent.id;
-        let refusal = if !agent.capabilities.agent_draining {
-            Some(format!("Agent {id} is not capable of AGENT_DRAINING"))
-        } else if cx.registry.maintenance().window_of(&agent).is_some() {
-            let text = "Cannot drain an agent on a machine in the maintenance schedule";
-            Some(text.to_owned())
-        } else {
-            None
-        };
-        if let Some(text) = refusal {
+        if !agent.capabilities.agent_draining {
+            let text = format!("Agent {id} is not capable of AGENT_DRAINING");
             return cx.reply(caller.request, Reply::BadRequest(text));
         }
         if self.agents.peer(id).is_some_and(|peer| peer.removing) {
@@ -128,7 +121,7 @@ impl LeaderState {
         if let Some(agent) = self.agent_to_change(cx, caller.request, id) {
             let command = Command::ReactivateAgent(ReactivateAgent {
                 agent_id: agent.id.to_string(),
-                cancels_drain: self.drains.is_postponed(&agent.id),
+                cancels_drain: self.agents.drains.is_postponed(&agent.id),
             });
             self.propose_agent_call(cx, caller, &agent, command, Kind::Reactivate);
         }
@@ -201,7 +194,7 @@ impl LeaderState {
             return;
         };
         // The job runner must know of a drain before it receives the failures that follow from it.
-        self.allocation.jobs.is_supply_outdated = true;
+        self.republish_agent(id);
         match (call.kind, agent.drain) {
             (Kind::Deactivate, _) if agent.deactivated => {
                 self.offer_handler().rescind_of_agent(cx, id);
@@ -209,11 +202,11 @@ impl LeaderState {
             (Kind::Drain | Kind::ForcedDrain, Some(drain)) => {
                 self.offer_handler().rescind_of_agent(cx, id);
                 cx.log(LogLine::info("draining an agent").agent(id));
-                self.drains.watch(cx.registry, id, cx.timestamp());
+                self.agents.drains.watch(cx.registry, id, cx.timestamp());
                 if call.kind == Kind::ForcedDrain {
-                    self.drains.stop_waiting(id);
+                    self.agents.drains.stop_waiting(id);
                 }
-                if !self.drains.is_postponed(id) {
+                if !self.agents.drains.is_postponed(id) {
                     orders::drain(cx, &self.agents, id, &drain);
                 }
             }

@@ -363,10 +363,6 @@ fn frameworks_are_asked_to_leave_a_scheduled_machine() {
     let kinds = harness.kinds(scheduler.session);
     assert!(kinds.contains(&Type::RescindInverseOffer), "{kinds:?}");
     assert!(harness.leader.view().inverse_answers.is_empty());
-    assert!(
-        drain(&mut harness, &id, false, 1) == Reply::Ok,
-        "not scheduled any more"
-    );
 }
 
 #[test]
@@ -374,10 +370,7 @@ fn agents_are_shut_down_when_their_machine_goes_down() {
     let (mut harness, agent, scheduler) = running(&[]);
     let id = harness.only_agent();
     assert_eq!(schedule(&mut harness, &["host-a"]), Reply::Ok);
-    assert!(matches!(
-        drain(&mut harness, &id, false, 1),
-        Reply::BadRequest(_)
-    ));
+    assert_eq!(drain(&mut harness, &id, false, 1), Reply::Ok);
     harness.take();
     let call = master::Call {
         start_maintenance: Some(asked::StartMaintenance {

@@ -38,6 +38,11 @@ fn subscription() -> call::Subscribe {
 
 /// Creates a leader whose only agent, registered as `a`, runs an instance of a service.
 pub fn with_service() -> (Harness, AgentSessionId) {
+    with_job_task(Some("caprock_job_version"))
+}
+
+/// Does the same for any task of a job, named `web.1.0.1`, in which this label has the value 1.
+pub fn with_job_task(label: Option<&str>) -> (Harness, AgentSessionId) {
     let mut cluster = Cluster::new(0);
     let session = cluster.harness.agent_as("a", "", AGENT);
     cluster.harness.pass(2);
@@ -47,10 +52,14 @@ pub fn with_service() -> (Harness, AgentSessionId) {
         ..Offer::default()
     };
     let mut instance = task("web.1.0.1", &offer, "cpus:1");
-    instance.labels.get_or_insert_default().labels.push(Label {
-        key: "caprock_job_version".to_owned(),
-        value: Some("1".to_owned()),
-    });
+    instance
+        .labels
+        .get_or_insert_default()
+        .labels
+        .extend(label.map(|key| Label {
+            key: key.to_owned(),
+            value: Some("1".to_owned()),
+        }));
     let share = Share {
         resources: Resources::parse("cpus:1", "*").unwrap(),
         operations: vec![launch(vec![instance])],

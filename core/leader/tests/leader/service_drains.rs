@@ -1,12 +1,13 @@
-//! Drains and maintenance of an agent whose service never leaves, because no job runner acts.
+//! Drains and maintenance of an agent whose jobs never leave, because no job runner acts.
 
 use caprock_leader::{AgentSessionId, AgentState, Reply};
 use caprock_proto::MesosMessage;
 use caprock_proto::caprock::session::from_master::Message;
 use caprock_proto::caprock::session::order::Order;
+use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::master::Call;
 
-use crate::claims::with_service;
+use crate::claims::{with_job_task, with_service};
 use crate::harness::{AGENT, Harness};
 
 /// Makes a call for the only agent. `fields` are its other JSON fields, with a final comma.
@@ -53,6 +54,48 @@ fn drain_without_a_deadline_waits_until_it_is_cancelled() {
     // The next drain starts without the state of the cancelled one.
     drain(&mut harness, None, "");
     harness.pass(2_000);
+    assert!(!is_ordered(&harness, agent));
+}
+
+#[test]
+fn drain_waits_for_a_batch_task_until_it_finishes_or_the_deadline_passes() {
+    for finishes in [true, false] {
+        let (mut harness, _) = with_job_task(None);
+        let is_postponed = |harness: &Harness| {
+            harness.leader.view().supply.agents[&harness.only_agent()].is_drain_postponed
+        };
+        drain(&mut harness, None, &force_after(600));
+        harness.pass(10_000);
+        let agent = fail_over(&mut harness);
+        harness.pass(10_000);
+        assert!(is_postponed(&harness) && !is_ordered(&harness, agent));
+        if finishes {
+            let task = ("caprock-jobs-1", "web.1.0.1");
+            harness.update(agent, task, TaskState::TaskFinished, "uuid-of-16-bytes");
+        }
+        harness.pass(if finishes { 2_000 } else { 582_000 });
+        assert!(!is_postponed(&harness) && is_ordered(&harness, agent));
+    }
+}
+
+#[test]
+fn drain_does_not_wait_for_a_preemptible_task() {
+    let (mut harness, agent) = with_job_task(Some("caprock_priority"));
+    drain(&mut harness, None, "");
+    assert!(is_ordered(&harness, agent));
+}
+
+#[test]
+fn drain_keeps_waiting_while_its_agent_is_unreachable() {
+    let (mut harness, _) = with_job_task(None);
+    drain(&mut harness, None, "");
+    harness.answers_pings = false;
+    harness.pass(100_000);
+    assert_eq!(harness.unreachable_agents(), 1);
+    let id = harness.only_agent();
+    let agent = harness.agent_as("a", id.as_str(), AGENT);
+    harness.pass(2_000);
+    assert_eq!(harness.registry.agent(&id).unwrap().tasks.size(), 1);
     assert!(!is_ordered(&harness, agent));
 }
 

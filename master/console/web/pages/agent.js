@@ -50,7 +50,7 @@ async function drain({ id, hostname }) {
       field(
         "Force after, in seconds",
         h("input", { name: "force", type: "number", min: 0, max: SECONDS_MAX }),
-        "After this time, services may drop below their minimum. If empty, the drain waits for them.",
+        "After this time, batch tasks and instances are stopped. If empty, the drain waits for them.",
       ),
     ],
     verb: "Drain",

@@ -21,7 +21,7 @@ const LISTED_MAX: usize = 20;
 /// An action that empties an agent.
 #[derive(Clone, Copy)]
 struct Eviction {
-    /// Whether services start their replacements before they stop.
+    /// Whether services start their replacements before they stop, and batch tasks finish.
     is_graceful: bool,
     /// What the operator does so that the agent runs tasks again, unless it is gone permanently.
     comeback: Option<&'static str>,
@@ -97,7 +97,11 @@ fn of_eviction(
     let snapshot = &reader.snapshot();
     let agent = snapshot.registry.agent(id);
     let agent = agent.ok_or_else(|| not_found("agent", id.as_str()))?;
-    let displaced = runner.drain((&snapshot.registry, &snapshot.view), id.as_str());
+    let displaced = runner.drain(
+        (&snapshot.registry, &snapshot.view),
+        id.as_str(),
+        eviction.is_graceful,
+    );
     let frameworks = tasks_of_frameworks(snapshot, agent);
     let listed = displaced.iter().map(|job| job.tasks);
     let listed: usize = listed.chain(frameworks.values().copied()).sum();
@@ -188,6 +192,10 @@ fn fate_of(job: &Displaced, eviction: Eviction) -> String {
         (Fate::Evicted, _) => format!(
             "Job {name} loses {} on other agents, to make room for displaced instances.",
             count(job.elsewhere, "preemptible task")
+        ),
+        (Fate::Awaited, _) => format!(
+            "The drain waits for {} of job {name} to finish, unless it is forced.",
+            count(job.tasks, "task")
         ),
         (Fate::Repeated, _) if job.elsewhere > 0 => format!(
             "Job {name} is a gang, so all of its {} lose their progress, including {} on other \

@@ -56,7 +56,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Conditions of agents, and volumes that are unclaimed or on unreachable agents")
             .named("listAgentProblems").to(agent_problems::list),
         leader(GET, "/drains", Query, Filter(&[ViewTasks]),
-            "Drains in progress, and the instances of services that each is waiting for")
+            "Drains in progress, and the instances and batch jobs that each is waiting for")
             .named("listDrains").to(drains::list),
         leader(GET, "/agent-versions", ReadOnly, Open,
             "Kind (Caprock or Mesos), version and memory enforcement of each agent")

@@ -10,7 +10,7 @@ use crate::runner::Explainer;
 use crate::runner::view::reason::Reader;
 
 impl Guarded<'_> {
-    /// Lists the unfinished drains. A service that the caller may not see is left unnamed.
+    /// Lists the unfinished drains. A job that the caller may not see is left unnamed.
     pub fn drains(&self) -> Drains {
         let (jobs, judge) = (self.jobs(), self.judge());
         let mut draining = BTreeMap::new();
@@ -21,7 +21,7 @@ impl Guarded<'_> {
         }
         let explainer = Explainer::new(jobs).for_reader(Reader::Caller(judge.rights));
         let is_draining = |id: &str| draining.contains_key(id);
-        let mut waits = (jobs.services).drain_waits(&jobs.jobs, &explainer, is_draining);
+        let mut waits = jobs.drain_waits(&explainer, is_draining);
         let runs_jobs = |agent: &Agent| judge.registry.job_tasks_on(agent).next().is_some();
         let mut drains = Vec::new();
         for (id, (agent, drain)) in &draining {

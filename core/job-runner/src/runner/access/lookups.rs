@@ -405,11 +405,20 @@ impl Forecast {
     }
 
     /// Describes what emptying an agent would do to the jobs that the caller may see.
-    pub fn drain(mut self, cluster: (&Registry, &LeaderView), agent: &str) -> Vec<Displaced> {
+    pub fn drain(
+        mut self,
+        cluster: (&Registry, &LeaderView),
+        agent: &str,
+        is_graceful: bool,
+    ) -> Vec<Displaced> {
         self.refresh(cluster);
         let reader = Reader::Caller(&self.rights);
-        let mut displaced =
-            Simulation::new(self.jobs, self.now).dry_run_drain(reader, self.now, agent);
+        let mut displaced = Simulation::new(self.jobs, self.now).dry_run_drain(
+            reader,
+            self.now,
+            agent,
+            is_graceful,
+        );
         displaced.retain(|job| {
             let (team, user) = (job.team.as_deref(), job.user.as_str());
             self.rights.sees_job(Owner { team, user })

@@ -12,7 +12,7 @@ use crate::job::{Job, Live, Outcome, Run, StopWait};
 use crate::runner::view::reason::Reader;
 use crate::runner::{Explainer, Jobs};
 
-/// Tasks of one job that a drain stops, and that share a fate.
+/// Tasks of one job that a drain affects, and that share a fate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Displaced {
     pub name: String,
@@ -69,6 +69,8 @@ pub enum Fate {
     Unplaced(String),
     /// The instance belongs to this agent, because the service has `every_agent`.
     Dropped,
+    /// The drain waits until the batch task has finished.
+    Awaited,
     /// The batch task starts again from its beginning.
     Repeated,
     /// The task runs on another agent, and is evicted to make room for a displaced one.
@@ -90,17 +92,20 @@ impl Jobs {
     /// Describes what draining an agent would do, the worst first. It consumes a clone of the
     /// runner.
     pub fn dry_run_drain(self, now: Millis, agent: &str) -> Vec<Displaced> {
-        Simulation::new(self, now).dry_run_drain(Reader::Cluster, now, agent)
+        Simulation::new(self, now).dry_run_drain(Reader::Cluster, now, agent, true)
     }
 }
 
 impl Simulation {
+    /// Only a drain `is_graceful`: a removal or maintenance kills every batch task.
     pub(crate) fn dry_run_drain(
         mut self,
         reader: Reader<'_>,
         now: Millis,
         agent: &str,
+        is_graceful: bool,
     ) -> Vec<Displaced> {
+        let mut counts = BTreeMap::<(Fate, JobId), (usize, usize)>::new();
         let mut places: Vec<(JobId, Index, bool)> = Vec::new();
         let (mut kills, mut others) = (Vec::new(), Vec::new());
         for job in self.runner.jobs.values() {
@@ -111,6 +116,10 @@ impl Simulation {
                     others.extend(progress(run).map(|number| (job.id, index, number)));
                     continue;
                 };
+                if is_graceful && !job.is_service() && !job.spec.preemptible {
+                    counts.entry((Fate::Awaited, job.id)).or_default().0 += 1;
+                    continue;
+                }
                 places.push((job.id, index, task.has_volumes));
                 kills.extend((!job.is_service()).then(|| task.task.clone()));
             }
@@ -121,7 +130,6 @@ impl Simulation {
         let mut before: BTreeMap<JobId, Availability> = ids.iter().filter_map(before).collect();
 
         self.begin_drain(now, agent, kills);
-        let mut counts = BTreeMap::<(Fate, JobId), (usize, usize)>::new();
         others.retain(|(id, index, number)| {
             let is_spared = self.runner.jobs.run(*id, *index).and_then(progress) == Some(*number);
             if !is_spared && ids.contains(id) {

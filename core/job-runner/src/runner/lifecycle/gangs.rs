@@ -45,13 +45,13 @@ impl Job {
     }
 
     /// Returns how a failed task of a gang counts as having ended if one of its peers is being
-    /// killed, or is on an agent that is draining or lost. That is the likely cause, although it is
-    /// reported later.
+    /// killed, or is on an agent that is killing its tasks or is lost. That is the likely cause,
+    /// although it is reported later.
     pub(crate) fn end_by_peer(&self, hosts: &Hosts, task: &Live, end: &End) -> Option<End> {
         let is_leaving = |peer: &Live| {
             let host = hosts.get(&peer.agent.id);
             peer.lost_since().is_some()
-                || host.is_some_and(|it| it.is_draining() || it.silent_since.is_some())
+                || host.is_some_and(|it| it.kills_tasks() || it.silent_since.is_some())
         };
         let cause = match () {
             () if !self.spec.gang || end.state != TaskState::TaskFailed => return None,

@@ -74,6 +74,16 @@ impl LiveRuns {
         self.iter().filter_map(|run| jobs.batch_task(*run))
     }
 
+    /// Returns the batch tasks that a drain lets finish.
+    pub fn tasks_that_drains_await<'a>(
+        &'a self,
+        jobs: &'a JobTable,
+    ) -> impl Iterator<Item = (&'a Job, &'a Live)> {
+        self.batch_tasks(jobs)
+            .filter(|(job, ..)| !job.spec.preemptible)
+            .map(|(job, _, task)| (job, task))
+    }
+
     /// Returns how many more tasks of a job its `max_running` allows.
     pub fn free_slots(&self, job: &Job) -> usize {
         match job.spec.max_running as usize {

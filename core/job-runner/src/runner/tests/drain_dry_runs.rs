@@ -54,7 +54,7 @@ fn volumes_every_agent_and_batch_tasks_do_not_move() {
     deploy(&mut world, shipper);
     world.agents.insert("a2".to_owned(), host(8));
     world.run(5);
-    let expected = [Fate::Tied, Fate::Dropped, Fate::Repeated];
+    let expected = [Fate::Tied, Fate::Dropped, Fate::Awaited];
     assert_eq!(fates(&world), expected.map(|fate| (1, fate)));
 }
 
@@ -74,6 +74,7 @@ fn gang_loses_its_tasks_on_all_agents_and_another_job_does_not() {
         let mut world = World::new(&[1, 1, 1]);
         world.submit("train", "ok 90000", |spec| {
             (spec.gang, spec.count, spec.cpus) = (is_gang, 3, 1.0);
+            spec.preemptible = true;
         });
         world.run(5);
         let expected = ("train".to_owned(), 1, elsewhere, Fate::Repeated);

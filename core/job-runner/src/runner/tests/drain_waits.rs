@@ -13,7 +13,7 @@ use crate::runner::view::reason::Reader;
 pub(super) fn waits_for(world: &World, reader: Reader<'_>, agent: &str) -> Vec<Wait> {
     let jobs = &world.jobs;
     let explainer = Explainer::new(jobs).for_reader(reader);
-    let mut waits = (jobs.services).drain_waits(&jobs.jobs, &explainer, |it| it == agent);
+    let mut waits = jobs.drain_waits(&explainer, |it| it == agent);
     waits.remove(agent).unwrap_or_default()
 }
 
@@ -94,4 +94,26 @@ fn service_that_is_never_ready_does_not_hold_up_a_drain() {
         world.run(30);
         assert_eq!(waits_for(&world, Reader::Cluster, "a1"), []);
     }
+}
+
+#[test]
+fn instance_that_cannot_move_serves_until_the_batch_tasks_have_finished() {
+    let mut world = World::new(&[8]);
+    deploy(&mut world, stateful("ok 90000", 1));
+    let id = world.submit("report", "ok 60", |spec| spec.count = 2);
+    world.submit("spot", "ok 90000", |spec| spec.preemptible = true);
+    world.run(2);
+    world.agent("a1").state = AgentState::Draining;
+    world.run(30);
+    assert_eq!(world.places("web"), ["a1"]);
+    let waits = waits_for(&world, Reader::Cluster, "a1");
+    let reasons = Vec::from_iter(waits.iter().map(|it| it.reason));
+    assert_eq!(reasons, [Reason::BatchJob, Reason::OtherTasks]);
+    assert_eq!(waits[0].message, "job 2 (report) has 2 unfinished task(s)");
+    let hidden = &waits_for(&world, Reader::Team(Some("blog")), "a1")[0];
+    assert!(!hidden.message.contains("report"), "{hidden:?}");
+
+    world.run_until_over(id);
+    world.run(10);
+    assert_eq!(waits_for(&world, Reader::Cluster, "a1"), []);
 }

@@ -357,6 +357,19 @@ fn gang_restarts_without_a_retry_when_an_agent_leaves() {
 }
 
 #[test]
+fn failure_of_a_gang_counts_while_a_drain_only_waits_for_it() {
+    let mut world = World::new(&[1, 1, 1]);
+    let id = gang(&mut world, "mpi", "ok 20", 2);
+    world.run(3);
+    world.agent("a1").state = AgentState::Draining;
+    world.agent("a1").is_drain_postponed = true;
+    world.run(1);
+    world.crash("mpi.1.1.1");
+    world.run_until_over(id);
+    assert_eq!((world.state(id), world.starts("mpi")), (State::Failed, 2));
+}
+
+#[test]
 fn gang_that_a_failover_has_split_is_stopped_and_launched_again() {
     let mut world = World::new(&[1, 1, 1]);
     let id = gang(&mut world, "mpi", "ok 20", 3);

@@ -50,6 +50,7 @@ pub struct Host {
     pub volumes: Resources,
     pub attributes: BTreeMap<String, String>,
     pub state: AgentState,
+    pub is_drain_postponed: bool,
     pub is_legacy: bool,
     pub conditions: Vec<String>,
     pub launch_problems: Vec<LaunchProblem>,
@@ -303,6 +304,7 @@ impl World {
         Stock {
             state: host.state,
             maintenance: host.maintenance,
+            is_drain_postponed: host.is_drain_postponed,
             is_legacy: host.is_legacy,
             conditions: host.conditions.clone(),
             launch_problems: host.launch_problems.clone(),

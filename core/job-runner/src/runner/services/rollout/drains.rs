@@ -65,7 +65,7 @@ impl Job {
             ),
             None if wait == Some(&StopWait::OtherInstances) => (
                 Reason::OtherTasks,
-                "cannot move, so it stops after the instances that can".to_owned(),
+                "cannot move, so it stops after batch tasks and the instances that can".to_owned(),
             ),
             None if wait == Some(&StopWait::Place) => (
                 Reason::Replacement,

@@ -109,9 +109,13 @@ impl Jobs {
                 || !SuccessorCheck::new(self, job, job.goal(index).0).could_leave(task))
     }
 
-    /// Returns whether the drain of a task's agent still waits for another service. That service
-    /// may need the task to start elsewhere, and stopping it earlier would not shorten the drain.
+    /// Returns whether the drain of a task's agent still waits for a batch task or another service.
+    /// Either may need the task, and stopping it earlier would not shorten the drain.
     fn has_earlier_stops(&self, id: JobId, task: &Live) -> bool {
+        let mut awaited = self.live.tasks_that_drains_await(&self.jobs);
+        if awaited.any(|(_, it)| it.agent.id == task.agent.id) {
+            return true;
+        }
         let others = self.services.all(&self.jobs);
         let mut others = others.filter(|job| job.id != id && !job.spec.every_agent);
         others.any(|job| {
