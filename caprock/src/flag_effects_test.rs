@@ -77,7 +77,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("migrate import", "from"),
     ("quorum add", "learner"),
     ("quorum promote", "force"),
-    ("quorum recover", "data-dir hold take-over"),
+    ("quorum recover", "data-dir no-hold take-over"),
     ("quorum remove", "force"),
     ("quorum replace", "with deadline"),
     ("quorum transfer-leader", "to"),

@@ -207,7 +207,7 @@ async fn backup_fails_until_the_command_has_copied_a_usable_snapshot() -> Result
 }
 
 #[tokio::test]
-async fn recovery_names_its_risks_and_holds_jobs_on_request() -> Result<()> {
+async fn recovery_names_its_risks_and_holds_jobs() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     let unplaceable = json!({"name": "charge", "command": "false", "constraints": ["rack == a"]});
     let charge = submit(&cluster, unplaceable).await?;
@@ -218,9 +218,9 @@ async fn recovery_names_its_risks_and_holds_jobs_on_request() -> Result<()> {
     .await?;
     cluster.masters[0].kill();
     let data = path(&cluster, "master-1");
-    let words = ["quorum", "recover", "--data-dir", &data, "--yes", "--hold"];
+    let words = ["quorum", "recover", "--data-dir", &data, "--yes"];
     let plan = output(&words[..4]).await?;
-    for expected in [" ago, at ", "(charge)", "(ship)", "--hold", "user revoke"] {
+    for expected in [" ago, at ", "(charge)", "(ship)", "are held", "user revoke"] {
         ensure!(plan.contains(expected), "{plan}");
     }
     output(&words).await?;
@@ -230,6 +230,27 @@ async fn recovery_names_its_risks_and_holds_jobs_on_request() -> Result<()> {
     shows(&cluster, &done, "still held").await;
     shows(&cluster, "audit", &format!("declared done job/{charge}")).await;
     succeeds(&cluster, "restore resolve job --yes").await;
+    succeeds(&cluster, "job wait ship").await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn recovery_without_a_hold_continues_the_jobs() -> Result<()> {
+    let mut cluster = Cluster::start(1, 0).await?;
+    submit(&cluster, json!({"name": "ship", "command": "true"})).await?;
+    cluster.masters[0].kill();
+    let data = path(&cluster, "master-1");
+    output(&[
+        "quorum",
+        "recover",
+        "--data-dir",
+        &data,
+        "--yes",
+        "--no-hold",
+    ])
+    .await?;
+    cluster.masters[0].start_again()?;
+    cluster.start_agent(&[])?;
     succeeds(&cluster, "job wait ship").await;
     Ok(())
 }

@@ -134,9 +134,10 @@ pub struct RecoverFlags {
     /// Perform the recovery instead of a dry run
     #[arg(short, long, alias = "force")]
     pub yes: bool,
-    /// Hold unfinished jobs and missed scheduled runs until `caprock restore resolve`
+    /// Do not wait for `caprock restore resolve`: run this member's unfinished jobs again, and kill
+    /// the tasks of newer jobs
     #[arg(long)]
-    pub hold: bool,
+    pub no_hold: bool,
     /// Recover although the other members still have a leader, and make them stop
     #[arg(long)]
     pub take_over: bool,

@@ -36,7 +36,7 @@ impl Operator {
         self.ensure_tolerance().await?;
         let at = self.any_member();
         let data_dir = flag("data-dir", &self.site.members[at].data_dir);
-        let mut confirmed = vec!["quorum", "recover", &data_dir, "--yes"];
+        let confirmed = ["quorum", "recover", &data_dir, "--yes"];
         if self.errs("recovers a running master") {
             let is_ok = self.cli.run(&confirmed).await?.is_ok;
             ensure!(!is_ok, "the directory of a running master was recovered");
@@ -47,8 +47,6 @@ impl Operator {
             process.context("the master is not running")?.kill()?;
             self.deploy().await?;
             Box::pin(self.change_store()).await?;
-            // Otherwise a job that was queued when this master stopped runs again.
-            confirmed.push("--hold");
         }
         let mut dropped = self.lose_all_masters().await?;
         let mut survivor = dropped.remove(at);

@@ -183,29 +183,27 @@ fn task_of_a_quarantined_job_survives_however_late_its_agent_is() {
 
 #[test]
 fn tasks_of_newer_jobs_run_until_the_operator_kills_them() {
-    for restart in [Restart::Restore, Restart::Recovery] {
-        let mut rig = cluster();
-        let snapshot = rig.snapshot();
-        submit(&mut rig, "web", FOREVER, service());
-        submit(&mut rig, "api", FOREVER, service());
-        submit(&mut rig, "report", "500", json!({}));
-        let before = running(&rig);
+    let mut rig = cluster();
+    let snapshot = rig.snapshot();
+    submit(&mut rig, "web", FOREVER, service());
+    submit(&mut rig, "api", FOREVER, service());
+    submit(&mut rig, "report", "500", json!({}));
+    let before = running(&rig);
 
-        rig.restore(&snapshot, restart);
-        rig.run(100.0);
-        rig.fail_over();
-        rig.run(100.0);
-        assert_eq!(running(&rig), before);
-        assert_eq!(quarantined(&rig), ["kill web", "kill api", "kill report"]);
+    rig.restore(&snapshot, Restart::Restore);
+    rig.run(100.0);
+    rig.fail_over();
+    rig.run(100.0);
+    assert_eq!(running(&rig), before);
+    assert_eq!(quarantined(&rig), ["kill web", "kill api", "kill report"]);
 
-        resolve(&mut rig, "web", false);
-        resolve(&mut rig, "api", true);
-        rig.run(300.0);
-        rig.fail_over();
-        rig.run(100.0);
-        assert_eq!(running(&rig), before[..1]);
-        assert_eq!(quarantined(&rig), [""; 0]);
-    }
+    resolve(&mut rig, "web", false);
+    resolve(&mut rig, "api", true);
+    rig.run(300.0);
+    rig.fail_over();
+    rig.run(100.0);
+    assert_eq!(running(&rig), before[..1]);
+    assert_eq!(quarantined(&rig), [""; 0]);
 }
 
 #[test]
@@ -219,17 +217,6 @@ fn restore_without_a_quarantine_repeats_and_kills() {
     rig.restore(&snapshot, Restart::RestoreWithoutQuarantine);
     rig.run(60.0);
     assert_eq!((starts(&rig, "old"), rig.running().count()), (2, 0));
-    assert_eq!(quarantined(&rig), [""; 0]);
-}
-
-#[test]
-fn recovery_continues_the_jobs() {
-    let mut rig = cluster();
-    submit(&mut rig, "first", "10", json!({}));
-    let second = submit(&mut rig, "second", "1", json!({"after": "first"}));
-    rig.restore(&rig.snapshot(), Restart::Recovery);
-    rig.run(30.0);
-    assert_eq!(state(&rig, second), State::Succeeded);
     assert_eq!(quarantined(&rig), [""; 0]);
 }
 
@@ -481,7 +468,7 @@ fn exit_of_a_lost_version_starts_the_restored_one_only_on_request() {
         rig.late.clear();
         rig.fail_over();
         rig.run(100.0);
-        rig.restore(&rig.snapshot(), Restart::Recovery);
+        rig.restore(&rig.snapshot(), Restart::Restore);
         rig.run(100.0);
         for action in [Action::Restart, Action::Rollback(None)] {
             let result = rig.request(|jobs, now| jobs.act(now, id, action, ""));

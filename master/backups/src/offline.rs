@@ -213,7 +213,7 @@ pub struct Risks {
 /// # Errors
 /// Fails if the directory is in use, does not belong to a member, or is corrupted.
 pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents, Risks)> {
-    let machine = quarantining::Quarantining::new(Restart::Recovery);
+    let machine = quarantining::Quarantining::new(Restart::Restore);
     let (published, last_entry_ms) = (
         Arc::clone(&machine.published),
         Arc::clone(&machine.last_entry_ms),

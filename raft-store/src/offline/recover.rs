@@ -85,7 +85,7 @@ fn recover_erased(
     for (id, address) in survey.previous_members {
         epoch_record.previous_members.entry(id).or_insert(address);
     }
-    // Repeating a recovery that never ran, for example to add `--hold`, makes no log newer.
+    // Repeating a recovery that never ran, for example to add `--no-hold`, makes no log newer.
     let is_unused = (disk.identity).with_epoch_record(|it| it.is_new && it.gave_way_to == 0);
     let earlier = disk.identity.origin().filter(|_| is_unused);
     let recovered = earlier.and_then(|it| it.log).unwrap_or(LogEnd {

@@ -101,9 +101,10 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let restart = match flags.hold {
-        true => Restart::Restore,
-        false => Restart::Recovery,
+    let restart = if flags.no_hold {
+        Restart::RestoreWithoutQuarantine
+    } else {
+        Restart::Restore
     };
     let recovered = offline::recover(&flags.data_dir, new_epoch, restart)?;
     plan.carried_out = true;
@@ -169,7 +170,7 @@ fn plan(
                 .into_iter()
                 .map(|(id, name)| Unfinished { id, name }),
         ),
-        hold: flags.hold,
+        hold: !flags.no_hold,
     }
 }
 
@@ -248,12 +249,10 @@ fn show_jobs(plan: &Plan) {
     if count > LISTED {
         println!("  and {} more, which -o json lists", count - LISTED);
     }
-    match plan.hold {
-        true => println!("They are held until you decide: see `caprock restore status`."),
-        false => println!(
-            "They may run again. To decide about each one first, recover with --yes --hold before \
-             you\nstart this member."
-        ),
+    if plan.hold {
+        println!("They are held until you decide: see `caprock restore status`.");
+    } else {
+        println!("They may run again, because of --no-hold.");
     }
 }
 

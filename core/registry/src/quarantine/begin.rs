@@ -8,7 +8,6 @@ use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{
     DrainAgent, HeldAction, HeldDestroy, JobRecord, LogGap, RequestKill,
 };
-use caprock_proto::mesos::v1::offer::operation::Type;
 
 use super::Quarantine;
 use crate::{Machine, Registry, Set};
@@ -16,12 +15,11 @@ use crate::{Machine, Registry, Set};
 /// How a cluster starts again after it has lost its quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// From a snapshot of any age. Nothing is killed or repeated until an operator agrees.
+    /// Nothing is killed or repeated until an operator agrees. A snapshot, and the log of a member,
+    /// may lack any number of changes.
     Restore,
-    /// From a snapshot, without asking an operator.
+    /// Without asking an operator.
     RestoreWithoutQuarantine,
-    /// From the log of a member. Kills are quarantined, but pending work continues.
-    Recovery,
 }
 
 impl Registry {
@@ -46,7 +44,7 @@ impl Registry {
         }
         if quarantine.is_enabled {
             self.quarantine_frameworks(&mut quarantine);
-            self.quarantine_agents(&mut quarantine, restart);
+            self.quarantine_agents(&mut quarantine);
             self.quarantine_machines(&mut quarantine);
         }
         for record in job_records {
@@ -83,7 +81,7 @@ impl Registry {
 
     /// Quarantines drains, also finished ones, because the agent may have been reactivated and used
     /// since. Removes the pending operations that may have been performed and then undone.
-    fn quarantine_agents(&mut self, quarantine: &mut Quarantine, restart: Restart) {
+    fn quarantine_agents(&mut self, quarantine: &mut Quarantine) {
         let ids = self.irregular_agents().map(|agent| agent.id.clone());
         for id in ids.collect::<Vec<AgentId>>() {
             let Some(agent) = self.agent_mut(&id) else {
@@ -100,9 +98,7 @@ impl Registry {
             }
             let operations = agent.operations.clone();
             for operation in operations.values().filter(|it| it.is_pending()) {
-                let destroys =
-                    matches!(operation.info.r#type(), Type::Destroy | Type::ShrinkVolume);
-                if agent.is_mesos() || (restart == Restart::Recovery && !destroys) {
+                if agent.is_mesos() {
                     continue;
                 }
                 agent.operations.remove_mut(&operation.uuid);

@@ -66,15 +66,13 @@ fn only_the_first_report_replaces_reservations_and_volumes() {
 }
 
 #[test]
-fn pending_operations_are_repeated_after_a_recovery_but_not_after_a_restore() {
-    for (how, operations) in [(Restart::Recovery, 2), (Restart::Restore, 0)] {
-        let mut cluster = with_volume();
-        restart(&mut cluster, how);
-        cluster.apply(report(&with_disk()));
-        let agent = cluster.agent("a1");
-        assert_eq!(agent.operations.size(), operations);
-        assert_eq!(agent.total.reserved_to("eng").is_empty(), operations == 0);
-    }
+fn pending_operations_are_not_repeated_after_a_restore() {
+    let mut cluster = with_volume();
+    restart(&mut cluster, Restart::Restore);
+    cluster.apply(report(&with_disk()));
+    let agent = cluster.agent("a1");
+    assert_eq!(agent.operations.size(), 0);
+    assert!(agent.total.reserved_to("eng").is_empty());
 }
 
 #[test]
