@@ -9,7 +9,7 @@
 //! | `every_agent` | constraints that match no agent |
 //! | `volume_bindings` | the agents that hold the instances' volumes |
 //! | `successors` | why the next task of an instance cannot start |
-//! | `port_swaps` | updates that exchange their fixed ports |
+//! | `fixed_ports` | the fixed ports that an update gives up or takes over |
 //! | `drains` | why tasks are still on a draining agent |
 //! | `moving` | moving a service and its volumes to another team |
 //! | `routing` | the routes that proxies serve |
@@ -19,8 +19,8 @@ mod capacity;
 mod deployments;
 mod drains;
 mod every_agent;
+mod fixed_ports;
 mod moving;
-mod port_swaps;
 mod rollbacks;
 mod rollout;
 mod routing;

@@ -223,7 +223,7 @@ impl Jobs {
             ),
             ended,
             exiting,
-            spare_ports: self.spare_ports(job, index),
+            spare_ports: job.spare_ports(),
             exists: &|it| {
                 self.hosts.get(it).is_some() && own_agent.is_none_or(|own| own == it.as_str())
             },

@@ -28,6 +28,7 @@ pub(crate) fn check_assignments(spec: &Spec, teams: &Teams) -> Result<(), Refusa
 impl Services {
     /// Returns the agents on which an earlier service of another team keeps one of the job's fixed
     /// ports, each with that service. If it runs on every agent, it needs its port after a restart.
+    /// An update keeps the ports that it is waiting for, too.
     pub fn agents_with_kept_ports<'a>(
         &'a self,
         jobs: &'a JobTable,
@@ -50,7 +51,9 @@ impl Services {
         // An instance that has never started may be unable to use its agent.
         let started =
             instances.filter(|(_, run, _)| !run.attempts.is_empty() || run.live().is_some());
-        started.map(|(agent, _, id)| (agent, id)).collect()
+        let kept = started.map(|(agent, _, id)| (agent, id));
+        kept.chain(self.agents_with_awaited_ports(jobs, job, ports))
+            .collect()
     }
 }
 

@@ -195,7 +195,7 @@ impl Jobs {
                 return Err(invalid(spec, field, text));
             }
         }
-        Ok(())
+        self.check_port_exchange(&jobs.iter().map(|it| (it.id, &*it.spec)).collect())
     }
 
     /// Gives each existing service of a submission a failed deployment. Otherwise the rollback in

@@ -39,6 +39,7 @@ impl Jobs {
         (self.services.volumes).check(&self.hosts, &spec, self.roles.role_of(&spec))?;
         self.services
             .check_routes(&self.jobs, &self.teams, std::slice::from_ref(&spec))?;
+        self.check_port_exchange(&[(id, &*spec)].into())?;
         // A rollback to the version that is being rolled out must not promote it.
         let changes_version = !job.spec.has_same_tasks(&spec);
         if changes_version && !ends_update {

@@ -106,6 +106,12 @@ impl Reason<'_> {
                     role(name)
                 )
             }
+            Self::PortsKeptFor(ports, id) if jobs.spec(id).is_some_and(|it| !it.every_agent) => {
+                format!(
+                    "no agent has the ports {ports} free; one is kept for the update of {}",
+                    job(id)
+                )
+            }
             Self::PortsKeptFor(ports, id) => format!(
                 "no agent has the ports {ports} free; one is kept for {}, which runs on every \
                  agent: choose other ports",

@@ -14,9 +14,6 @@ pub(super) struct Overlap<'a> {
     job: &'a Job,
     /// Set if an agent can take only one instance.
     agents: Option<Agents<'a>>,
-    /// Whether an instance stops before its successor has all of its room. The proven version would
-    /// then only take that room back.
-    stops_early: bool,
 }
 
 /// The active agents that match a service.
@@ -58,12 +55,7 @@ impl<'a> Overlap<'a> {
                 has_free,
             }
         });
-        let lacks_spare = agents.as_ref().is_some_and(|it| it.spare == 0);
-        Self {
-            job,
-            agents,
-            stops_early: job.forces_update() || (lacks_spare && jobs.swaps_ports(job)),
-        }
+        Self { job, agents }
     }
 
     /// Returns whether a task has to exit before the next task of its run starts.
@@ -84,8 +76,10 @@ impl<'a> Overlap<'a> {
     /// Returns whether the proven version may start again after the new one has, given an agent.
     pub fn allows_both_versions(&self) -> bool {
         let (job, old) = (self.job, self.job.proven().0);
+        // A forced update stops an instance before its successor has all of its room. The proven
+        // version would only take that room back.
         !job.stops_first()
-            && !self.stops_early
+            && !job.forces_update()
             && !job.spec.every_agent
             && !old.service.as_ref().is_some_and(|it| it.stop_first)
             && !old.is_stateful()

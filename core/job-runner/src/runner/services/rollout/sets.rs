@@ -117,19 +117,13 @@ fn candidates(jobs: &Jobs, job: &Job) -> Vec<Candidate> {
     let waiting = Lineup::all(job).filter(Lineup::waits_to_join);
     let mut waiting: Vec<Candidate> = waiting.map(describe).collect();
     let constraints = Constraints::of(&job.spec.constraints);
-    let swaps_ports = jobs.swaps_ports(job);
     // The runs that are disturbed already go first, because their turn costs no availability. Those
     // on agents that the update excludes never get a place, and must not delay the others.
     waiting.sort_by_cached_key(|run| {
         let pin = job.pins.get(run.index.position());
         let host = pin.and_then(|it| jobs.hosts.get(it));
         let is_excluded = host.is_some_and(|it| !constraints.matches(&it.stock.info));
-        // The services of a swap have to visit the agents in the same order.
-        let task = job.runs[run.index.position()]
-            .live()
-            .filter(|_| swaps_ports);
-        let agent = task.map(|it| it.agent.id.as_str());
-        (is_excluded, run.is_settled, agent)
+        (is_excluded, run.is_settled)
     });
     waiting
 }

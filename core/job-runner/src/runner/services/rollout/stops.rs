@@ -99,7 +99,7 @@ impl Jobs {
         // An update that does not fit must not hold up a drain.
         let asking = asking.filter(|it| is_draining(*it) == is_draining(index));
         let may_ask = asking.take(turns.parallel).count() < turns.parallel || job.has_joined(index);
-        (!may_ask || !self.secure_place_or_swap(now, id, index, spec)).then_some(StopWait::Place)
+        (!may_ask || !self.secure_place(now, id, index, spec)).then_some(StopWait::Place)
     }
 
     /// Returns whether an instance that stops first could run on no other agent, even an empty one.

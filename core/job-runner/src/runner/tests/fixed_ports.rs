@@ -1,4 +1,4 @@
-//! Updates that exchange their fixed ports, and the automatic ports that an instance keeps.
+//! Updates that change their fixed ports, and the automatic ports that an instance keeps.
 
 use caprock_jobs::JobId;
 use caprock_jobs::spec::{Port, Spec};
@@ -37,8 +37,13 @@ fn deployed(agents: &[u32], specs: Vec<Spec>) -> World {
     world
 }
 
+fn is_refused(world: &mut World, specs: Vec<Spec>) -> bool {
+    let refusal = world.submit_all(specs).err();
+    refusal.is_some_and(|it| it.to_string().contains("an unused port"))
+}
+
 #[test]
-fn services_exchange_their_fixed_ports() {
+fn exchange_of_fixed_ports_is_refused_and_works_in_two_steps_beside_a_waiting_job() {
     let proxy = Spec {
         every_agent: true,
         ..web(LONG, 1)
@@ -49,54 +54,52 @@ fn services_exchange_their_fixed_ports() {
         (stateful(LONG, 2), 2),
         (proxy, 2),
     ] {
-        for failover_after in [0, 1, 3, 5, 100] {
-            let mut world = deployed(&[4, 4][..agents], on_ports(&template, &[100, 101]));
-            world.submit_all(on_ports(&template, &[101, 100])).unwrap();
-            world.run(failover_after);
-            world.elect();
-            world.run(60);
+        let mut world = deployed(&[4, 4][..agents], on_ports(&template, &[100, 101]));
+        world.submit("queue", LONG, |it| {
+            it.named_ports = [("http".to_owned(), Port::Fixed(100))].into();
+        });
+        assert!(is_refused(&mut world, on_ports(&template, &[101, 100])));
+        for step in [[102, 100], [101, 100]] {
+            world.submit_all(on_ports(&template, &step)).unwrap();
+            world.run(90);
             let found = [ports(&world, "blue"), ports(&world, "green")];
-            let expected = [vec![101; agents], vec![100; agents]];
-            assert_eq!(found, expected, "{failover_after} s: {template:?}");
+            let expected = step.map(|port| vec![u64::from(port); agents]);
+            assert_eq!(found, expected, "{template:?}");
         }
+        assert_eq!(world.starts("queue"), 0);
     }
 }
 
 #[test]
-fn three_services_rotate_their_fixed_ports() {
+fn exchange_is_refused_among_three_services_in_separate_submissions_and_in_a_rollback() {
     let template = web(LONG, 1);
     let mut world = deployed(&[4], on_ports(&template, &[100, 101, 102]));
-    world
-        .submit_all(on_ports(&template, &[101, 102, 100]))
-        .unwrap();
-    world.run(30);
-    assert_eq!(NAMES.map(|it| ports(&world, it)), [[101], [102], [100]]);
+    let mut rotated = on_ports(&template, &[101, 102, 100]);
+    assert!(is_refused(&mut world, rotated.clone()));
+    let last = rotated.split_off(2);
+    world.submit_all(rotated).unwrap();
+    world.run(5);
+    assert!(is_refused(&mut world, last));
+
+    let mut world = deployed(&[4], on_ports(&template, &[100, 101]));
+    for step in [[102, 100], [101, 100]] {
+        world.submit_all(on_ports(&template, &step)).unwrap();
+        world.run(60);
+    }
+    world.act(JobId(1), Action::Rollback(Some(1))).unwrap();
+    let refusal = world.act(JobId(2), Action::Rollback(Some(1))).unwrap_err();
+    assert!(refusal.to_string().contains("an unused port"), "{refusal}");
 }
 
 #[test]
-fn swap_stops_no_instance_while_one_lacks_other_resources() {
-    let mut world = deployed(&[4], on_ports(&web(LONG, 1), &[100, 101]));
-    let mut specs = on_ports(&web(LONG, 1), &[101, 100]);
-    specs[1].cpus = 4.0;
-    world.submit_all(specs).unwrap();
-    world.run(700);
-    assert_eq!((world.starts("blue"), world.starts("green")), (1, 1));
-    assert_eq!(world.lives().len(), 2);
-}
-
-#[test]
-fn failed_swap_is_undone_by_rolling_back_the_other_service() {
-    let mut world = deployed(&[4], on_ports(&web(LONG, 1), &[100, 101]));
-    let mut specs = on_ports(&web(LONG, 1), &[101, 100]);
-    "fail 1".clone_into(&mut specs[0].command);
-    world.submit_all(specs).unwrap();
+fn services_on_different_agents_exchange_their_fixed_ports() {
+    let template = sized(LONG, 3.0);
+    let mut world = deployed(&[4, 4], on_ports(&template, &[100, 101]));
+    world.submit_all(on_ports(&template, &[101, 100])).unwrap();
     world.run(60);
-    assert_eq!(ports(&world, "green"), [100]);
-    world.act(JobId(2), Action::Rollback(None)).unwrap();
-    world.run(40);
     assert_eq!(
         [ports(&world, "blue"), ports(&world, "green")],
-        [[100], [101]]
+        [[101], [100]]
     );
 }
 
