@@ -165,7 +165,10 @@ async fn schedule_maintenance(cluster: &Cluster) -> Result<()> {
         windows: vec![window],
     };
     let update = Call {
-        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule { schedule }),
+        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule {
+            schedule,
+            replaces: None,
+        }),
         ..Call::default()
     };
     operate(cluster, call::Type::UpdateMaintenanceSchedule, update).await
@@ -294,5 +297,26 @@ async fn agent_restarts_with_more_resources_during_a_failover() -> Result<()> {
     cluster.agents[0].set_flag("--resources=cpus:16;mem:8192;disk:8192;ports:[31000-32000]");
     cluster.agents[0].start_again()?;
     cluster.wait_for_agents(1).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn parallel_maintenance_commands_keep_each_others_changes() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    let masters = cluster.addresses();
+    let run = |words: String| {
+        let line = format!("maintenance {words} --masters {masters}");
+        async move { crate::command::output(&Vec::from_iter(line.split(' '))).await }
+    };
+    run("schedule old-0 old-1 old-2 old-3 --start-in 1hrs".to_owned()).await?;
+    let added = (0..8).map(|it| format!("schedule new-{it} --start-in 1hrs"));
+    let cancelled = (0..4).map(|it| format!("cancel old-{it}"));
+    let commands = tokio::task::JoinSet::from_iter(added.chain(cancelled).map(run));
+    for result in commands.join_all().await {
+        result?;
+    }
+    let list = run("list".to_owned()).await?;
+    let counts = ["new-", "old-"].map(|it| list.matches(it).count());
+    assert_eq!(counts, [8, 0], "{list}");
     Ok(())
 }

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use caprock_client::Operator;
+use backon::{ExponentialBuilder, Retryable};
+use caprock_client::{ClientError, Operator};
 use caprock_proto::mesos::v1::maintenance::{Schedule, Window};
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::{DurationInfo, MachineId, TimeInfo, Unavailability};
@@ -20,6 +21,12 @@ use crate::cli::operate::{Machines, MaintenanceCommand, MaintenanceFlags};
 use crate::output::{self, Row};
 
 const NANOS_PER_MS: i64 = 1_000_000;
+/// The pauses after a conflict. They are random, so that parallel commands stop colliding.
+const CONFLICT_PAUSES: ExponentialBuilder = ExponentialBuilder::new()
+    .with_jitter()
+    .with_min_delay(Duration::from_millis(10))
+    .with_max_delay(Duration::from_secs(1))
+    .with_max_times(100);
 
 #[derive(Serialize)]
 struct MachineRow {
@@ -55,56 +62,62 @@ pub fn run(flags: &MaintenanceFlags) -> anyhow::Result<ExitCode> {
     };
     let operator = lookup::operator(&query.target);
     block_on(async {
-        if let Some(call) = change(&operator, &flags.command).await? {
-            operator.call(call).await?;
-        }
+        change(&operator, &flags.command).await?;
         list(&operator, query).await
     })?
 }
 
-/// Returns the call that implements a command, or `None` if the command changes nothing.
-async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Result<Option<Call>> {
-    let mut schedule = match command {
-        MaintenanceCommand::List(_) => return Ok(None),
-        _ => schedule(operator).await?,
-    };
+/// Carries out a command.
+async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Result<()> {
+    if matches!(command, MaintenanceCommand::List(_)) {
+        return Ok(());
+    }
     let agents = lookup::agents(operator).await?;
     let mut call = Call::default();
     match command {
-        MaintenanceCommand::List(_) => {}
+        MaintenanceCommand::List(_) => return Ok(()),
         MaintenanceCommand::Schedule {
             machines,
             start_in,
             duration,
         } => {
-            let id = |word: &String| {
-                let name = machine_named(word, &agents)?;
+            let words = machines.machines.iter();
+            for name in words.filter_map(|word| machine_named(word, &agents).ok()) {
                 if !agents.iter().any(|agent| is_on(agent, &new_id(name))) {
                     // It can be scheduled, but usually the name is mistyped.
                     eprintln!(
                         "warning: no agent is registered on {name}: see 'caprock agent list'"
                     );
                 }
-                Ok(scheduled(&schedule, name).unwrap_or_else(|| new_id(name)))
+            }
+            let unavailability = unavailability(*start_in, *duration);
+            let add = |schedule: &mut Schedule| {
+                let machine_ids = resolve_all(machines, |word| {
+                    let name = machine_named(word, &agents)?;
+                    Ok(scheduled(schedule, name).unwrap_or_else(|| new_id(name)))
+                })?;
+                remove(schedule, &machine_ids);
+                schedule.windows.push(Window {
+                    machine_ids,
+                    unavailability,
+                });
+                Ok(())
             };
-            let machine_ids = resolve_all(machines, id)?;
-            remove(&mut schedule, &machine_ids);
-            schedule.windows.push(Window {
-                machine_ids,
-                unavailability: unavailability(*start_in, *duration),
-            });
-            call = update(schedule);
+            return edit_schedule(operator, add).await;
         }
         MaintenanceCommand::Cancel(machines) => {
-            let ids = all_scheduled(&schedule, machines, &agents)?;
-            remove(&mut schedule, &ids);
-            call = update(schedule);
+            let cancel = |schedule: &mut Schedule| {
+                let ids = all_scheduled(schedule, machines, &agents)?;
+                remove(schedule, &ids);
+                Ok(())
+            };
+            return edit_schedule(operator, cancel).await;
         }
         MaintenanceCommand::Start {
             machines: named,
             confirmation,
         } => {
-            let machines = all_scheduled(&schedule, named, &agents)?;
+            let machines = all_scheduled(&schedule(operator).await?, named, &agents)?;
             let names = named.machines.join(", ");
             let action = format!("shut down the agents on {names} and kill their tasks");
             let affected = agents
@@ -125,12 +138,13 @@ async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Re
             call.start_maintenance = Some(call::StartMaintenance { machines });
         }
         MaintenanceCommand::Finish(machines) => {
-            let machines = all_scheduled(&schedule, machines, &agents)?;
+            let machines = all_scheduled(&schedule(operator).await?, machines, &agents)?;
             call.set_type(call::Type::StopMaintenance);
             call.stop_maintenance = Some(call::StopMaintenance { machines });
         }
     }
-    Ok(Some(call))
+    operator.call(call).await?;
+    Ok(())
 }
 
 async fn schedule(operator: &Operator) -> anyhow::Result<Schedule> {
@@ -139,12 +153,33 @@ async fn schedule(operator: &Operator) -> anyhow::Result<Schedule> {
     Ok(response.schedule)
 }
 
-fn update(schedule: Schedule) -> Call {
-    Call {
-        r#type: Some(call::Type::UpdateMaintenanceSchedule.into()),
-        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule { schedule }),
-        ..Call::default()
-    }
+/// Reads, changes and writes the schedule, and starts again if another client has changed it.
+async fn edit_schedule(
+    operator: &Operator,
+    edit: impl Fn(&mut Schedule) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let attempt = || async {
+        let before = schedule(operator).await?;
+        let mut after = before.clone();
+        edit(&mut after)?;
+        let call = Call {
+            r#type: Some(call::Type::UpdateMaintenanceSchedule.into()),
+            update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule {
+                schedule: after,
+                replaces: Some(before),
+            }),
+            ..Call::default()
+        };
+        operator.call(call).await?;
+        anyhow::Ok(())
+    };
+    let is_conflict = |error: &anyhow::Error| {
+        matches!(
+            error.downcast_ref(),
+            Some(ClientError::Status { status: 409, .. })
+        )
+    };
+    attempt.retry(CONFLICT_PAUSES).when(is_conflict).await
 }
 
 fn unavailability(start_in: Duration, duration: Option<Duration>) -> Unavailability {

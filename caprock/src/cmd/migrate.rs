@@ -163,7 +163,10 @@ async fn import_settings(operator: &Operator, source: &Source) -> anyhow::Result
     operator.call(call).await.context("cannot import weights")?;
     let schedule = source.schedule.clone();
     let call = Call {
-        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule { schedule }),
+        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule {
+            schedule,
+            replaces: None,
+        }),
         ..of_type(call::Type::UpdateMaintenanceSchedule)
     };
     let result = operator.call(call).await;

@@ -276,8 +276,10 @@ impl World {
             }
             O::Schedule { agent, after_s } => {
                 let schedule = self.schedule(agent, after_s);
-                rest.update_maintenance_schedule =
-                    Some(call::UpdateMaintenanceSchedule { schedule });
+                rest.update_maintenance_schedule = Some(call::UpdateMaintenanceSchedule {
+                    schedule,
+                    replaces: None,
+                });
                 call::Type::UpdateMaintenanceSchedule
             }
             O::StartMaintenance { agent } => {

@@ -189,6 +189,7 @@ pub(crate) enum Doubt {
     Subscribe(IdClaim),
     Attach(AgentId),
     AgentCall(PendingAgentCall),
+    Maintenance,
 }
 
 impl Doubt {
@@ -196,7 +197,7 @@ impl Doubt {
         match self {
             Self::Launch(launch) => launch.key.as_ref(),
             Self::Steps { key, .. } => key.as_ref(),
-            Self::Subscribe(_) | Self::Attach(_) | Self::AgentCall(_) => None,
+            Self::Subscribe(_) | Self::Attach(_) | Self::AgentCall(_) | Self::Maintenance => None,
         }
     }
 }
@@ -224,6 +225,18 @@ impl Proposals {
     /// Returns whether an operator call with this key is in flight.
     pub fn has_operator_key(&self, key: &str) -> bool {
         self.operator_keys.values().any(|known| known == key)
+    }
+
+    /// Returns whether a change of the maintenance schedule is in flight.
+    pub fn changes_maintenance(&self) -> bool {
+        let mut pending = self.pending.values();
+        pending.any(|it| matches!(it, Pending::Maintenance { .. }))
+    }
+
+    /// Returns whether such a change has an unknown outcome.
+    pub fn doubts_maintenance(&self) -> bool {
+        let mut doubtful = self.doubtful.values();
+        doubtful.any(|it| matches!(it, Doubt::Maintenance))
     }
 
     /// Iterates over the subscriptions that are in flight.
@@ -265,7 +278,10 @@ impl Proposals {
                 Doubt::Steps { launches, .. } => {
                     all.extend(launches.iter_mut().map(|one| (id, one)));
                 }
-                Doubt::Subscribe(_) | Doubt::Attach(_) | Doubt::AgentCall(_) => {}
+                Doubt::Subscribe(_)
+                | Doubt::Attach(_)
+                | Doubt::AgentCall(_)
+                | Doubt::Maintenance => {}
             }
         }
         all.sort_by_key(|(id, _)| *id);
@@ -484,7 +500,9 @@ impl LeaderState {
             Pending::RemoveAgent(pending) => self.agent_removal_applied(cx, &pending, &verdict),
             Pending::AgentCall(pending) => self.agent_call_applied(cx, proposal, pending, &verdict),
             Pending::FinishDrain(agent) => self.drain_finished(cx, &agent, &verdict),
-            Pending::Maintenance { request } => self.maintenance_applied(cx, request, &verdict),
+            Pending::Maintenance { request } => {
+                self.maintenance_applied(cx, proposal, request, &verdict);
+            }
             Pending::Migration { request } => self.migration_applied(cx, request, &verdict),
             Pending::Quota(pending) => self.quota_applied(cx, &pending, &verdict),
             Pending::Weights(pending) => self.weights_applied(cx, &pending, &verdict),
@@ -524,7 +542,7 @@ impl LeaderState {
                     .resolve_steps(cx, proposal, &agent, launches),
                 Doubt::Attach(agent) => self.resolve_attach(cx, &agent),
                 Doubt::AgentCall(call) => self.apply_agent_call(cx, &call),
-                Doubt::Subscribe(_) => {}
+                Doubt::Subscribe(_) | Doubt::Maintenance => {}
             }
         }
     }

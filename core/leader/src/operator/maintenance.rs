@@ -6,13 +6,14 @@ use caprock_proto::caprock::registry::{
 };
 use caprock_proto::mesos::v1::MachineId;
 use caprock_proto::mesos::v1::maintenance::Schedule;
+use caprock_proto::mesos::v1::master::call;
 use caprock_registry::Rejection;
 
 use crate::context::StepContext;
 use crate::effect::Reply;
-use crate::input::RequestId;
+use crate::input::{ProposalId, RequestId};
 use crate::operator::caller::OperatorCaller;
-use crate::proposals::{Pending, Verdict};
+use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
 
 impl LeaderState {
@@ -20,13 +21,31 @@ impl LeaderState {
         &mut self,
         cx: &mut StepContext<'_>,
         caller: OperatorCaller,
-        schedule: Schedule,
+        call: call::UpdateMaintenanceSchedule,
     ) {
+        let call::UpdateMaintenanceSchedule { schedule, replaces } = call;
+        if let Some(refusal) = replaces.and_then(|it| self.refuse_outdated_schedule(cx, &it)) {
+            return cx.reply(caller.request, refusal);
+        }
         let checked = cx.registry.maintenance().check_schedule(&schedule);
         let command = Command::UpdateMaintenanceSchedule(UpdateMaintenanceSchedule {
             schedule: Some(schedule),
         });
         self.propose_maintenance(cx, caller, checked, command);
+    }
+
+    /// Refuses a write that is based on another schedule than the one that it would replace. Only
+    /// this leader writes, so the registry shows that schedule unless a change is still on its way.
+    fn refuse_outdated_schedule(&self, cx: &StepContext<'_>, read: &Schedule) -> Option<Reply> {
+        if self.proposals.doubts_maintenance() {
+            // That change may be an earlier attempt of this call, which has to keep its key.
+            let text = "The result of a change of the maintenance schedule is unknown; retry later";
+            return Some(Reply::Unavailable(text.to_owned()));
+        }
+        let is_current =
+            !self.proposals.changes_maintenance() && *cx.registry.maintenance().schedule == *read;
+        let text = "The maintenance schedule has changed; read it again, and repeat the change";
+        (!is_current).then(|| Reply::Conflict(text.to_owned()))
     }
 
     pub(super) fn start_maintenance(
@@ -69,6 +88,7 @@ impl LeaderState {
     pub(crate) fn maintenance_applied(
         &mut self,
         cx: &mut StepContext<'_>,
+        proposal: ProposalId,
         request: RequestId,
         verdict: &Verdict,
     ) {
@@ -82,7 +102,11 @@ impl LeaderState {
             Verdict::Rejected(rejection) => {
                 cx.reply(request, Reply::BadRequest(rejection.to_string()));
             }
-            Verdict::NotCommitted | Verdict::Unknown => cx.unavailable(request),
+            Verdict::NotCommitted => cx.unavailable(request),
+            Verdict::Unknown => {
+                cx.unavailable(request);
+                self.proposals.doubt(proposal, Doubt::Maintenance);
+            }
         }
     }
 }

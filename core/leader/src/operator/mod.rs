@@ -52,7 +52,7 @@ impl LeaderState {
                 return self.mark_agent_gone(cx, caller, &AgentId::from(&call.agent_id));
             }
             C::UpdateMaintenanceSchedule(call) => {
-                return self.update_schedule(cx, caller, call.schedule);
+                return self.update_schedule(cx, caller, call);
             }
             C::StartMaintenance(call) => return self.start_maintenance(cx, caller, call.machines),
             C::StopMaintenance(call) => return self.stop_maintenance(cx, caller, call.machines),

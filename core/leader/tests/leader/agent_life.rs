@@ -80,7 +80,7 @@ pub fn unavailability() -> Unavailability {
     }
 }
 
-pub fn schedule(harness: &mut Harness, hostnames: &[&str]) -> Reply {
+fn schedule_of(hostnames: &[&str]) -> Schedule {
     let window = Window {
         machine_ids: hostnames.iter().map(|name| machine(name)).collect(),
         unavailability: unavailability(),
@@ -90,13 +90,22 @@ pub fn schedule(harness: &mut Harness, hostnames: &[&str]) -> Reply {
     } else {
         vec![window]
     };
-    let call = master::Call {
+    Schedule { windows }
+}
+
+fn schedule_call(hostnames: &[&str], replaces: Option<&[&str]>) -> master::Call {
+    master::Call {
+        r#type: Some(asked::Type::UpdateMaintenanceSchedule as i32),
         update_maintenance_schedule: Some(asked::UpdateMaintenanceSchedule {
-            schedule: Schedule { windows },
+            schedule: schedule_of(hostnames),
+            replaces: replaces.map(schedule_of),
         }),
         ..master::Call::default()
-    };
-    operate(harness, asked::Type::UpdateMaintenanceSchedule, call)
+    }
+}
+
+pub fn schedule(harness: &mut Harness, hostnames: &[&str]) -> Reply {
+    harness.operate(None, schedule_call(hostnames, None))
 }
 
 /// Creates an agent, a framework and its running task `t`.
@@ -363,6 +372,44 @@ fn frameworks_are_asked_to_leave_a_scheduled_machine() {
     let kinds = harness.kinds(scheduler.session);
     assert!(kinds.contains(&Type::RescindInverseOffer), "{kinds:?}");
     assert!(harness.leader.view().inverse_answers.is_empty());
+}
+
+#[test]
+fn conditional_update_of_the_schedule_overwrites_no_other_change() {
+    let mut harness = Harness::new();
+    let replace = |harness: &mut Harness, old: &[&str], new: &[&str]| {
+        harness.operate(None, schedule_call(new, Some(old)))
+    };
+    assert_eq!(replace(&mut harness, &[], &["a"]), Reply::Ok);
+    assert!(matches!(
+        replace(&mut harness, &[], &["b"]),
+        Reply::Conflict(_)
+    ));
+
+    // A change in flight is not in the registry yet.
+    harness.held = Some([].into());
+    let mut call = schedule_call(&["a", "b"], Some(&["a"]));
+    let call = caprock_proto::call::OperatorChange::take_from(&mut call).unwrap();
+    let request = caprock_leader::RequestId(harness.fresh());
+    harness.step(Input::Operator {
+        request,
+        principal: None,
+        idempotency_key: None,
+        call: Box::new(call),
+    });
+    assert!(matches!(
+        replace(&mut harness, &["a"], &["a", "c"]),
+        Reply::Conflict(_)
+    ));
+
+    // One with an unknown outcome may not be there either, until a later entry is applied.
+    harness.answers_are_lost = true;
+    harness.let_go();
+    (harness.held, harness.answers_are_lost) = (None, false);
+    let reply = replace(&mut harness, &["a", "b"], &["c"]);
+    assert!(matches!(reply, Reply::Unavailable(_)), "{reply:?}");
+    harness.pass(2_000);
+    assert_eq!(replace(&mut harness, &["a", "b"], &["c"]), Reply::Ok);
 }
 
 #[test]

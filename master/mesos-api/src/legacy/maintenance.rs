@@ -36,6 +36,7 @@ pub(super) async fn schedule(
             let change =
                 OperatorChange::UpdateMaintenanceSchedule(call::UpdateMaintenanceSchedule {
                     schedule,
+                    replaces: None,
                 });
             submit(api, asker, Box::new(change)).await
         }
