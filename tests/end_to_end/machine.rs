@@ -23,12 +23,12 @@ async fn shutdown_stops_tasks_with_their_grace_and_they_use_no_retry() -> Result
         let started = note(&format!("started-{name}"));
         format!("trap '{on_signal}' {signal}; {started}; while :; do sleep 1 & wait; done")
     };
-    // This takes longer than the default grace period of a kill, and exits as if it had succeeded.
+    // This takes longer than the grace period of a framework's task, and exits as if it succeeded.
     let save = format!("sleep 4; {}; exit 0", note("saved"));
     let close = format!("{}; exit 0", note("closed"));
     let quit = format!("{}; exit 1", note("quit"));
     let jobs = json!([
-        {"name": "saver", "stop_grace": "50s", "command": command("saver", &save, "TERM"),
+        {"name": "saver", "command": command("saver", &save, "TERM"),
             "sidecars": [{"name": "proxy", "command": command("proxy", &close, "TERM")}]},
         {"name": "deaf", "stop_grace": "1s", "command": command("deaf", "", "TERM")},
         {"name": "own", "stop_signal": "SIGUSR1", "command": command("own", &quit, "USR1")},

@@ -21,9 +21,9 @@ use crate::container::{hierarchies, signal};
 
 /// No grace period lasts longer. `TimeoutStopSec` of `caprock-tasks.service` must exceed it.
 const GRACE_MAX: Duration = Duration::from_secs(60);
-/// The grace period of a task that has set none. It is longer than for a kill, because a database
+/// The grace period of a task that has set none. It is the default of jobs, because a database
 /// that has never been drained may depend on the time that init would have given it.
-const DEFAULT_GRACE: DurationMs = DurationMs::from_secs(20);
+const DEFAULT_GRACE: DurationMs = DurationMs::from_secs(30);
 /// Only an uninterruptible system call delays a killed process.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a launcher to start its command.

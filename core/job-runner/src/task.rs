@@ -198,8 +198,8 @@ pub(crate) fn info(
         health_check: health.map(|health| health_check(spec, health, &ports)),
         labels: facts.encode(&spec.labels),
         max_completion_time: spec.time_limit.map(|limit| limit.0.to_proto()),
-        kill_policy: spec.stop_grace.map(|grace| KillPolicy {
-            grace_period: Some(grace.0.to_proto()),
+        kill_policy: Some(KillPolicy {
+            grace_period: Some(spec.stop_grace().0.to_proto()),
         }),
         discovery: (!spec.named_ports.is_empty()).then(|| discovery(spec, &ports)),
         ..TaskInfo::default()

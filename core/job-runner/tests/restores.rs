@@ -27,6 +27,8 @@ fn cluster() -> ClusterRig {
 fn submit(rig: &mut ClusterRig, name: &str, seconds: &str, mut fields: Value) -> JobId {
     (fields["name"], fields["command"]) = (name.into(), seconds.into());
     fields["user"] = "ann".into();
+    // The rig's processes use all of their grace period.
+    fields["stop_grace"] = "3s".into();
     let id = rig.submit(serde_json::from_value::<Spec>(fields).unwrap());
     rig.run(2.0);
     id

@@ -17,7 +17,7 @@ use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
 use proptest::prelude::*;
 
 const AGENT: &str = "cpus:4;mem:4096";
-/// The default grace period, plus one second.
+/// The grace period, all of which the rig's processes use, plus one second.
 const RECLAIM: f64 = 4.0;
 
 fn idle() -> Lending {
@@ -41,6 +41,7 @@ fn firm(role: &str, count: u32, cpus: f64) -> Spec {
         user: role.to_owned(),
         count,
         cpus,
+        stop_grace: Some(Span::secs(3)),
         ..Spec::new(role, "1000")
     }
 }

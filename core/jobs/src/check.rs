@@ -23,9 +23,7 @@ use jiff::tz::TimeZone;
 
 use crate::spec::constraint::Constraint;
 use crate::spec::cron::Timetable;
-use crate::spec::{
-    COUNT_MAX, Health, Service, Span, Spec, port_position, port_variable, signal_name,
-};
+use crate::spec::{COUNT_MAX, Health, Span, Spec, port_position, port_variable, signal_name};
 
 const NAME_MAX: usize = 64;
 /// Maximum number of tasks of a gang. Each task's environment lists all of them.
@@ -381,19 +379,7 @@ fn check_service(spec: &Spec) -> Result<(), Problem> {
             "they do not apply with 'every_agent': remove one of the two",
         );
     }
-    let minimum = service
-        .min_healthy_time
-        .unwrap_or(Service::MIN_HEALTHY_TIME);
-    let deadline = service
-        .progress_deadline
-        .unwrap_or(Service::PROGRESS_DEADLINE);
-    if deadline <= minimum {
-        let text = format!(
-            "{} is not longer than min_healthy_time ({}), so every update would be rolled back",
-            deadline.0, minimum.0
-        );
-        return problem("service.progress_deadline", text);
-    }
+    deadlines::check(spec, service)?;
     if let Some(delay) = service.stop_delay.filter(|delay| delay.0 > STOP_DELAY_MAX) {
         let text = format!("{} exceeds the limit of {STOP_DELAY_MAX}", delay.0);
         return problem("service.stop_delay", text);
@@ -452,7 +438,7 @@ fn check_health(spec: &Spec, health: &Health) -> Result<(), Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::Megabytes;
+    use crate::spec::{Megabytes, Service};
 
     type Change = fn(&mut Spec);
 

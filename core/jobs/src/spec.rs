@@ -20,6 +20,7 @@ pub mod schema;
 mod signal;
 pub mod slurm;
 mod synonyms;
+mod times;
 pub mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,7 +135,7 @@ pub struct Spec {
     /// Additional ports, available as `$PORT_NAME`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub named_ports: NamedPorts,
-    /// The time between the stop signal and SIGKILL.
+    /// The time between the stop signal and SIGKILL. The default is 30 seconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_grace: Option<Span>,
     /// Maximum number of tasks of an array that run concurrently; 0 for no limit.
@@ -297,7 +298,8 @@ pub struct Service {
     /// How long a new instance must stay healthy to count as ready.
     #[serde(default, skip_serializing_if = "is_default")]
     pub min_healthy_time: Option<Span>,
-    /// An update without progress for this long is rolled back.
+    /// An update without progress for this long is rolled back. The default is 10 minutes, or more
+    /// if the job's other times allow an instance longer.
     #[serde(default, skip_serializing_if = "is_default")]
     pub progress_deadline: Option<Span>,
     /// How long an instance keeps running after it has left service discovery.
@@ -340,9 +342,10 @@ pub struct Health {
     /// A check that takes longer fails.
     #[serde(default = "default_timeout")]
     pub timeout: Span,
-    /// Failures are ignored for this long after the start, or until the first success.
-    #[serde(default = "default_grace")]
-    pub grace: Span,
+    /// Failures are ignored for this long after the start, or until the first success. The default
+    /// is the service's `progress_deadline` if it sets one, and otherwise 10 minutes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub grace: Option<Span>,
     /// The number of consecutive failures after which an instance is replaced.
     #[serde(default = "default_failures", with = "Number::<u32>")]
     pub failures: u32,
@@ -357,8 +360,6 @@ pub struct Health {
 impl Service {
     /// The default of `min_healthy_time`.
     pub const MIN_HEALTHY_TIME: Span = Span::secs(10);
-    /// The default of `progress_deadline`.
-    pub const PROGRESS_DEADLINE: Span = Span::secs(10 * 60);
     /// The default of `stop_delay` for a service with ports. It exceeds the default TTL in DNS.
     pub const STOP_DELAY: Span = Span::secs(2);
 }
@@ -389,7 +390,7 @@ impl Default for Health {
             command: None,
             interval: default_interval(),
             timeout: default_timeout(),
-            grace: default_grace(),
+            grace: None,
             failures: default_failures(),
             port: None,
             restart: true,
@@ -687,12 +688,14 @@ impl Spec {
             lost_after: other.lost_after,
             after: other.after.clone(),
             spread: other.spread.clone(),
+            stop_grace: other.stop_grace,
             service: other.service.clone(),
             ..self.clone()
         };
         adjusted == *other
             && health(self) == health(other)
             && self.stop_delay() == other.stop_delay()
+            && self.stop_grace() == other.stop_grace()
     }
 }
 
@@ -822,10 +825,6 @@ fn default_interval() -> Span {
 
 fn default_timeout() -> Span {
     Span::secs(20)
-}
-
-fn default_grace() -> Span {
-    Span::secs(15)
 }
 
 fn default_failures() -> u32 {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use caprock_job_file::sbatch::{Directives, Export, Overrides};
 use caprock_jobs::Spec;
-use caprock_jobs::spec::{Contents, Span};
+use caprock_jobs::spec::Contents;
 use caprock_model::shell;
 use caprock_process::source;
 
@@ -19,8 +19,6 @@ use crate::cli::job::FieldFlags;
 
 const DEFAULT_OUTPUT: &str = "caprock-%j.out";
 const DEFAULT_ARRAY_OUTPUT: &str = "caprock-%A_%a.out";
-/// The time between SIGTERM and SIGKILL, which is Slurm's default `KillWait`.
-const STOP_GRACE: &str = "30s";
 /// Runs a script after a login profile, which has removed `srun` from `PATH`.
 const AFTER_PROFILE: &str = r#"PATH=$MESOS_SANDBOX/.slurm/bin:$PATH; . "$0""#;
 const NAME_BYTES_MAX: usize = 64;
@@ -201,7 +199,6 @@ impl Script {
         let own = slurm.job_name.take().unwrap_or(file);
         slurm.job_name = (flags.name.is_none() && own != spec.name).then_some(own);
         slurm.umask = Some(format!("{:04o}", submitter.umask));
-        spec.stop_grace = Some(Span::parse(STOP_GRACE).map_err(|it| anyhow::anyhow!("{it}"))?);
         let here = Path::new(&submitter.directory);
         spec.work_dir = match &spec.work_dir {
             Some(directory) => Some(utf8(

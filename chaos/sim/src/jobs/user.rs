@@ -117,6 +117,8 @@ pub(super) fn small_job(case: &Case, name: &str, command: &str) -> Spec {
     spec.user = "user".to_owned();
     (spec.cpus, spec.mem) = (0.01, Megabytes(1.0));
     (spec.backoff, spec.lost_after) = (ticks(2), ticks(LOST_AFTER_TICKS));
+    // At the real pace, the default is one tick.
+    spec.stop_grace = ticks(3).filter(|_| case.pace == crate::pace::Pace::Dense);
     spec
 }
 

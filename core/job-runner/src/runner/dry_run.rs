@@ -205,7 +205,8 @@ impl Simulation {
 
     fn compare(&self, spec: &Spec) -> DryRun {
         let job = self.runner.jobs.updatable_named(&spec.qualified_name());
-        let update = self.runner.jobs.as_update(spec.clone());
+        let mut update = self.runner.jobs.as_update(spec.clone());
+        self.runner.jobs.complete_graces(&mut update);
         let changes = job.map(|job| diff(&job.spec, &update));
         let kept_order = (update.named_ports != spec.named_ports).then(|| {
             let names: Vec<&str> = update.named_ports.keys().map(String::as_str).collect();

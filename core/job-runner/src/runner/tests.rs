@@ -9,6 +9,7 @@ mod canaries;
 mod changes;
 mod contacts;
 mod containers;
+mod defaults;
 mod deployments;
 mod drain_dry_runs;
 mod drain_waits;

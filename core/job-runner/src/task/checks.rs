@@ -32,12 +32,13 @@ pub(super) fn health_check(spec: &Spec, health: &Health, ports: &AssignedPorts) 
         (_, Some(_)) => health_check::Type::Tcp,
         _ => health_check::Type::Command,
     };
+    let grace = health.grace.unwrap_or_else(|| spec.default_grace());
     HealthCheck {
         r#type: Some(kind as i32),
         delay_seconds: Some(0.0),
         interval_seconds: Some(health.interval.0.seconds_f64()),
         timeout_seconds: Some(health.timeout.0.seconds_f64()),
-        grace_period_seconds: Some(health.grace.0.seconds_f64()),
+        grace_period_seconds: Some(grace.0.seconds_f64()),
         // Mesos' executors would take 0 to mean the first failure.
         consecutive_failures: Some(if health.restart {
             health.failures

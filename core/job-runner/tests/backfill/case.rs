@@ -9,7 +9,7 @@ use proptest::prelude::*;
 pub const ROLES: [&str; 3] = ["a", "b", "c"];
 /// The role of the framework, whose weight is 1.
 pub const FRAMEWORK: &str = "framework";
-/// What the plan adds to a time limit: a second for the start, and the default grace period.
+/// What the plan adds to a time limit: a second for the start, and the grace period.
 const OVERHEAD: i64 = 4;
 
 /// CPUs, memory in units of 1,000 MB, and GPUs.
@@ -69,6 +69,7 @@ impl Work {
             one_per_agent: self.is_apart,
             constraints: Vec::from_iter(self.rack.map(|rack| format!("rack == r{rack}"))),
             time_limit: self.has_limit.then(|| Span::secs(self.seconds)),
+            stop_grace: Some(Span::secs(OVERHEAD - 1)),
             // No duration is learnt for a job that is named after its command.
             ..Spec::new("work", "work")
         }

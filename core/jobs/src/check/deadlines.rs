@@ -1,91 +1,146 @@
-//! Times that a service allows its instances, but that its updates do not wait for.
-//!
-//! They only cause a warning, because an instance need not use all of its time.
+//! Times that a service allows its instances, but that its own `progress_deadline` cuts short. The
+//! default deadline grows to fit them.
 
 use caprock_model::DurationMs;
 
-use super::Problem;
-use crate::spec::{Health, Service, Spec};
+use super::{Problem, problem};
+use crate::spec::{Service, Spec};
 
+const FIELD: &str = "service.progress_deadline";
+
+pub(super) fn check(spec: &Spec, service: &Service) -> Result<(), Problem> {
+    let Some(deadline) = service.progress_deadline.map(|it| it.0) else {
+        return Ok(());
+    };
+    let minimum = min_healthy_time(service);
+    if deadline <= minimum {
+        let text = format!(
+            "{deadline} is not longer than min_healthy_time ({minimum}), so every update would be \
+             rolled back"
+        );
+        return problem(FIELD, text);
+    }
+    match longest_grace(spec).filter(|grace| *grace > deadline) {
+        Some(grace) => problem(
+            FIELD,
+            format!(
+                "an update would be rolled back after {deadline}, although the 'grace' of a \
+                 health check allows {grace} for the start: remove 'progress_deadline', or \
+                 shorten 'grace'"
+            ),
+        ),
+        None => Ok(()),
+    }
+}
+
+/// Warns of times that exceed the deadline together. An instance need not use all of them.
 pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
-    let Some(service) = &spec.service else {
+    let service = spec.service.as_ref();
+    let Some((service, deadline)) = service.and_then(|it| Some((it, it.progress_deadline?.0)))
+    else {
         return Vec::new();
     };
-    let has_fixed_port = spec.named_ports.values().any(|it| it.fixed().is_some());
-    let is_exclusive = spec.every_agent || spec.one_per_agent || has_fixed_port;
-    let waits_for_exit = service.stop_first || spec.is_stateful() || is_exclusive;
-    let checks = spec.sidecars.iter().filter_map(|it| it.health.as_ref());
-    let graces = checks.chain(&service.health).map(|it| it.grace);
-    let grace = graces
-        .filter(|it| *it != Health::default().grace)
-        .max_by_key(|it| it.0);
-    let steps = [
-        ("stop_delay", service.stop_delay.filter(|_| waits_for_exit)),
-        ("stop_grace", spec.stop_grace.filter(|_| waits_for_exit)),
-        ("grace", grace),
+    let waits_for_exit = spec.update_waits_for_exit();
+    let stop = [
+        ("stop_delay", service.stop_delay),
+        ("stop_grace", spec.stop_grace),
     ];
-    let steps = steps
-        .into_iter()
-        .filter_map(|(name, time)| Some((name, time?.0)));
+    let stop = stop.into_iter().filter(|_| waits_for_exit);
+    let stop = stop.filter_map(|(name, time)| Some((name, time?.0)));
+    // A definition that was read from the cluster has the default, which is the deadline.
+    let grace = longest_grace(spec).filter(|it| *it != deadline);
+    let steps = stop.chain(grace.map(|it| ("grace", it)));
     let (names, times): (Vec<&str>, Vec<DurationMs>) = steps.unzip();
-    let healthy = service
-        .min_healthy_time
-        .unwrap_or(Service::MIN_HEALTHY_TIME)
-        .0;
+    let healthy = min_healthy_time(service);
     let total = DurationMs(
         times
             .iter()
             .fold(healthy.0, |sum, it| sum.saturating_add(it.0)),
     );
-    let deadline = service
-        .progress_deadline
-        .unwrap_or(Service::PROGRESS_DEADLINE)
-        .0;
     Vec::from_iter((!names.is_empty() && total > deadline).then(|| Problem {
-        field: "service.progress_deadline",
+        field: FIELD,
         text: format!(
             "an update is rolled back after {deadline}, but '{}' and 'min_healthy_time' allow an \
-             instance {total}: set a longer deadline",
+             instance {total}: set a longer deadline, or remove it",
             names.join("', '")
         ),
     }))
 }
 
+fn min_healthy_time(service: &Service) -> DurationMs {
+    service
+        .min_healthy_time
+        .unwrap_or(Service::MIN_HEALTHY_TIME)
+        .0
+}
+
+fn longest_grace(spec: &Spec) -> Option<DurationMs> {
+    spec.checks().filter_map(|it| Some(it.grace?.0)).max()
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
+    fn health(grace: &str) -> Value {
+        json!({"command": "true", "grace": grace})
+    }
+
     /// Nomad had the same trap (hashicorp/nomad#8487).
     #[test]
-    fn times_beyond_the_progress_deadline_cause_a_warning() {
-        let health = |grace| json!({"command": "true", "grace": grace});
-        for (stop_grace, service, expected) in [
-            ("1s", json!({"health": health("30m")}), 1),
+    fn grace_beyond_an_explicit_deadline_is_refused() {
+        let sidecars = json!([{"name": "c", "command": "d", "health": health("30m")}]);
+        for (service, sidecars, is_refused) in [
             (
-                "1s",
-                json!({"health": health("30m"), "progress_deadline": "1h"}),
-                0,
+                json!({"health": health("30m"), "progress_deadline": "29m"}),
+                json!([]),
+                true,
             ),
-            ("2h", json!({"stop_first": true}), 1),
-            ("2h", json!({}), 0),
-            ("6m", json!({"stop_first": true, "health": health("6m")}), 1),
+            (json!({"progress_deadline": "29m"}), sidecars, true),
+            (
+                json!({"health": health("30m"), "progress_deadline": "30m"}),
+                json!([]),
+                false,
+            ),
+            (json!({"health": health("30m")}), json!([]), false),
+            (
+                json!({"health": {"command": "true"}, "progress_deadline": "11s"}),
+                json!([]),
+                false,
+            ),
         ] {
-            let job =
-                json!({"name": "a", "command": "b", "stop_grace": stop_grace, "service": service});
+            let job = json!({
+                "name": "a", "user": "me", "command": "b", "service": service, "sidecars": sidecars,
+            });
             let spec = crate::read(job).unwrap().0;
-            assert_eq!(warnings(&spec).len(), expected, "{stop_grace} {service}");
+            match crate::check(&spec) {
+                Ok(()) => assert!(!is_refused && warnings(&spec).is_empty(), "{service}"),
+                Err(it) => assert!(is_refused && it.text.contains("shorten 'grace'"), "{it}"),
+            }
         }
     }
 
     #[test]
-    fn stop_grace_counts_if_an_agent_takes_only_one_instance() {
-        for field in ["every_agent", "one_per_agent"] {
-            let mut job = json!({"name": "a", "command": "b", "stop_grace": "2h", "service": {}});
-            job[field] = json!(true);
-            let spec = crate::read(job).unwrap().0;
-            assert_eq!(warnings(&spec).len(), 1, "{field}");
+    fn times_that_together_exceed_an_explicit_deadline_cause_a_warning() {
+        for (stop_grace, mut service, field, expected) in [
+            ("2h", json!({"stop_first": true}), "force_pull", 1),
+            ("2h", json!({}), "force_pull", 0),
+            ("2h", json!({}), "every_agent", 1),
+            ("2h", json!({}), "one_per_agent", 1),
+            ("6m", json!({"health": health("6m")}), "one_per_agent", 1),
+        ] {
+            let count = |service: &Value| {
+                let job = json!({
+                    "name": "a", "command": "b", "stop_grace": stop_grace, "service": service,
+                    field: true,
+                });
+                warnings(&crate::read(job).unwrap().0).len()
+            };
+            assert_eq!(count(&service), 0, "{service}");
+            service["progress_deadline"] = json!("10m");
+            assert_eq!(count(&service), expected, "{field} {service}");
         }
     }
 }

@@ -299,7 +299,8 @@ struct HealthRecord {
     command: Option<String>,
     interval: Duration,
     timeout: Duration,
-    grace: Duration,
+    /// A submission fills it in, so every record has it.
+    grace: Option<Duration>,
     failures: u32,
     // This field was added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -548,7 +549,7 @@ fn store_health(health: Health) -> HealthRecord {
         command: health.command,
         interval: store(health.interval),
         timeout: store(health.timeout),
-        grace: store(health.grace),
+        grace: health.grace.map(store),
         never_restarts: !health.restart,
         failures: health.failures,
         port: health.port,
@@ -563,7 +564,7 @@ fn load_health(health: HealthRecord) -> Health {
         command: health.command,
         interval: load(health.interval),
         timeout: load(health.timeout),
-        grace: load(health.grace),
+        grace: health.grace.map(load),
         restart: !health.never_restarts,
         failures: health.failures,
         port: health.port,

@@ -80,7 +80,7 @@ fn job_files_are_not_mistaken_for_scripts() {
 #[test]
 #[rustfmt::skip]
 fn directives_set_the_fields_of_the_job() {
-    let limit = |text| json!(Span::parse(text).unwrap());
+    let limit = |text| json!(caprock_jobs::spec::Span::parse(text).unwrap());
     for (options, field, expected) in [
         ("", "/cpus", json!(1.0)),
         ("", "/mem", json!(1024.0)),

@@ -113,7 +113,8 @@ impl JobTable {
         let Some(job) = job.filter(|job| job.is_service() && job.phase == Phase::Active) else {
             return Vec::new();
         };
-        let new = self.as_update(new.clone());
+        let mut new = self.as_update(new.clone());
+        self.complete_graces(&mut new);
         let count = new.count;
         let has_canaries = new.service.as_ref().is_some_and(|it| it.canaries > 0);
         let fallback = job.fallback.as_ref().map(|it| &*it.spec);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use caprock_jobs::spec::Spec;
 use caprock_model::{DurationMs, Millis};
 
 use crate::job::{Job, Live};
@@ -11,8 +10,6 @@ use crate::job::{Job, Live};
 const NAMES_MAX: usize = 1_000;
 /// The window of the moving average of durations.
 const RUNS_LEARNT: u32 = 10;
-/// The grace period that agents give a task whose job states none.
-const GRACE: DurationMs = DurationMs::from_secs(3);
 /// The time from a launch until the task runs. Without it, a job would always seem to end no later
 /// than an equal one that has just started.
 const STARTUP: DurationMs = DurationMs::from_secs(1);
@@ -55,11 +52,6 @@ impl Length {
         let late = task.running_since.map(|since| since - STARTUP);
         Some(task.launched_at.max(late.unwrap_or(task.launched_at)) + self.span()?)
     }
-}
-
-/// Returns how long a task may take to exit after its stop signal.
-pub(crate) fn grace(spec: &Spec) -> DurationMs {
-    spec.stop_grace.map_or(GRACE, |grace| grace.0)
 }
 
 /// Returns the name under which the durations of a job are remembered. Jobs of different owners
@@ -133,7 +125,7 @@ impl Estimates {
     pub fn length_within(&self, job: &Job, limit: Option<DurationMs>) -> Length {
         match (limit, job.spec.duration) {
             _ if job.is_service() => Length::Unknown,
-            (Some(limit), _) => Length::Limited(limit + grace(&job.spec)),
+            (Some(limit), _) => Length::Limited(limit + job.spec.stop_grace().0),
             (None, Some(duration)) => Length::Declared(duration.0),
             (None, None) => self.measured(job).map_or(Length::Unknown, Length::Measured),
         }

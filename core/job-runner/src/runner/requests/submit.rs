@@ -87,6 +87,10 @@ impl Jobs {
             positions.entry(spec.qualified_name()).or_default().push(at);
         }
         let ids = self.assign_ids(&specs, &positions)?;
+        // The checks of `assign_ids` concern what the user has written, so the defaults follow.
+        for spec in &mut specs {
+            self.jobs.complete_graces(spec);
+        }
         self.roles
             .check((&self.jobs, &self.teams), &specs, principal.as_deref())?;
         self.services
@@ -318,6 +322,16 @@ impl JobTable {
             spec.count = job.spec.count;
         }
         spec
+    }
+
+    /// Gives the health checks of a submitted specification the `grace` that they omit.
+    pub(crate) fn complete_graces(&self, spec: &mut Spec) {
+        let job = self.updatable_named(&spec.qualified_name());
+        let stored = job.into_iter().flat_map(|job| {
+            let fallback = job.fallback.as_ref().map(|it| &it.spec);
+            [Some(&job.spec), job.pending.as_ref(), fallback]
+        });
+        spec.complete_graces(stored.flatten().map(|it| &**it));
     }
 
     /// Returns the service with a `count` that a specification updates.

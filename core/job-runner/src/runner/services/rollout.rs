@@ -18,7 +18,6 @@ mod stops;
 
 use caprock_jobs::deployment::DeploymentState;
 use caprock_jobs::record::Key;
-use caprock_jobs::spec::Service;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 
@@ -64,7 +63,7 @@ impl Jobs {
                     self.replace_instances(now, id, service.parallel as usize);
                 }
                 self.stop_surplus(id);
-                self.track_progress(now, id, &service);
+                self.track_progress(now, id);
                 // A change can end without a task exiting, and then nothing else checks the spread.
                 if !was_settled && self.jobs[&id].may_respread() {
                     self.wake_service(id);
@@ -80,10 +79,9 @@ impl Jobs {
     }
 
     /// Completes an update, or enforces its deadline.
-    fn track_progress(&mut self, now: Millis, id: JobId, service: &Service) {
-        let limit = service.progress_deadline;
-        let limit = limit.unwrap_or(Service::PROGRESS_DEADLINE).0;
+    fn track_progress(&mut self, now: Millis, id: JobId) {
         let job = &mut self.jobs[&id];
+        let limit = job.spec.progress_deadline().0;
         if job.spec.every_agent && !self.hosts.are_known {
             return;
         }

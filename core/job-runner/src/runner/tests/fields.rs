@@ -87,7 +87,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("service.health", "null", "{}", &[Replaces]),
     ("service.parallel", "2", "0", &[]),
     ("service.stop_first", "true", ANY, &[]),
-    ("service.min_healthy_time", r#""1s""#, r#""1h""#, &[]),
+    ("service.min_healthy_time", r#""1s""#, ANY, &[]),
     ("service.progress_deadline", r#""1h""#, r#""1s""#, &[]),
     ("service.stop_delay", r#""1s""#, r#""1000h""#, &[Replaces]),
     ("service.canaries", "1", ANY, &[]),

@@ -12,6 +12,8 @@ use crate::runner::Action;
 pub(super) fn web(command: &str, count: u32) -> Spec {
     let health = Health {
         command: Some("true".to_owned()),
+        // This leaves the progress deadline at 10 minutes.
+        grace: Some(Span::secs(15)),
         ..Health::default()
     };
     let service = Service {

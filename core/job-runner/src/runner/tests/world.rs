@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_allocator::{Holder, Quota, RoleUsage};
 use caprock_jobs::JobId;
 use caprock_jobs::changes::{Change, JobChange};
-use caprock_jobs::spec::Spec;
+use caprock_jobs::spec::{Span, Spec};
 use caprock_jobs::timeline::{Agent, Cause};
 use caprock_jobs::view::{Detail, State};
 use caprock_leader::{
@@ -96,6 +96,8 @@ pub struct World {
 pub fn spec(name: &str, command: &str) -> Spec {
     let mut spec = Spec::new(name, command);
     (spec.user, spec.cpus) = ("me".to_owned(), 1.0);
+    // Most scenarios have time limits of seconds, which the default would outweigh.
+    spec.stop_grace = Some(Span::secs(3));
     spec
 }
 

@@ -11,7 +11,7 @@ use super::backfill::{NEVER, Party, UNKNOWN};
 use crate::cluster::Host;
 use crate::job::{Job, Live};
 use crate::runner::Jobs;
-use crate::runner::queue::estimates::{Length, grace};
+use crate::runner::queue::estimates::Length;
 
 /// What is known about the end of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,8 +137,8 @@ impl<'a> Ends<'a> {
             (Some(end), _) => (guess(now - end), Basis::Overdue),
             (None, basis) => (guess(now.since(task.launched_at)), basis),
         };
-        if self.jobs.places.is_leaving(job, task) && end > now + grace(&job.spec) {
-            (end, basis) = (now + grace(&job.spec), Basis::Certain);
+        if self.jobs.places.is_leaving(job, task) && end > now + job.spec.stop_grace().0 {
+            (end, basis) = (now + job.spec.stop_grace().0, Basis::Certain);
         }
         Occupant {
             job,

@@ -77,8 +77,7 @@ impl Job {
     pub(super) fn update_stability(&mut self, now: Millis, service: &Service) -> Option<Millis> {
         let minimum = service.min_healthy_time;
         let minimum = minimum.unwrap_or(Service::MIN_HEALTHY_TIME).0;
-        let deadline = service.progress_deadline;
-        let deadline = deadline.unwrap_or(Service::PROGRESS_DEADLINE).0;
+        let deadline = self.spec.progress_deadline().0;
         let new_version = (!self.is_deployed()).then_some(self.version);
         let mut next = None;
         let tasks = self.runs.iter_mut().flat_map(|run| {
