@@ -4,6 +4,7 @@
 //! their doc comments are written for users.
 
 pub mod constraint;
+mod count;
 pub mod cron;
 mod default_name;
 pub(crate) mod fields;
@@ -31,6 +32,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::ids::Index;
+pub use count::Omitted;
 use fields::{Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text};
 pub use fields::{Megabytes, Span};
 pub use file::{Contents, File, FileMode};
@@ -45,6 +47,7 @@ use slurm::Slurm;
 
 /// A batch job, a service or a schedule. It needs `command` or `image`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(remote = "Self")]
 #[schemars(rename = "Job", transform = closed)]
 pub struct Spec {
     /// Letters, digits, '-' and '_'.
@@ -74,9 +77,15 @@ pub struct Spec {
     /// The number of ports per task, available as `$PORT0`, `$PORT1`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
     pub ports: u32,
-    /// The number of tasks of a batch job, or of instances of a service.
-    #[serde(default = "one", with = "Number::<u32>")]
+    /// The number of tasks of a batch job, or of instances of a service. Without it, a new job has
+    /// one, and an update keeps the current number.
+    #[serde(default = "count::absent", skip_serializing_if = "count::is_absent")]
+    #[serde(deserialize_with = "count::present")]
+    #[schemars(with = "Number::<u32>")]
     pub count: u32,
+    /// Whether `count` is 1 only because the user has not written it.
+    #[serde(skip)]
+    pub count_omitted: Omitted,
     /// The indexes of the tasks of a batch job, such as "1-10" or "1,3,7-20:2". It sets `count`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub array: Option<IndexSet>,
@@ -412,6 +421,7 @@ impl Spec {
             gpus: 0,
             ports: 0,
             count: one(),
+            count_omitted: Omitted(false),
             array: None,
             env: BTreeMap::new(),
             fetch: Vec::new(),
@@ -673,6 +683,7 @@ impl Spec {
     pub fn with_count(&self, count: u32) -> Self {
         Self {
             count,
+            count_omitted: Omitted(false),
             ..self.clone()
         }
     }

@@ -32,11 +32,11 @@ async fn variables_and_flags_change_a_submitted_file() -> Result<()> {
         ("caprock job status web-live | grep -c '(ready)'", "2"),
         (
             "caprock job plan web.yaml --var stage=live",
-            "from 2 to 1; to keep",
+            "the count changes from 2 to 1",
         ),
         (
             "caprock job submit web.yaml --var stage=live 2>&1",
-            "from 2 to 1; to keep",
+            "the count changes from 2 to 1",
         ),
         (
             "caprock job submit web.yaml --var stage=a --name b --env WORD=flag",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, bail, ensure};
 use caprock_jobs::Spec;
-use caprock_jobs::spec::Health;
+use caprock_jobs::spec::{Health, Omitted};
 
 use super::file::{self, Parsed, Settings};
 use super::script::{self, Script, Submitter};
@@ -27,6 +27,7 @@ pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
         let program = flags.command.as_ref().or(flags.fields.all.image.as_ref());
         let name = Spec::default_name(program.map_or("", String::as_str));
         let mut spec = Spec::new(&name, flags.command.as_deref().unwrap_or_default());
+        spec.count_omitted = Omitted(true);
         user.clone_into(&mut spec.user);
         apply(&flags.fields.all, &mut spec)?;
         return Ok(vec![spec]);
@@ -78,6 +79,7 @@ fn of_script(script: &Script, flags: &DefinitionFlags) -> anyhow::Result<Spec> {
     );
     let fields = &flags.fields.all;
     let (spec, warnings) = script.job(&Submitter::current()?, fields, |spec| {
+        spec.count_omitted = Omitted(true);
         apply(fields, spec).with_context(|| format!("cannot submit the script '{}'", script.name()))
     })?;
     for warning in warnings {
@@ -101,6 +103,7 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     }
     if let Some(count) = flags.count {
         (spec.count, spec.array) = (count, None);
+        spec.count_omitted = Omitted(false);
     }
     if let Some(indexes) = &flags.array {
         spec.set_array(indexes.clone());

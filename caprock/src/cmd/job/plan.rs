@@ -9,7 +9,6 @@ use http::Method;
 use super::{Client, definition, owner};
 use crate::block_on;
 use crate::cli::PlanFlags;
-use crate::cli::job::DefinitionFlags;
 use crate::output::{self, Format};
 
 /// The exit status if some tasks cannot start now. Status 2 is taken by usage errors.
@@ -25,7 +24,7 @@ pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
     let json = serde_json::to_string(&specs)?;
     let mut dry_runs: Vec<DryRun> = block_on(client.send(Method::POST, "/job-plan", json))??;
     for (dry_run, spec) in dry_runs.iter_mut().zip(&specs) {
-        let note = |previous| count_note(previous, spec.count, &flags.definition);
+        let note = |previous| count_note(previous, spec.count);
         dry_run.notes.extend(dry_run.previous_count.map(note));
     }
     match flags.query.output {
@@ -43,12 +42,8 @@ pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Describes a change to the count of a running service, which may undo `caprock job scale`.
-pub fn count_note(previous: u32, count: u32, flags: &DefinitionFlags) -> String {
-    let advice = match flags.fields.typed.count {
-        Some(_) => "",
-        None => "; to keep the current count in an update, set 'service.keep_count: true'",
-    };
-    format!("the count changes from {previous} to {count}{advice}")
+pub fn count_note(previous: u32, count: u32) -> String {
+    format!("the count changes from {previous} to {count}")
 }
 
 fn describe(dry_run: &DryRun) -> Vec<String> {

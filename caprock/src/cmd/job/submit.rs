@@ -82,7 +82,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         }
     }
     for change in &count_changes {
-        let text = plan::count_note(change.previous_count, change.count, &flags.definition);
+        let text = plan::count_note(change.previous_count, change.count);
         eprintln!(
             "job {} ({}): {text}",
             change.id,

@@ -10,8 +10,8 @@ use super::routes::RouteRecord;
 use super::slurm::SlurmRecord;
 use super::{Stored, is_default};
 use crate::spec::{
-    Contents, Fetch, File, FileMode, Health, Identity, IndexSet, Megabytes, NamedPorts, Pool,
-    Service, Sidecar, Span, Spec, Variable, Volume,
+    Contents, Fetch, File, FileMode, Health, Identity, IndexSet, Megabytes, NamedPorts, Omitted,
+    Pool, Service, Sidecar, Span, Spec, Variable, Volume,
 };
 
 /// A duration, stored as `90secs` or `1500ms`.
@@ -430,6 +430,7 @@ impl Stored for Arc<Spec> {
             gpus: record.gpus,
             ports: record.ports,
             count: record.count,
+            count_omitted: Omitted(false),
             array: record.array,
             env: load_env([record.env, record.template_env]),
             fetch,

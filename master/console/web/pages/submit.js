@@ -74,7 +74,7 @@ function jobOf({
     user: user.trim(),
     command: command.replaceAll("\r\n", "\n"),
     image: image.trim() || undefined,
-    count: Number(count),
+    count: count ? Number(count) : undefined,
     cpus: Number(cpus),
     mem: Number(mem) || mem.trim(),
     ports: Number(ports),
@@ -205,7 +205,11 @@ function fieldsForm(target, choices) {
     h(
       "div.fields",
       null,
-      field("Count", numeric("count", 1)),
+      field(
+        "Count",
+        input("count", { type: "number", min: 0, placeholder: "1" }),
+        "If it is empty, an existing service keeps its number.",
+      ),
       field("CPUs per task", numeric("cpus", 0.1, "any")),
       field("Memory per task", input("mem", { required: true, value: 128 }), "In MiB, or as 2GB."),
       field("Ports per task", numeric("ports", 0), "Available as $PORT0, $PORT1."),

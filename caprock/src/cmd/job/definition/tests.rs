@@ -134,6 +134,20 @@ fn flags_replace_single_values_and_add_to_lists_and_maps() {
 }
 
 #[test]
+fn service_is_sent_with_a_count_only_if_the_user_has_given_one() {
+    let files = Files::new();
+    for line in [
+        "submit service",
+        "submit batch --service",
+        "submit --service --command x",
+    ] {
+        let count = |line: &str| json!(files.jobs(line).unwrap()[0])["count"].as_u64();
+        assert_eq!(count(line), None, "{line}");
+        assert_eq!(count(&format!("{line} --count 1")), Some(1), "{line}");
+    }
+}
+
+#[test]
 fn ambiguous_flags_are_refused_with_a_remedy() {
     let files = Files::new();
     for (line, remedy) in [

@@ -172,6 +172,7 @@ impl Judge<'_> {
             gpus: _,
             ports: _,
             count: _,
+            count_omitted: _,
             array: _,
             env: _,
             fetch: _,

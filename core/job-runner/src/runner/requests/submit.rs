@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_jobs::deployment::{DeploymentId, DeploymentRequest, Membership};
 use caprock_jobs::queue::Rules;
 use caprock_jobs::record::Key;
-use caprock_jobs::spec::{Spec, revision};
+use caprock_jobs::spec::{Omitted, Spec, revision};
 use caprock_jobs::view::dry_run::CountChange;
 use caprock_jobs::{JobId, Problem, QueueLimits, check};
 use caprock_model::Millis;
@@ -296,7 +296,7 @@ impl JobTable {
 
     /// Returns how submitting a specification would change the count of an existing service.
     pub fn count_change(&self, spec: &Spec) -> Option<CountChange> {
-        let job = self.counted_service(spec).filter(|_| !keeps_count(spec))?;
+        let job = self.counted_service(spec).filter(|_| !spec.keeps_count())?;
         (job.spec.count != spec.count).then(|| CountChange {
             id: job.id,
             name: spec.name.clone(),
@@ -306,7 +306,7 @@ impl JobTable {
     }
 
     /// Completes a submitted specification with the count of its `array`, and with what an update
-    /// keeps: the count with `keep_count`, and the order of ports that an earlier release sorted.
+    /// keeps: the count unless it sets one, and the order of ports that an earlier release sorted.
     pub(crate) fn as_update(&self, mut spec: Spec) -> Spec {
         if let Some(indexes) = spec.array.as_ref().filter(|_| spec.count == 1) {
             spec.count = indexes.count();
@@ -318,9 +318,10 @@ impl JobTable {
         if let Some(job) = self.updatable_named(&spec.qualified_name()) {
             spec.named_ports = spec.named_ports.succeeding(&job.spec.named_ports);
         }
-        if let Some(job) = self.counted_service(&spec).filter(|_| keeps_count(&spec)) {
+        if let Some(job) = self.counted_service(&spec).filter(|_| spec.keeps_count()) {
             spec.count = job.spec.count;
         }
+        spec.count_omitted = Omitted(false);
         spec
     }
 
@@ -361,10 +362,6 @@ impl JobTable {
     fn has_finished(&self, id: JobId) -> bool {
         self.get(&id).is_some_and(|job| job.phase.is_finished())
     }
-}
-
-fn keeps_count(spec: &Spec) -> bool {
-    spec.service.as_ref().is_some_and(|it| it.keep_count)
 }
 
 pub(crate) fn invalid(spec: &Spec, field: &'static str, text: String) -> Refusal {

@@ -111,3 +111,19 @@ fn default_deadline_lets_an_update_use_its_times() {
     assert_eq!(state(&world, id), RolloutState::Complete);
     assert_eq!(world.commands("web"), ["ok 9001"]);
 }
+
+#[test]
+fn file_without_a_count_keeps_the_current_number() {
+    let mut world = World::new(&[8]);
+    let web = |command| file(command, json!({"service": {"parallel": 4}}));
+    let id = deploy(&mut world, web("ok 9000"));
+    assert_eq!(json!(world.detail(id).spec)["count"], 1);
+    world.act(id, crate::Action::Scale(4)).unwrap();
+    world.run(20);
+    assert!(is_unchanged(&world, &web("ok 9000")));
+    assert_eq!(world.jobs.jobs.count_change(&web("ok 9001")), None);
+    deploy(&mut world, web("ok 9001"));
+    assert_eq!(world.commands("web"), ["ok 9001"; 4]);
+    deploy(&mut world, web("ok 9001").with_count(1));
+    assert_eq!(world.commands("web"), ["ok 9001"]);
+}
