@@ -183,6 +183,17 @@ pub fn is_shell_without_trap(pid: u32, signal: i32) -> bool {
     is_shell(pid) && status().is_some_and(|status| !is_handled(&status, signal))
 }
 
+/// Returns whether a process catches a signal, or has blocked it in order to wait for it.
+pub fn expects(pid: u32, signal: i32) -> bool {
+    let Some(process) = open(pid) else {
+        return false;
+    };
+    let has_it = |status: Status| is_in_mask(status.sigcgt | status.sigblk, signal);
+    // During sigwait(3) a signal appears to be unblocked.
+    process.status().is_ok_and(has_it)
+        || process.wchan().is_ok_and(|it| it.contains("sigtimedwait"))
+}
+
 /// Returns whether a process ignores a signal.
 pub fn ignores(pid: u32, signal: i32) -> bool {
     let status = open(pid).and_then(|process| process.status().ok());

@@ -53,7 +53,8 @@ fn is_wrapper(pid: u32, signal: Signal) -> bool {
     lacks_trap(signal) || (is_unknown && processes::is_shell(pid))
 }
 
-fn is_filter(pid: u32) -> bool {
+/// Returns whether a process only passes on the output of another one.
+pub(super) fn is_filter(pid: u32) -> bool {
     let arguments = processes::command_line(pid);
     let name = arguments.first().and_then(|it| it.rsplit('/').next());
     let input = fs::metadata(format!("/proc/{pid}/fd/0"));

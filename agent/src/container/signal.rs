@@ -157,7 +157,7 @@ pub fn send_to_programs(below: &[Process], container: Processes, signal: Signal)
 
 /// Sends the warning that a container's environment asks for to its main program, or to the marked
 /// ones. They are meant to keep running. A shell without a trap would exit, so the programs that it
-/// has started get the signal instead.
+/// has started get the signal instead, except for the helpers in a pipeline.
 pub fn send_warning(run: &RunDir, container: Processes) {
     let environment = run.read_spec().map(|it| it.environment).unwrap_or_default();
     let chosen = Signals::decode(&environment);
@@ -174,10 +174,18 @@ pub fn send_warning(run: &RunDir, container: Processes) {
         Some(mark) => topmost(&below, |pid| processes::has_variable(pid, mark)),
         None => vec![container.command],
     };
-    let all = mains
-        .into_iter()
-        .flat_map(|main| recipients(&below, main, is_wrapper));
-    let programs: Vec<u32> = all.filter(|pid| !is_wrapper(*pid)).collect();
+    let of_main = |main| {
+        let (shells, mut programs) = wrappers_and_programs(&below, main, is_wrapper);
+        programs.retain(|pid| !is_wrapper(*pid));
+        programs.retain(|pid| shells.is_empty() || !main_program::is_filter(*pid));
+        // In `cat data | ./train | ./plot`, the signal would only kill the other two.
+        let expects = |pid: &u32| processes::expects(*pid, signal.as_raw());
+        if programs.iter().any(expects) {
+            programs.retain(expects);
+        }
+        programs
+    };
+    let programs: Vec<u32> = mains.into_iter().flat_map(of_main).collect();
     if programs.is_empty() {
         let pid = container.command;
         tracing::warn!(

@@ -56,6 +56,20 @@ async fn program_is_warned_and_then_saves_its_work_at_the_time_limit() -> Result
 }
 
 #[tokio::test]
+async fn warning_spares_the_other_programs_of_a_pipeline() -> Result<()> {
+    let (cluster, project) = (Cluster::start(1, 1).await?, project()?);
+    let program = "trap 'echo saved; exit 0' USR1; while :; do sleep 0.1; done";
+    fs::write(project.path().join("program"), program)?;
+    // `tr` is not a known filter, and has no handler.
+    let spec = json!({"command": "sh program | tr a-z A-Z | tee log",
+        "work_dir": project.path(), "time_limit": "60s", "warn_before": "55s"});
+    let (status, log) = run(&cluster, spec)?;
+    assert_eq!(status["state"], "succeeded", "{status} {log}");
+    assert_eq!(read(&project, "log")?, "SAVED\n");
+    Ok(())
+}
+
+#[tokio::test]
 async fn running_task_outlives_the_limit_that_an_update_has_extended() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     job(
