@@ -796,6 +796,25 @@ async fn a_session_may_have_a_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_session_with_a_terminal_gets_a_default_term() {
+    let (world, container) = world_with_container().await;
+    let terminal = r#""container":{"type":"MESOS","tty_info":{}}"#;
+    let own = r#""environment":{"variables":[{"name":"TERM","value":"vt100"}]}"#;
+    let print = r#""value":"printenv TERM || echo none""#;
+    for (rest, expected) in [
+        (format!(r#""command":{{{print}}}"#), "none"),
+        (format!(r#""command":{{{print}}},{terminal}"#), "xterm"),
+        (
+            format!(r#""command":{{{print},{own}}},{terminal}"#),
+            "vt100",
+        ),
+    ] {
+        let session = open_session(&world.agent, &container, expected, &rest);
+        assert_eq!(output_of(session, "STDOUT").trim(), expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_session_ends_with_its_client() {
     let (world, container) = world_with_container().await;
     let rest = r#""command":{"value":"echo $$ > pid; sleep 1000"}"#;

@@ -8,7 +8,6 @@ ports: 1
 retries: 2
 lost_after: 30s
 env:
-  OMP_NUM_THREADS: {template: "{{ cpus * 1 }}"}
   ADDRESS: {template: "{{ address }}"}
   MASTER_ADDR: {template: "{{ gang.hosts.0 }}"}
   MASTER_PORT: {template: "{{ gang.ports.0 }}"}

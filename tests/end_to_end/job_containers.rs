@@ -158,6 +158,37 @@ fn private_image_runs_on_the_bridge_and_keeps_its_volume() -> Result<()> {
     })
 }
 
+#[test]
+fn default_variables_yield_to_the_job_and_to_its_image() -> Result<()> {
+    if caprock_process::prerequisites::skip_without_root() {
+        return Ok(());
+    }
+    let name = "job_containers::default_variables_yield_to_the_job_and_to_its_image";
+    on_own_machines(name, async {
+        let registry = TestRegistry::start(Access::Everybody);
+        let mut busybox = TestImage::busybox();
+        let image = registry.push("app:1", &busybox);
+        busybox.config["Env"] = json!(["PATH=/bin", "OMP_NUM_THREADS=5"]);
+        let own = registry.push("own:1", &busybox);
+        let cluster = Cluster::start(1, 1).await?;
+        for (mut spec, expected) in [
+            (json!({}), "1/"),
+            (json!({"cpus": 1.2}), "1/2"),
+            (json!({"env": {"PYTHONUNBUFFERED": ""}}), "/"),
+            (json!({"cpus": 1, "env": {"OMP_NUM_THREADS": "7"}}), "1/7"),
+            (json!({"cpus": 1, "image": image}), "1/1"),
+            (json!({"cpus": 1, "image": own}), "1/5"),
+        ] {
+            (spec["name"], spec["user"]) = ("fit".into(), "nobody".into());
+            spec["command"] = "echo $PYTHONUNBUFFERED/$OMP_NUM_THREADS".into();
+            assert_eq!(submit(&cluster, &spec)?, Ok(()));
+            let logs = String::from_utf8(as_text(&cluster, &["logs", "fit"]).stdout)?;
+            assert_eq!(logs.trim(), expected, "{spec}");
+        }
+        Ok(())
+    })
+}
+
 #[tokio::test]
 async fn sidecars_start_in_order_share_a_volume_and_end_with_their_task() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;

@@ -13,7 +13,7 @@ use super::error::Error;
 use super::gpus::Grant;
 use super::home::Home;
 use super::settings::Settings;
-use super::supported;
+use super::{environment, supported};
 use crate::container::signal;
 use crate::container::view::View;
 
@@ -43,6 +43,8 @@ pub(super) struct Description {
     /// Whether file systems that the machine mounts later appear below its host paths.
     pub follows_mounts: bool,
     pub home: Home,
+    /// The variables that it gets unless it or its image sets them.
+    pub default_variables: Vec<(String, String)>,
     pub gpus: Grant,
     pub no_new_privileges: bool,
     pub process_limit: Option<u64>,
@@ -84,8 +86,16 @@ impl Description {
         let groups = settings.tools.groups.as_ref().ok();
         let limiting = groups.filter(|_| wanted.has(Protection::Limits));
         let shm_bytes = || confinement::shm_bytes(settings, config.fixed_memory());
+        let cpus = config
+            .resources
+            .requests
+            .get("cpus")
+            .copied()
+            .unwrap_or_default();
+        let of_job = config.is_measured.then(|| environment::job_defaults(cpus));
         Ok(Self {
             is_ordinary,
+            default_variables: of_job.unwrap_or_default(),
             pids: scope(Protection::Processes, asks_for_own_pids(info), of_team),
             ipc: scope(Protection::Tmp, asks_for_own_ipc(info), Scope::Own),
             shm_bytes: config.has_job_defaults().then(shm_bytes),

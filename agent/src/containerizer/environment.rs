@@ -107,6 +107,28 @@ pub fn complete(mut variables: Vec<(String, String)>) -> Vec<(String, String)> {
     variables
 }
 
+/// Returns the variables that a job's task with these CPUs gets, unless its job or its image sets
+/// them.
+pub fn job_defaults(cpus: f64) -> Vec<(String, String)> {
+    // Python would otherwise lose the end of its output when it is killed.
+    let mut defaults = vec![("PYTHONUNBUFFERED".to_owned(), "1".to_owned())];
+    // OpenMP and BLAS would start a thread for each core of the machine. A request for less than
+    // one CPU, like the default, says nothing about the threads that a program needs.
+    if cpus >= 1.0 {
+        defaults.push(("OMP_NUM_THREADS".to_owned(), cpus.ceil().to_string()));
+    }
+    defaults
+}
+
+/// Adds the defaults whose names are not set, not even to an empty value.
+pub fn add_missing(variables: &mut Vec<(String, String)>, defaults: &[(String, String)]) {
+    for default in defaults {
+        if variables.iter().all(|(name, _)| *name != default.0) {
+            variables.push(default.clone());
+        }
+    }
+}
+
 /// Returns the variables of a command.
 pub fn values_of(command: &CommandInfo) -> impl Iterator<Item = (String, String)> {
     command.environment.iter().flat_map(plain_values)
@@ -281,6 +303,14 @@ mod tests {
                 ("PATH", DEFAULT_PATH),
             ],
         );
+    }
+
+    #[test]
+    fn job_gets_a_thread_for_each_cpu_if_it_asks_for_at_least_one() {
+        for (cpus, threads) in [(0.9, None), (1.0, Some("1")), (2.1, Some("3"))] {
+            let defaults = BTreeMap::from_iter(job_defaults(cpus));
+            assert_eq!(defaults.get("OMP_NUM_THREADS").map(String::as_str), threads);
+        }
     }
 
     #[test]

@@ -106,7 +106,12 @@ impl Containerizer {
         if run.read_spec().is_ok() || self.shared.sessions.lock().contains_key(&id) {
             return Err(Error::AlreadyStarted(own.clone()));
         }
+        // As in a container with a terminal, and in `docker exec`.
+        let has_term = spec.environment.iter().any(|(name, _)| name == "TERM");
+        let term = (terminal.is_some() && !has_term).then(|| ("TERM".into(), "xterm".into()));
+        spec.environment.extend(term.clone());
         if let Some(inside) = &mut spec.inside {
+            inside.request.environment.extend(term);
             inside.request.terminal = terminal;
         }
         let failed = |error| Error::io("launch container", error);

@@ -16,7 +16,7 @@ use super::pod::split_volumes;
 use super::rootfs::{OciContainer, Provided};
 use super::state::Containerizer;
 use super::templates::Location;
-use super::{confinement, limits};
+use super::{confinement, environment, limits};
 use crate::container::run_dir::{BundleRecord, RunDir};
 use crate::volumes::files::Files;
 use crate::volumes::mounted::Place;
@@ -124,6 +124,7 @@ impl Containerizer {
         if description.follows_mounts {
             container.follow_mounts();
         }
+        environment::add_missing(&mut container.environment, &description.default_variables);
         container.login = description.home.login(&root.environment);
         if let Some(signal) = description.stop_signal {
             container.stop_signal = Some(signal.as_raw());
@@ -202,7 +203,7 @@ impl Containerizer {
         let network = provided.network.as_ref();
         let mut environment = in_network(root.environment.clone(), network);
         if root.info.r#type() == Type::Docker {
-            environment.insert(0, super::environment::container_name(&root.id));
+            environment.insert(0, environment::container_name(&root.id));
         }
         let account = root.account.as_ref();
         let mut resolved = Resolved {

@@ -149,6 +149,7 @@ impl Containerizer {
         let variables = &mut launch_info.environment;
         variables.extend(description.gpus.environment.clone());
         description.home.add_to(variables);
+        environment::add_missing(variables, &description.default_variables);
         launch_info.view = description.view.clone();
         Ok(files)
     }

@@ -97,12 +97,14 @@ async fn sessions_have_a_terminal_in_the_container() {
     let Some((world, _images, container)) = running(DOCKER, "sleep 1000").await else {
         return;
     };
-    let rest = r#""command":{"value":"stty size; read word; stty size; readlink /bin/cat"},
+    let rest = r#""command":{
+        "value":"stty size; read it; echo $TERM; stty size; readlink /bin/cat"},
         "container":{"type":"MESOS","tty_info":{"window_size":{"rows":33,"columns":101}}}"#;
     let session = open_session(&world.agent, &container, "s1", rest);
     let id = json!({"value": "s1", "parent": {"value": container}});
     type_into(&world, &id, "go\n");
     let text = output_of(session, "STDOUT");
+    assert!(text.contains("xterm\r\n"), "{text}");
     assert!(
         text.contains("33 101\r\n") || text.contains("44 111\r\n"),
         "{text}"

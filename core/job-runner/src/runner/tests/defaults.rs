@@ -25,10 +25,7 @@ fn checked(command: &str, health: &Value, deadline: Option<&str>) -> Spec {
 
 /// Returns the seconds of `grace` and `stop_grace` in each running task.
 fn graces(world: &World) -> Vec<(f64, f64)> {
-    let lives = world.lives();
-    let tasks = world.processes().into_iter().map(|(task, _)| task);
-    let tasks = tasks.filter(|it| lives.contains(&&it.task_id.value));
-    let graces = tasks.map(|task| {
+    let graces = world.processes().into_iter().map(|(task, _)| {
         let stop = task.kill_policy.unwrap().grace_period.unwrap();
         let start = task.health_check.as_ref().unwrap().grace_period_seconds();
         (start, DurationMs::from(&stop).seconds_f64())
@@ -68,8 +65,9 @@ fn unchanged_file_keeps_the_former_default_of_grace_until_a_real_update() {
         let health = json!({"command": "true"});
         let unchanged = checked("ok 9000", &health, deadline);
         assert!(is_unchanged(&world, &unchanged));
+        let started = world.started.len();
         deploy(&mut world, unchanged);
-        assert_eq!((version(&world, id), world.starts("web")), (1, 1));
+        assert_eq!((version(&world, id), world.started.len()), (1, started));
         deploy(&mut world, checked("ok 9001", &health, deadline));
         assert_eq!(version(&world, id), 2);
         assert_eq!(graces(&world), [(grace, 30.0); 2]);
