@@ -206,11 +206,17 @@ async fn sidecars_start_in_order_share_a_volume_and_end_with_their_task() -> Res
         let logs = crate::cli::caprock(&["job", "logs", "report", flag, "--masters", &masters]);
         assert_eq!(String::from_utf8(logs.stdout)?, expected);
     }
+    spec["command"] = "until test -e shared/back; do sleep 0.1; done".into();
+    let crash_once = "echo up; mkdir shared/once && exit 3; touch shared/back; sleep 900";
+    spec["sidecars"][1] = json!({"name": "cache", "command": crash_once});
+    assert_eq!(submit(&cluster, &spec)?, Ok(()));
+    let logs = as_text(&cluster, &["logs", "report", "--sidecar=cache"]);
+    assert_eq!(String::from_utf8(logs.stdout)?, "up\nup\n");
     spec["command"] = "sleep 900".into();
     spec["sidecars"][1] = json!({"name": "cache", "command": "sleep 1; exit 3"});
     let failure = submit(&cluster, &spec)?.unwrap_err();
     assert!(
-        failure.contains(".cache ended: Command exited with status 3"),
+        failure.contains(".cache ended: Command exited with status 3; it has failed 3 times"),
         "{failure}"
     );
     eventually("all resources to be free", async || {

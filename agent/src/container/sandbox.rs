@@ -2,15 +2,17 @@
 //! `slaves/<agent>/frameworks/<framework>/executors/<executor>/runs/<container>` in the work
 //! directory (Mesos: src/slave/paths.hpp).
 
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use caprock_agent_core::LaunchSpec;
 use caprock_model::ContainerId;
 use caprock_model::owner::RunOwner;
 use caprock_process::atomic_file::unique_sibling;
+use rustix::fs::{Mode, OFlags, openat, renameat};
 
 use super::account::Account;
 
@@ -24,6 +26,8 @@ pub struct Sandbox {
     owner: Option<RunOwner>,
     /// The mode of the directory with all runs of an executor.
     runs_mode: Option<u32>,
+    /// The name of the sandbox beside it whose logs a restarted sidecar continues.
+    previous: Option<OsString>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +44,7 @@ impl Sandbox {
             link: None,
             owner: None,
             runs_mode: None,
+            previous: None,
         }
     }
 
@@ -59,6 +64,7 @@ impl Sandbox {
             link: Some(latest),
             owner: spec.owner.clone(),
             runs_mode: Some(0o755),
+            previous: None,
         })
     }
 
@@ -77,11 +83,16 @@ impl Sandbox {
                 target: Path::new("../containers").join(name),
             })
         });
+        let link = link.transpose()?;
+        // A job never uses a task ID twice, so the link exists only after a restart.
+        let existing = link.as_ref().filter(|_| spec.is_job);
+        let target = existing.and_then(|it| fs::read_link(&it.path).ok());
         Ok(Self {
             path: pod.join("containers").join(name),
-            link: link.transpose()?,
+            link,
             owner: None,
             runs_mode: None,
+            previous: target.and_then(|it| Some(it.file_name()?.to_owned())),
         })
     }
 
@@ -108,6 +119,12 @@ impl Sandbox {
     /// Opens `stdout` and `stderr` for the container to append to.
     pub fn open_outputs(&self, account: Option<&Account>) -> io::Result<(File, File)> {
         let open = |name: &str| {
+            if let Some(previous) = &self.previous {
+                match self.take_output(previous, name, account) {
+                    Ok(file) => return Ok(file),
+                    Err(error) => tracing::warn!(%error, name, "cannot continue a sidecar's log"),
+                }
+            }
             let path = self.path.join(name);
             let file = OpenOptions::new()
                 .append(true)
@@ -118,6 +135,36 @@ impl Sandbox {
             Ok::<_, io::Error>(file)
         };
         Ok((open("stdout")?, open("stderr")?))
+    }
+
+    /// Moves a log here from another sandbox of the pod, and opens it for appending. The tasks of
+    /// the pod can replace everything in its sandbox, so no link is followed.
+    fn take_output(
+        &self,
+        previous: &OsStr,
+        name: &str,
+        account: Option<&Account>,
+    ) -> io::Result<File> {
+        let pod = self.path.ancestors().nth(2).zip(self.path.file_name());
+        let (pod, own) = pod.ok_or(io::ErrorKind::InvalidInput)?;
+        let open = |parent: &File, name: &OsStr, flags: OFlags| {
+            let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            openat(parent, name, flags, Mode::empty()).map(File::from)
+        };
+        let sandboxes = open(&File::open(pod)?, "containers".as_ref(), OFlags::DIRECTORY)?;
+        let from = open(&sandboxes, previous, OFlags::DIRECTORY)?;
+        let to = open(&sandboxes, own, OFlags::DIRECTORY)?;
+        // Opening a FIFO would otherwise block.
+        let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::NONBLOCK;
+        let file = open(&from, name.as_ref(), flags)?;
+        let metadata = file.metadata()?;
+        if !metadata.is_file() || account.is_some_and(|it| it.uid != metadata.uid()) {
+            return Err(io::Error::other(
+                "it is not a regular file of the task's user",
+            ));
+        }
+        renameat(&from, name, &to, name)?;
+        Ok(file)
     }
 }
 
@@ -286,6 +333,30 @@ mod tests {
         assert_eq!(
             fs::canonicalize(pod.path.join("tasks/web")).unwrap(),
             sandbox.path.canonicalize().unwrap()
+        );
+    }
+
+    #[test]
+    fn restarted_sidecar_continues_its_logs_but_follows_no_link() {
+        let pod = tempfile::tempdir().unwrap();
+        let start = |container: &str| {
+            let mut spec = pod_task(container, "side");
+            spec.is_job = true;
+            let sandbox = Sandbox::of_pod_task(pod.path(), &spec).unwrap();
+            sandbox.create(None).unwrap();
+            for mut file in <[File; 2]>::from(sandbox.open_outputs(None).unwrap()) {
+                io::Write::write_all(&mut file, container.as_bytes()).unwrap();
+            }
+        };
+        let (logs, other) = (pod.path().join("tasks/side"), pod.path().join("other"));
+        start("a");
+        fs::write(&other, "").unwrap();
+        replace_link(&other, &logs.join("stderr")).unwrap();
+        start("b");
+        let files = [logs.join("stdout"), logs.join("stderr"), other];
+        assert_eq!(
+            files.map(|it| fs::read_to_string(it).unwrap()),
+            ["ab", "b", ""]
         );
     }
 

@@ -202,6 +202,7 @@ impl Agent {
     ) {
         let mut status = self.process_status(framework, executor, id, state);
         self.add_check_status(framework, id, &mut status);
+        self.mark_as_restarted(framework, &mut status);
         self.apply_status(framework, executor, status);
     }
 
@@ -317,6 +318,9 @@ impl Agent {
             .as_ref()
             .is_some_and(|process| process.kill.is_some());
         let over = task.is_terminal();
+        if self.restart_sidecar((framework, executor, id), None, Some(termination)) {
+            return;
+        }
         if over {
             // The task was killed before its process started, and that was already reported.
         } else if killed {
@@ -400,6 +404,9 @@ impl Agent {
             false => Default::default(),
         };
         self.stop_checks(framework, id);
+        if self.restart_sidecar((framework, executor, id), wait_status, termination.as_ref()) {
+            return;
+        }
         if over {
             // The terminal state was already reported.
         } else if let Some(termination) = termination {

@@ -74,6 +74,7 @@ mod reservations;
 mod retire;
 mod sent_kills;
 mod shutdown;
+mod sidecar_restarts;
 mod sidecars;
 mod sizes;
 mod slack;

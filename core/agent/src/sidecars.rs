@@ -2,7 +2,8 @@
 //!
 //! Each task starts when the one before it runs and has passed its health check, or has finished if
 //! it is an init task. The last task is the main one. The others are killed when it terminates, and
-//! it fails when one of them does. The tasks that wait stay in the executor's queue.
+//! it fails when one of them does, which in a job happens only after restarts. The tasks that
+//! wait stay in the executor's queue.
 //!
 //! Whatever stops the pod, its tasks stop in the reverse order, each when the later ones have
 //! exited.
@@ -14,6 +15,7 @@ use caprock_proto::mesos::v1::{KillPolicy, TaskState, TaskStatus};
 
 use crate::agent::Agent;
 use crate::executor::Executor;
+use crate::sidecar_restarts::Restarts;
 use crate::task::{KillCause, Task};
 use crate::view::ExecutorKind;
 
@@ -28,7 +30,8 @@ impl Executor {
 
     /// Returns whether a task of an ordered pod is being killed, which ends all of them.
     pub(crate) fn is_stopping_in_order(&self) -> bool {
-        !self.start_order().is_empty() && self.tasks.values().any(is_stopping)
+        let ends_pod = |task: &Task| is_stopping(task) && !self.may_restart(task);
+        !self.start_order().is_empty() && self.tasks.values().any(ends_pod)
     }
 
     /// Returns the task whose time limit applies to one that started at `started_at`, and when the
@@ -44,9 +47,11 @@ impl Executor {
             return Some((task, started_at));
         };
         let lasting = self.tasks.values().filter(|it| !is_init(it));
-        let since = lasting
-            .filter_map(|it| it.process.as_ref()?.started_at)
-            .min()?;
+        let first_start = |it: &Task| match &it.restarts {
+            Some(restarts) => Some(restarts.first_started_at),
+            None => it.process.as_ref()?.started_at,
+        };
+        let since = lasting.filter_map(first_start).min()?;
         let main = self.tasks.get(&main)?;
         let has_started = main
             .process
@@ -85,7 +90,7 @@ fn is_stopping(task: &Task) -> bool {
 fn is_ready(task: &Task) -> bool {
     let healthy = task.statuses.last().and_then(|status| status.healthy);
     task.state == TaskState::TaskRunning
-        && task.process.as_ref().is_some_and(|it| it.kill.is_none())
+        && (task.process.as_ref()).is_some_and(|it| it.started_at.is_some() && it.kill.is_none())
         && !is_init(task)
         && (task.info.health_check.is_none() || healthy == Some(true))
 }
@@ -199,8 +204,12 @@ fn failure_of(id: &TaskId, task: &Task) -> Option<String> {
         (TaskState::TaskKilled, Some(KillCause::Unhealthy)) => "it was unhealthy",
         _ => return None,
     };
-    Some(match task.failed_check() {
-        Some(check) => format!("Sidecar {id} ended: {message}; its last check: {check}"),
-        None => format!("Sidecar {id} ended: {message}"),
-    })
+    let check = task.failed_check();
+    let check = check.filter(|_| task.info.health_check.is_some());
+    let parts = [
+        Some(format!("Sidecar {id} ended: {message}")),
+        check.map(|check| format!("its last check: {check}")),
+        task.restarts.as_ref().and_then(Restarts::exhaustion),
+    ];
+    Some(Vec::from_iter(parts.into_iter().flatten()).join("; "))
 }

@@ -10,6 +10,7 @@ use caprock_proto::caprock::checkpoint;
 use caprock_proto::mesos::v1::{KillPolicy, NetworkInfo, TaskInfo, TaskState, TaskStatus};
 
 use crate::sent_kills::SentKills;
+use crate::sidecar_restarts::Restarts;
 
 /// The maximum number of statuses kept per task, so that a flapping task cannot exhaust memory.
 const MAX_STATUSES: usize = 50;
@@ -35,6 +36,8 @@ pub(crate) struct Task {
     pub sent_kills: SentKills,
     /// The longer time limit that it was given after its launch, or zero.
     pub extended_limit: DurationMs,
+    /// Set if it is a sidecar that has failed.
+    pub restarts: Option<Restarts>,
 }
 
 /// The process of a task that the agent runs itself.
@@ -93,6 +96,7 @@ impl Task {
             held_kill: None,
             sent_kills: SentKills::default(),
             extended_limit: DurationMs::ZERO,
+            restarts: None,
         }
     }
 
@@ -157,6 +161,7 @@ impl Task {
             process: self.process.as_ref().map(|it| it.to_record(paused)),
             extended_limit_ms: self.extended_limit.0,
             sent_kills: self.sent_kills.to_records(),
+            restarts: self.restarts.as_ref().map(|it| it.to_record(paused)),
         }
     }
 
@@ -173,6 +178,7 @@ impl Task {
             held_kill: None,
             sent_kills: SentKills::from_records(record.sent_kills),
             extended_limit: DurationMs(record.extended_limit_ms),
+            restarts: record.restarts.map(Restarts::from_record),
         })
     }
 }

@@ -21,6 +21,7 @@ mod repeated_kills;
 mod reservations;
 mod retire;
 mod shortage;
+mod sidecar_restarts;
 mod sizes;
 mod unsynced;
 mod updates;
