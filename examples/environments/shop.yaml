@@ -32,7 +32,7 @@ files:
   pg_hba.conf: |
     host all shop all scram-sha-256
 service:
-  health: {command: pg_isready --username shop, interval: 1s, grace: 2m}
+  health: {command: pg_isready --username shop, interval: 1s}
   min_healthy_time: 1s
 ---
 name: web-${{ var.environment }}
@@ -68,5 +68,5 @@ files:
         }
       }
 service:
-  health: {http: /, interval: 1s, grace: 1m}
+  health: {http: /, interval: 1s}
   min_healthy_time: 1s

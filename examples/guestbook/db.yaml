@@ -7,5 +7,5 @@ secrets: {DB_PASSWORD: db-password}
 volumes:
   - {name: data, path: data, size: 100MB}
 service:
-  health: {http: /, interval: 500ms, grace: 1m}
+  health: {http: /, interval: 500ms}
   min_healthy_time: 1s

@@ -15,6 +15,6 @@ named_ports: {http: auto}
 env: {GREETING: Hello}
 secrets: {DB_PASSWORD: db-password}
 service:
-  health: {http: /, interval: 500ms, grace: 1m}
+  health: {http: /, interval: 500ms}
   min_healthy_time: 1s
   stop_delay: 3s

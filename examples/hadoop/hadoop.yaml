@@ -75,7 +75,7 @@
   volumes: [{name: data, path: data, size: 2GB}]
   env: *env
   files: *files
-  service: {health: {tcp: true, grace: 5m}}
+  service: {health: {tcp: true}}
 
 - name: resourcemanager
   constraints: hostname == ${{ var.manager }}
@@ -85,7 +85,7 @@
   named_ports: {client: 8032, scheduler: 8030, tracker: 8031, admin: 8033, http: 8088}
   env: *env
   files: *files
-  service: {health: {tcp: true, grace: 5m}, stop_first: true}
+  service: {health: {tcp: true}, stop_first: true}
 
 - name: nodemanager
   after: resourcemanager
@@ -98,7 +98,6 @@
   named_ports: {rpc: 8041, localizer: 8040, http: 8042, shuffle: 13562}
   # The NodeManager stops its containers itself, so that YARN does not count them as failed.
   stop_main_only: true
-  stop_grace: 30s
   env: *env
   files: *files
-  service: {health: {tcp: true, grace: 5m}}
+  service: {health: {tcp: true}}

@@ -27,7 +27,7 @@ env: {PGHOST: {template: "{{ address }}"}}
 files:
   password: {secret: db-password}
   hba.conf: host all poll all scram-sha-256
-service: {health: {command: pg_isready -U poll, interval: 1s, grace: 2m}, min_healthy_time: 1s}
+service: {health: {command: pg_isready -U poll, interval: 1s}, min_healthy_time: 1s}
 ---
 name: migrate
 after: db
