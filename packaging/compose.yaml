@@ -105,7 +105,7 @@ services:
 
   gateway:
     <<: *cluster
-    command: [gateway, --stand-in, --join-token-file=/run/tokens/gateway]
+    command: [gateway, --join-token-file=/run/tokens/gateway]
     volumes: ["gateway:/var/lib/caprock", "tokens:/run/tokens:ro"]
     depends_on: *after-tokens
     ports: ["127.0.0.1:5060:5060"]

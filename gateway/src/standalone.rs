@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use bytes::Bytes;
 use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::server::{self, AnyBody, any_body};
@@ -26,7 +25,6 @@ use caprock_process::own_address::Own;
 use caprock_process::supervise;
 use caprock_tls::Role;
 use futures::future::BoxFuture;
-use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 
@@ -58,8 +56,6 @@ pub struct GatewayConfig {
     pub cors_allow_origin: Cors,
     pub tls: caprock_tls::Flags,
     pub join: JoinFlags,
-    /// Whether the gateway names itself instead of the leader.
-    pub stand_in: bool,
     /// The address that schedulers connect to, if it differs from `listen`.
     pub advertise: Option<String>,
     pub zookeeper: ZooKeeperFlags,
@@ -80,7 +76,6 @@ impl GatewayConfig {
             cors_allow_origin: Cors::default(),
             tls: caprock_tls::Flags::default(),
             join: JoinFlags::default(),
-            stand_in: false,
             advertise: None,
             zookeeper: ZooKeeperFlags::default(),
             data_dir: "caprock-gateway".into(),
@@ -92,7 +87,7 @@ struct Service {
     gateway: Gateway,
     drivers: Arc<Drivers>,
     relay: relay::Relay,
-    stand_in: Option<StandIn>,
+    stand_in: StandIn,
 }
 
 impl server::Service for Service {
@@ -139,23 +134,7 @@ impl Service {
             Err(refused) => return *refused,
         };
         let (gateway, endpoint) = (&self.gateway, endpoint.ok());
-        match &self.stand_in {
-            Some(stand_in) => stand_in.answer(gateway, endpoint, parts, body).await,
-            None => forward(gateway, endpoint, parts, body).await,
-        }
-    }
-}
-
-async fn forward(
-    gateway: &Gateway,
-    endpoint: Option<Endpoint>,
-    parts: Parts,
-    body: Bytes,
-) -> Reply {
-    if endpoint == Some(Endpoint::SchedulerApi) {
-        gateway.forward_scheduler(parts, body).await
-    } else {
-        gateway.forward(parts, body).await
+        self.stand_in.answer(gateway, endpoint, parts, body).await
     }
 }
 
@@ -212,8 +191,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let gateway = Gateway::new(settings, LeaderAddress::new(leadership.clone()), link);
     let directory = own_path("drivers");
     let advertised = advertised(&config, listener.local_addr()?).await;
-    let (drivers, _sessions) =
-        Drivers::start(gateway.clone(), directory, advertised, config.stand_in)?;
+    let (drivers, _sessions) = Drivers::start(gateway.clone(), directory, advertised, true)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, None, leadership)?;
     tokio::spawn(access::warn_if_open(gateway.clone(), config.listen));
@@ -226,10 +204,10 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
         gateway,
         drivers,
         relay,
-        stand_in: config.stand_in.then(|| StandIn {
+        stand_in: StandIn {
             advertise: config.advertise.clone(),
             advertised,
-        }),
+        },
     };
     tracing::info!(listen = %config.listen, masters = ?config.masters, "gateway started");
     let cors = config.cors_allow_origin;
@@ -250,8 +228,8 @@ async fn advertised(config: &GatewayConfig, bound: SocketAddr) -> Option<SocketA
 /// Returns the settings with which the gateway obtains its certificate.
 fn certificate_request(config: &GatewayConfig, masters: MasterList) -> anyhow::Result<Start> {
     let mut names = names_of(&config.listen.to_string(), None);
-    // A stand-in sends its clients to the advertised address, so they will verify that name.
-    if let Some(advertise) = config.advertise.as_ref().filter(|_| config.stand_in) {
+    // The gateway sends its clients to the advertised address, so they will verify that name.
+    if let Some(advertise) = &config.advertise {
         names.extend(names_of(advertise, None));
         names.sort();
         names.dedup();
@@ -274,17 +252,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificate_of_a_stand_in_has_its_advertised_address() {
-        for stand_in in [false, true] {
-            let config = GatewayConfig {
-                stand_in,
-                advertise: Some("192.0.2.1:5060".to_owned()),
-                ..GatewayConfig::new("0.0.0.0:5060".parse().unwrap(), Vec::new())
-            };
-            let request = certificate_request(&config, MasterList::new(Vec::new())).unwrap();
-            let names = request.applicant.names;
-            assert_eq!(names.iter().any(|name| name == "192.0.2.1"), stand_in);
-            assert!(names.iter().any(|name| name == "localhost"));
-        }
+    fn certificate_has_the_advertised_address() {
+        let config = GatewayConfig {
+            advertise: Some("192.0.2.1:5060".to_owned()),
+            ..GatewayConfig::new("0.0.0.0:5060".parse().unwrap(), Vec::new())
+        };
+        let request = certificate_request(&config, MasterList::new(Vec::new())).unwrap();
+        let names = request.applicant.names;
+        assert!(names.iter().any(|name| name == "192.0.2.1"));
+        assert!(names.iter().any(|name| name == "localhost"));
     }
 }

@@ -84,16 +84,15 @@ async fn named_by(server: &str) -> Result<Vec<String>> {
 }
 
 #[tokio::test]
-async fn gateway_names_itself_only_as_a_stand_in() -> Result<()> {
+async fn gateway_names_itself_and_a_master_names_the_leader() -> Result<()> {
     let mut cluster = Cluster::start(3, 0).await?;
-    let plain = cluster.start_gateway(&[]).await?;
-    let stand_in = cluster.start_gateway(&["--stand-in"]).await?;
-    let behind_nat = ["--stand-in", "--advertise=127.0.0.9:7000"];
+    let gateway = cluster.start_gateway(&[]).await?;
+    let behind_nat = ["--advertise=127.0.0.9:7000"];
     let behind_nat = cluster.start_gateway(&behind_nat).await?;
     for _ in 0..2 {
         let leader = cluster.masters[cluster.leader().await].address();
-        assert_eq!(named_by(&plain.address()).await?, [leader]);
-        assert_eq!(named_by(&stand_in.address()).await?, [stand_in.address()]);
+        assert_eq!(named_by(&leader).await?, [leader]);
+        assert_eq!(named_by(&gateway.address()).await?, [gateway.address()]);
         assert_eq!(named_by(&behind_nat.address()).await?, ["127.0.0.9:7000"]);
         let killed = cluster.kill_leader().await;
         cluster.masters[killed].start_again()?;
@@ -101,19 +100,19 @@ async fn gateway_names_itself_only_as_a_stand_in() -> Result<()> {
     }
     // Most HTTP libraries accept gzip, in which the leader's address would stay.
     let gzip = [("Accept-Encoding", "gzip")];
-    let state = wire::get_with(&stand_in.address(), "/state", &gzip).await?;
+    let state = wire::get_with(&gateway.address(), "/state", &gzip).await?;
     let state: Value = serde_json::from_slice(&state.body)?;
-    assert_eq!(state["leader"], format!("master@{}", stand_in.address()));
+    assert_eq!(state["leader"], format!("master@{}", gateway.address()));
     Ok(())
 }
 
 #[tokio::test]
-async fn stand_in_names_itself_to_a_libmesos_driver() -> Result<()> {
+async fn gateway_names_itself_to_a_libmesos_driver() -> Result<()> {
     let Some(libmesos) = given("CAPROCK_TEST_LIBMESOS") else {
         return Ok(());
     };
     let cluster = Cluster::start(1, 0).await?;
-    let gateway = cluster.start_gateway(&["--stand-in"]).await?;
+    let gateway = cluster.start_gateway(&[]).await?;
     let arguments = [&gateway.address(), "master=1"];
     let driver = Driver::start_in(&libmesos, cluster.dir.path(), &arguments)?;
     assert_eq!(

@@ -9,7 +9,7 @@ use caprock_gateway::zookeeper::ZooKeeperFlags;
 use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_master::config::milliseconds;
-use clap::{ArgAction, Args};
+use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct GatewayFlags {
@@ -23,11 +23,6 @@ pub struct GatewayFlags {
     /// Override the IP address of --listen
     #[arg(long, help_heading = "Mesos compatibility")]
     pub ip: Option<IpAddr>,
-    /// Name this gateway instead of the leader in /redirect, /state, GET_MASTER and SUBSCRIBED, so
-    /// that Mesos frameworks stay with it
-    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
-    #[arg(default_missing_value = "true", value_name = "BOOL")]
-    pub stand_in: bool,
     /// Address that schedulers connect to, if different from --listen (for example, behind NAT)
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
@@ -72,7 +67,6 @@ impl GatewayFlags {
             stream_wait_ms: self.stream_hold,
             cors_allow_origin: self.cors_allow_origin.clone().unwrap_or_default(),
             tls: self.tls.clone(),
-            stand_in: self.stand_in,
             advertise: self.advertise.clone(),
             zookeeper: self.zookeeper.clone(),
             limits: self.limits.clone(),

@@ -1,6 +1,6 @@
-//! With `--stand-in`, a gateway names itself wherever the Mesos API names the leader. Frameworks
-//! connect to that address, so they would otherwise leave the gateway, and with it the transparent
-//! failover and their only way into a cluster that requires TLS.
+//! A gateway names itself wherever the Mesos API names the leader. Frameworks connect to that
+//! address, so they would otherwise leave the gateway, and with it the transparent failover and
+//! their only way into a cluster that requires TLS.
 //!
 //! The gateway edits the leader's responses, so this works with masters of every release.
 
@@ -193,9 +193,11 @@ impl StandIn {
             // A compressed response could only be edited as a whole.
             parts.headers.remove(ACCEPT_ENCODING);
         }
-        let reply = super::forward(gateway, endpoint, parts, body).await;
+        if endpoint == Some(Endpoint::SchedulerApi) {
+            return own.in_subscribed(gateway.forward_scheduler(parts, body).await);
+        }
+        let reply = gateway.forward(parts, body).await;
         match endpoint {
-            Some(Endpoint::SchedulerApi) => own.in_subscribed(reply),
             Some(Endpoint::Redirect) => own.in_redirect(reply),
             Some(Endpoint::State) => edit_head(reply, |head| own.in_state(head)).await,
             _ if is_get_master => {

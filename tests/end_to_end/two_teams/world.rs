@@ -120,7 +120,8 @@ async fn connect(cluster: &Cluster, gateway: &Process) -> Result<(Callers, Strin
         },
         certified: (BLOG.admin, certificate),
     };
-    let admin = callers.get(ADMIN, Door::Gateway)?;
+    // A gateway would name itself as the leader.
+    let admin = callers.get(ADMIN, Door::Follower)?;
     let state = eventually("the agent", async || {
         let state = admin.json(&Request::get("/state")).await?;
         ensure!(state["slaves"][0]["active"] == true, "{state}");
