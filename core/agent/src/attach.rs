@@ -352,8 +352,15 @@ impl Agent {
         })
     }
 
-    /// Returns the agent's info, including its ID.
+    /// Returns the agent's info for executors and for its own API, including its ID.
     pub(crate) fn full_info(&self) -> AgentInfo {
+        let mut info = self.reported_info();
+        info.attributes = caprock_model::attribute::as_in_mesos(&info.attributes);
+        info
+    }
+
+    /// Returns the agent's info for the masters, whose jobs need the spelling of its attributes.
+    fn reported_info(&self) -> AgentInfo {
         let mut info = self.config.info.clone();
         info.id = self.agent_id().map(|id| id.to_proto());
         let listed = self.config.listed_host_paths.iter();
@@ -365,7 +372,7 @@ impl Agent {
     fn report_without_tasks(&self) -> Attach {
         let mut message = Attach {
             agent_id: self.identity.agent_id.clone(),
-            info: Some(self.full_info()),
+            info: Some(self.reported_info()),
             version: self.config.version.clone(),
             registration_id: self.identity.registration_id.clone(),
             address: self.config.address.clone(),

@@ -1,7 +1,7 @@
 //! Checks whether an agent may restart with a changed configuration (Mesos:
 //! src/slave/compatibility.cpp).
 
-use caprock_model::{Resource, ResourceError, Resources};
+use caprock_model::{Resource, ResourceError, Resources, attribute};
 use caprock_proto::mesos::v1::{AgentInfo, Attribute, value};
 
 use crate::config::ReconfigurationPolicy;
@@ -51,12 +51,23 @@ pub(super) fn check(
     before: &AgentInfo,
     after: &AgentInfo,
 ) -> Result<(), Incompatible> {
-    let outcome = match policy {
-        ReconfigurationPolicy::Equal => equal(before, after),
-        ReconfigurationPolicy::Additive => additive(before, after),
-        ReconfigurationPolicy::Any => same_place(before, after),
+    let compare = match policy {
+        ReconfigurationPolicy::Equal => equal,
+        ReconfigurationPolicy::Additive => additive,
+        ReconfigurationPolicy::Any => same_place,
     };
-    outcome.map_err(Incompatible)
+    // Checkpoints up to 0.8.0 have the list of a configuration file as one attribute.
+    let separated = AgentInfo {
+        attributes: before
+            .attributes
+            .iter()
+            .flat_map(attribute::separated)
+            .collect(),
+        ..before.clone()
+    };
+    compare(&separated, after)
+        .or_else(|_| compare(before, after))
+        .map_err(Incompatible)
 }
 
 fn equal(before: &AgentInfo, after: &AgentInfo) -> Result<(), Difference> {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
-use caprock_model::{ContainerId, ExecutorId, FrameworkId, Resources, TaskId};
+use caprock_model::{ContainerId, ExecutorId, FrameworkId, Resources, TaskId, attribute};
+use caprock_proto::mesos::v1::AgentInfo;
 
 use super::load::{LostLaunch, orphans_of};
 use super::{ContainerProbe, Loaded, Recovered, reconfigure};
@@ -92,7 +93,7 @@ impl Agent {
             false => self.config.reconfiguration_policy,
         };
         let change = before.and_then(|before| {
-            let [before, after] = [before.unwrap_or_default(), self.config.info.clone()]
+            let [before, after] = [before.unwrap_or_default(), self.info_to_store()]
                 .map(|info| reconfigure::without_detected(info, &self.config.detected));
             reconfigure::check(policy, &before, &after).err()
         });
@@ -174,9 +175,17 @@ impl Agent {
         self.recovered();
     }
 
+    /// The spelling of numbers is not stored, so that every release finds its attributes unchanged.
+    fn info_to_store(&self) -> AgentInfo {
+        let mut info = self.config.info.clone();
+        info.attributes = attribute::as_in_mesos(&info.attributes);
+        info
+    }
+
     fn keep_info(&mut self) {
-        if self.identity.info.as_ref() != Some(&self.config.info) {
-            self.identity.info = Some(self.config.info.clone());
+        let info = Some(self.info_to_store());
+        if self.identity.info != info {
+            self.identity.info = info;
             self.mark(Key::Identity);
         }
     }

@@ -1,14 +1,14 @@
 //! Tests for agent restarts.
 
 use caprock_model::exit::ExitReport;
-use caprock_model::{DurationMs, Resources};
+use caprock_model::{DurationMs, Resources, attribute};
 use caprock_proto::caprock::session::{Launch, Reconcile, TaskReference, order};
 use caprock_proto::mesos::v1::executor::event;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{FrameworkInfo, KillPolicy, TaskState};
 
-use caprock_agent_core::recovery::{Stop, stops_in};
+use caprock_agent_core::recovery::{Stop, info_in, stops_in};
 use caprock_agent_core::view::Phase;
 use caprock_agent_core::{ContainerProbe, Effect, Effects, Input, Key, Recover, Reply, Signal};
 use caprock_core_testing::agent::*;
@@ -287,6 +287,42 @@ fn changed_agent_info_is_fatal_except_after_a_reboot() {
         rig.disk.keys().all(|key| key[0] <= 0x02),
         "the old state is dropped"
     );
+}
+
+#[test]
+fn only_the_masters_learn_the_spelling_of_a_number() {
+    let written = attribute::parse("python:3.10").unwrap();
+    let plain = attribute::as_in_mesos(&written);
+    let mut config = config();
+    config.info.attributes.clone_from(&plain);
+    let mut rig = AgentRig::with(config);
+    rig.attach();
+    rig.config.info.attributes.clone_from(&written);
+    assert_eq!(exit_error(&rig.restart(alive)), None);
+    rig.step(Input::LinkUp(LINK));
+    rig.master(LINK, rig.term, standing(true));
+    assert_eq!(rig.full_report(LINK).info.unwrap().attributes, written);
+    assert_eq!(rig.agent.view().info.attributes, plain);
+    assert_eq!(info_in(&rig.records()).unwrap().attributes, plain);
+}
+
+#[test]
+fn list_that_was_stored_as_one_attribute_is_unchanged() {
+    for (configured, is_allowed) in [
+        ("rack:r1;python:3.10;url:http://a;tags:x,y", true),
+        ("rack:r2;python:3.10;url:http://a;tags:x,y", false),
+        ("rack:r1", false),
+    ] {
+        let mut config = config();
+        config.info.attributes = attribute::parse("rack:r1").unwrap();
+        let stored = config.info.attributes[0].text.as_mut().unwrap();
+        stored.value.push_str(",python:3.10,url:http://a,tags:x,y");
+        let mut rig = AgentRig::with(config);
+        rig.attach();
+        rig.config.info.attributes = attribute::parse(configured).unwrap();
+        let error = exit_error(&rig.restart(alive));
+        assert_eq!(error.is_none(), is_allowed, "{configured}: {error:?}");
+    }
 }
 
 #[test]

@@ -52,11 +52,12 @@ impl Constraint {
     /// Returns whether an agent satisfies the constraint. An agent without the attribute
     /// matches only `!=`.
     pub fn matches(&self, agent: &AgentInfo) -> bool {
-        let is_match = |value: &str| {
-            let mut patterns = self.patterns.iter();
-            patterns.any(|pattern| glob(pattern, value) || is_same_number(pattern, value))
+        let is_match = |value: &str| self.patterns.iter().any(|pattern| glob(pattern, value));
+        let is_number = |value: &str| self.patterns.iter().any(|it| is_same_number(it, value));
+        let has = |name: &str| {
+            let mut values = values(agent, name);
+            values.any(|it| is_match(&it) || (is_number(&it) && has_lost_spelling(agent, name)))
         };
-        let has = |name: &str| values(agent, name).any(|it| is_match(&it));
         let found = match self.is_for_any_attribute() {
             true => agent.attributes.iter().any(|it| {
                 let mut items = it.set.iter().flat_map(|set| &set.item);
@@ -106,8 +107,14 @@ impl Constraints {
     }
 }
 
-/// Returns whether both are the same number. An agent reports an attribute such as `5.10` or `07`
-/// as a number, so its spelling is lost.
+/// Returns whether the agent reports an attribute such as `5.10` or `07` only as a number, as a
+/// Mesos agent does.
+fn has_lost_spelling(agent: &AgentInfo, name: &str) -> bool {
+    let first = caprock_model::attribute::first(&agent.attributes, name);
+    first.is_some_and(|it| it.scalar.is_some() && it.text.is_none())
+}
+
+/// Returns whether both are the same number.
 fn is_same_number(pattern: &str, value: &str) -> bool {
     let is_numeric = |c: char| c.is_ascii_digit() || matches!(c, '.' | '-');
     let number = pattern
@@ -197,9 +204,28 @@ mod tests {
     }
 
     #[test]
-    fn numeric_attributes_match_as_they_were_written() {
+    fn numbers_match_only_as_they_were_written() {
+        let agent = agent("python:3.10;old:3.1;row:07;cuda:12.4.1");
+        for (text, expected) in [
+            ("python == 3.10", true),
+            ("python == 3.1", false),
+            ("python == *0", true),
+            ("old == 3.10", false),
+            ("old != 3.10", true),
+            ("row == 7", false),
+            ("* == 07", true),
+            ("cuda == 12.*", true),
+        ] {
+            let matches = Constraint::parse(text).unwrap().matches(&agent);
+            assert_eq!(matches, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn numbers_of_a_mesos_agent_match_by_their_value() {
         let text = "kernel:5.10;generation:2.0;row:07;model:1e3;serial:12345678901234567890";
-        let agent = agent(text);
+        let mut agent = agent(text);
+        agent.attributes = caprock_model::attribute::as_in_mesos(&agent.attributes);
         let matches = |text: &str| Constraint::parse(text).unwrap().matches(&agent);
         for (name, value) in text.split(';').filter_map(|pair| pair.split_once(':')) {
             assert!(matches(&format!("{name} == {value}")), "{name}");

@@ -247,7 +247,7 @@ fn describe(id: &OfferId, framework: &Framework, agent: &Agent, role: &Role) -> 
         url: Some(url_of(agent)),
         domain: agent.info.domain.clone(),
         resources: Vec::new(),
-        attributes: agent.info.attributes.clone(),
+        attributes: caprock_model::attribute::as_in_mesos(&agent.info.attributes),
         executor_ids: executors_of(agent, &framework.id),
         unavailability: None,
         allocation_info: framework

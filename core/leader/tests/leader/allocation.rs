@@ -366,6 +366,26 @@ fn filter_expires_after_its_duration() {
 }
 
 #[test]
+fn offer_has_a_numeric_attribute_only_as_a_scalar() {
+    let mut harness = Harness::new();
+    let session = caprock_leader::AgentSessionId(harness.fresh());
+    let hello = Hello::default();
+    harness.step(Input::AgentConnected { session, hello });
+    let mut attach = harness.attach("a", "", "");
+    let info = attach.info.as_mut().unwrap();
+    info.attributes = caprock_model::attribute::parse("python:3.10").unwrap();
+    harness.receive(session, from_agent::Message::Attach(attach));
+    harness.pass(2_000);
+    let scheduler = harness.subscribe(in_roles(&["eng"], &[]));
+    harness.pass(5);
+    let expected = br#"{"name":"python","type":"SCALAR","scalar":{"value":3.1}}"#;
+    assert_eq!(
+        harness.offers(scheduler.session)[0].attributes,
+        [Attribute::from_json(expected).unwrap()]
+    );
+}
+
+#[test]
 fn filters_are_cleared_when_the_agent_changes() {
     let mut harness = Harness::new();
     let come = |harness: &mut Harness, attributes: &[(&str, &str)]| {

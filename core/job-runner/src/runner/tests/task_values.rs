@@ -42,7 +42,7 @@ fn each_container_has_its_own_size_and_the_job_overrides_variables() {
 #[test]
 fn task_runs_on_an_agent_with_the_attribute_in_its_template() {
     let mut world = World::new(&[8, 1, 8]);
-    let attributes = [("rack", "north7"), ("row-id", "3")];
+    let attributes = [("rack", "north7"), ("row-id", "03")];
     world.agent("a2").attributes = attributes.map(|(a, b)| (a.into(), b.into())).into();
     let env = with_template("{{ attribute.rack | json }} {{ attribute.hostname }}");
     let mut spec = job(&json!({"env": env}));
@@ -53,7 +53,7 @@ fn task_runs_on_an_agent_with_the_attribute_in_its_template() {
     world.run(1);
     let names = ["A", "CAPROCK_ATTRIBUTE_RACK", "CAPROCK_ATTRIBUTE_ROW_ID"];
     let values = names.map(|it| variable(&world.processes()[0].0, it));
-    assert_eq!(values, [r#""north7" a2"#, "north7", "3"]);
+    assert_eq!(values, [r#""north7" a2"#, "north7", "03"]);
 }
 
 #[test]
