@@ -122,6 +122,29 @@ fn every_size_flag_accepts_the_same_spellings() {
     }
 }
 
+#[test]
+fn bare_number_that_is_absurd_as_bytes_is_refused() {
+    for flag in &flags_that_take("SIZE") {
+        let name = name(flag);
+        if IN_MEGABYTES.contains(&name) {
+            continue;
+        }
+        for text in ["1", "0.5", "100", " 512 ", "2048"] {
+            assert_eq!(value(flag, text), None, "--{name} {text}");
+        }
+    }
+    let read = |wanted: &str, text| {
+        let all = flags_that_take("SIZE");
+        value(all.iter().find(|it| name(it) == wanted).unwrap(), text)
+    };
+    assert_eq!(read("max-request-header", "8192"), Some(8192.0));
+    assert_eq!(read("container-log-max-size", "100B"), Some(100.0));
+    assert_eq!(read("container-log-max-size", "0"), Some(0.0));
+    for total in ["fetcher-cache-size", "max-state-size", "max-request-memory"] {
+        assert_eq!(read(total, "102400"), None, "--{total}");
+    }
+}
+
 /// The tests above find their flags by the names of the values.
 #[test]
 fn flag_that_takes_a_duration_or_size_names_its_value_so() {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use caprock_images::{Source, SourceError};
-use caprock_model::units::parse_bytes;
+use caprock_model::units::parse_limit;
 use caprock_model::{DurationMs, parse_duration};
 use caprock_networks::{DefaultDns, Ipv4Net};
 use caprock_process::source;
@@ -102,7 +102,8 @@ pub struct Containers {
     pub cdi_spec_dirs: Vec<PathBuf>,
     /// Size at which a container's stdout or stderr is rotated; 0 disables rotation. Default:
     /// 100MB, or 0 if the work directory was created by a version without rotation
-    #[arg(long, value_name = "SIZE", value_parser = parse_bytes, help_heading = "Containers")]
+    #[arg(long, value_name = "SIZE", value_parser = parse_limit::<{ 64 << 10 }>)]
+    #[arg(help_heading = "Containers")]
     pub container_log_max_size: Option<u64>,
     /// Maximum number of files for each of stdout and stderr, including the current one
     #[arg(
@@ -122,7 +123,7 @@ pub struct Containers {
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub container_disk_watch_interval: DurationMs,
     /// Maximum size of the cache for URIs with `cache: true`; 0 disables it
-    #[arg(long, default_value = "2GB", value_name = "SIZE", value_parser = parse_bytes)]
+    #[arg(long, default_value = "2GB", value_name = "SIZE", value_parser = parse_limit::<{ 1 << 20 }>)]
     #[arg(help_heading = "Containers")]
     pub fetcher_cache_size: u64,
     /// Directory of the cache for URIs with `cache: true`. Default: fetcher-cache in the work

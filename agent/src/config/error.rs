@@ -2,7 +2,7 @@
 
 use std::io;
 
-use caprock_model::ResourceError;
+use caprock_model::{Invalid, ResourceError};
 
 /// A flag has an invalid value.
 #[derive(Debug, thiserror::Error)]
@@ -23,8 +23,8 @@ pub enum ConfigError {
     Variables(#[source] serde_json::Error),
     #[error("expected a percentage below 100, such as 10%, or an amount, such as {0}")]
     Threshold(&'static str),
-    #[error("a size needs a unit, such as {0}MB")]
-    NoUnit(u64),
+    #[error(transparent)]
+    NoUnit(Invalid),
     #[error("expected a name, such as 'caprock'")]
     CgroupName,
     #[error("'image_disk_watch_interval' must be at least 1000000 nanoseconds")]

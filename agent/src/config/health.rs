@@ -1,6 +1,7 @@
 //! The thresholds below which an agent takes itself out of service.
 
 use caprock_agent_core::conditions::Threshold;
+use caprock_model::units::{parse_bytes, parse_limit};
 use caprock_model::{DurationMs, parse_duration};
 use clap::Args;
 
@@ -57,11 +58,11 @@ fn usual(at_most: u64) -> Threshold {
 }
 
 fn size(text: &str) -> Result<Threshold, ConfigError> {
-    // Other sizes without a unit are in MB, and so few bytes would turn the check off.
-    if let Ok(amount @ 1..0x10_0000) = text.parse::<u64>() {
-        return Err(ConfigError::NoUnit(amount));
-    }
-    threshold(text, caprock_model::units::parse_bytes(text).ok(), "5GB")
+    let amount = match parse_bytes(text) {
+        Ok(_) => Some(parse_limit::<{ 1 << 20 }>(text).map_err(ConfigError::NoUnit)?),
+        Err(_) => None,
+    };
+    threshold(text, amount, "5GB")
 }
 
 fn count(text: &str) -> Result<Threshold, ConfigError> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use caprock_admission::buffers::Budget;
+use caprock_model::units::parse_limit;
 use caprock_tls::Peer;
 use clap::{Args, FromArgMatches};
 use http::{Extensions, StatusCode};
@@ -30,7 +31,7 @@ pub struct Limits {
     #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_request_header: usize,
     /// Maximum memory for all large requests that are being read or decoded
-    #[arg(long, default_value = "1GB", value_parser = size)]
+    #[arg(long, default_value = "1GB", value_parser = total_size)]
     #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_request_memory: usize,
     /// Maximum nesting depth of JSON in a request; the parser supports up to 127
@@ -163,9 +164,17 @@ fn counted(bytes: usize) -> usize {
     bytes.saturating_sub(ALLOWANCE_BYTES)
 }
 
-/// Parses a positive size. A bare number is in bytes.
+/// Parses the positive size of one request or message.
 pub fn size(text: &str) -> anyhow::Result<usize> {
-    let bytes = caprock_model::units::parse_bytes(text)?;
+    positive(parse_limit::<{ 4 << 10 }>(text)?)
+}
+
+/// Parses a positive size that many requests or objects share.
+pub fn total_size(text: &str) -> anyhow::Result<usize> {
+    positive(parse_limit::<{ 1 << 20 }>(text)?)
+}
+
+fn positive(bytes: u64) -> anyhow::Result<usize> {
     ensure!(bytes > 0, "the size must be at least 1 byte");
     Ok(bytes.try_into()?)
 }

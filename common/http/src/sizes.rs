@@ -4,7 +4,7 @@ use anyhow::anyhow;
 use caprock_model::sizes::SizeLimits;
 use clap::Args;
 
-use crate::limits::size;
+use crate::limits::{size, total_size};
 
 /// The limits of what executors and schedulers send to each other.
 #[derive(Debug, Clone, Copy, Args)]
@@ -43,7 +43,7 @@ pub fn size_within<const MIN: usize, const MAX: usize>(text: &str) -> anyhow::Re
 /// Parses a size, or `auto` for the available memory divided by `DIVISOR`, up to `MAX_MB`.
 pub fn size_or_share<const DIVISOR: u64, const MAX_MB: u64>(text: &str) -> anyhow::Result<usize> {
     if text != "auto" {
-        return size(text);
+        return total_size(text);
     }
     let share = caprock_process::memory::available() / DIVISOR;
     Ok(share.min(MAX_MB << 20).try_into()?)

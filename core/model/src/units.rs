@@ -4,5 +4,7 @@
 mod amount;
 mod duration;
 
-pub use amount::{parse_amount, parse_bytes, parse_cpus, parse_megabytes, parse_whole_megabytes};
+pub use amount::{
+    parse_amount, parse_bytes, parse_cpus, parse_limit, parse_megabytes, parse_whole_megabytes,
+};
 pub use duration::{parse_duration, parse_duration_or};

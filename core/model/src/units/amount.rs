@@ -15,6 +15,22 @@ pub fn parse_bytes(text: &str) -> Result<u64, Invalid> {
     Ok(size(text, 1.0)? as u64)
 }
 
+/// Like [`parse_bytes`], but rejects a positive bare number below `PLAUSIBLE`. Jobs and resources
+/// count in MB, so such a number was not meant as bytes.
+///
+/// # Errors
+/// The text is not a size, or needs a unit.
+pub fn parse_limit<const PLAUSIBLE: u64>(text: &str) -> Result<u64, Invalid> {
+    let (bytes, text) = (parse_bytes(text)?, text.trim());
+    let is_implausible = |number: f64| number > 0.0 && bytes < PLAUSIBLE;
+    if text.parse().is_ok_and(is_implausible) {
+        return Err(Invalid(format!(
+            "a size needs a unit, such as {text}MB; without one it would be {text} bytes"
+        )));
+    }
+    Ok(bytes)
+}
+
 /// Parses a size into MB, which are also the unit of a bare number.
 ///
 /// # Errors

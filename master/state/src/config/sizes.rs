@@ -1,6 +1,6 @@
 //! The flags that limit sizes, the queues of the leader and the replicated state.
 
-use caprock_http::limits::size;
+use caprock_http::limits::total_size;
 use caprock_http::sizes::{RelayFlags, size_or_share, size_within};
 use caprock_model::sizes::SizeLimits;
 use caprock_proto::caprock::registry::HistoryLimits;
@@ -16,7 +16,7 @@ pub struct SizeFlags {
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_state_size: usize,
     /// Maximum total size of the completed tasks to keep
-    #[arg(long, default_value = "64MB", value_parser = size)]
+    #[arg(long, default_value = "64MB", value_parser = total_size)]
     #[arg(value_name = "SIZE", help_heading = "Tuning")]
     pub max_history_size: usize,
     /// Maximum size of a task with its executor, or of a task group
