@@ -1,6 +1,8 @@
 //! Support for `--config FILE`, which sets a command's flags from a TOML file. The command line
 //! takes precedence over environment variables, which take precedence over the file.
 
+mod settings;
+
 use std::ffi::OsString;
 
 use anyhow::Context;
@@ -56,9 +58,11 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
     let text = source::read_file(path)
         .context("cannot read the configuration file")
         .map_err(invalid)?;
-    let command = with_defaults(command, name, &text)
+    let chosen = command.find_subcommand(name).expect("it was parsed");
+    let configured = settings::apply(chosen.clone(), &text)
         .with_context(|| format!("the configuration file {}", path.display()))
         .map_err(invalid)?;
+    let command = command.mut_subcommand(name, |_| configured);
     let matches = command
         .clone()
         .try_get_matches_from(&arguments)
@@ -243,56 +247,6 @@ fn variable(flag: &str) -> String {
     format!("CAPROCK_{}", flag.replace('-', "_").to_uppercase())
 }
 
-fn with_defaults(command: clap::Command, name: &str, text: &str) -> anyhow::Result<clap::Command> {
-    let table: toml::Table = text.parse().context("is not valid TOML")?;
-    doubtful_files::tolerate("--config", &repeated_flags(&table));
-    let mut command = command;
-    for (key, value) in table {
-        let flag = key.replace('_', "-");
-        let found = command.find_subcommand(name).and_then(|command| {
-            let mut arguments = command.get_arguments();
-            arguments.find(|argument| argument.get_long() == Some(flag.as_str()))
-        });
-        let found = found.map(|argument| argument.get_id().clone());
-        let id = found
-            .with_context(|| format!("sets '{key}', which is not a flag of caprock {name}"))?;
-        let value = text_of(&key, &value)?;
-        if value.is_empty() && !NEVER_EMPTY.contains(&flag.as_str()) {
-            continue;
-        }
-        command = command.mut_subcommand(name, |c| c.mut_arg(id, |a| a.default_value(value)));
-    }
-    Ok(command)
-}
-
-/// Finds the flags that are set in two spellings. TOML itself refuses a key that is spelled alike.
-fn repeated_flags(table: &toml::Table) -> Vec<String> {
-    let mut spellings = std::collections::BTreeMap::new();
-    let repeated = table.keys().filter_map(|key| {
-        let other = spellings.insert(key.replace('_', "-"), key)?;
-        Some(format!(
-            "the keys '{other}' and '{key}' set the same flag: remove one"
-        ))
-    });
-    repeated.collect()
-}
-
-fn text_of(key: &str, value: &toml::Value) -> anyhow::Result<String> {
-    Ok(match value {
-        toml::Value::String(text) => text.clone(),
-        toml::Value::Integer(number) => number.to_string(),
-        toml::Value::Float(number) => number.to_string(),
-        toml::Value::Boolean(flag) => flag.to_string(),
-        toml::Value::Array(values) => {
-            let values = values.iter().map(|value| text_of(key, value));
-            values.collect::<anyhow::Result<Vec<_>>>()?.join(",")
-        }
-        toml::Value::Table(_) | toml::Value::Datetime(_) => {
-            anyhow::bail!("sets '{key}' to a value that is neither a string nor a number")
-        }
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -315,7 +269,6 @@ mod tests {
     #[test]
     fn flag_that_is_set_twice_and_a_repeated_key_in_inline_json_are_tolerated() {
         let file = "data-dir = '/a'\ndata_dir = '/b'\n";
-        assert_eq!(repeated_flags(&file.parse().unwrap()).len(), 1);
         parse(
             file,
             &[r#"--acls={"permissive": false, "permissive": true}"#],

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use caprock_images::{Source, SourceError};
 use caprock_model::units::parse_limit;
 use caprock_model::{DurationMs, parse_duration};
-use caprock_networks::{DefaultDns, Ipv4Net};
+use caprock_networks::{DefaultDns, Ipv4Net, PLUGIN_DIRS};
 use caprock_process::source;
 use caprock_runtime::LogOptions;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -188,9 +188,10 @@ pub struct Containers {
         help_heading = "Networks"
     )]
     pub network_cni_config_dir: Vec<PathBuf>,
-    /// Directories of CNI plugins. Default: /usr/lib/cni:/opt/cni/bin:/usr/libexec/cni
+    /// Directories of CNI plugins
     #[arg(
         long,
+        default_value = PLUGIN_DIRS.join(":"),
         value_name = "DIR:...",
         value_delimiter = ':',
         help_heading = "Networks"

@@ -264,11 +264,9 @@ fn networks(config: &AgentConfig, helpers: &Helpers) -> Result<Networks, SetupEr
     options
         .config_dirs
         .clone_from(&settings.network_cni_config_dir);
-    if !settings.network_cni_plugins_dir.is_empty() {
-        options
-            .plugin_dirs
-            .clone_from(&settings.network_cni_plugins_dir);
-    }
+    options
+        .plugin_dirs
+        .clone_from(&settings.network_cni_plugins_dir);
     options.plugin_tracker = Some(Arc::new(helpers.clone()));
     options.default_dns = settings.default_dns()?;
     options.bridge.subnet = settings.bridge_subnet;

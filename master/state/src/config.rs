@@ -207,6 +207,7 @@ pub struct MasterConfig {
         value_name = "NAME,...",
         help_heading = "Offers"
     )]
+    #[arg(value_parser = values::name)]
     pub fair_sharing_excluded_resource_names: Vec<String>,
     /// Fault domain of this master, as JSON; agents in other regions are offered only to frameworks
     /// with the REGION_AWARE capability
@@ -214,6 +215,7 @@ pub struct MasterConfig {
     pub domain: Option<DomainInfo>,
     /// Allowlist of roles that frameworks may use
     #[arg(long, value_delimiter = ',', help_heading = "Offers")]
+    #[arg(value_parser = values::name)]
     pub roles: Option<Vec<String>>,
     /// Allow frameworks to run tasks as root
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
@@ -383,6 +385,7 @@ pub struct MasterConfig {
         value_name = "PRINCIPAL,...",
         help_heading = "TLS"
     )]
+    #[arg(value_parser = values::name)]
     pub operators: Vec<String>,
 
     /// Maximum number of events buffered for a slow scheduler before its stream is closed.

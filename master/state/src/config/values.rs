@@ -1,6 +1,7 @@
 //! Parses the values of flags.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use anyhow::{anyhow, bail};
 use caprock_model::release::PREVIOUS;
@@ -45,6 +46,11 @@ pub(super) fn quorum_or_none(text: &str) -> anyhow::Result<Quorum> {
         NO_QUORUM => Ok(Quorum::new()),
         given => quorum(given),
     }
+}
+
+/// Parses an item of a list, which may have a space after each comma.
+pub(super) fn name(text: &str) -> Result<String, Infallible> {
+    Ok(text.trim().to_owned())
 }
 
 /// Parses the `host:port` of a master.
