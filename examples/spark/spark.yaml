@@ -10,7 +10,7 @@
     SPARK_DAEMON_MEMORY: {template: "{{ mem * 0.6 }}m"}
     SPARK_MASTER_OPTS: -Dspark.master.rest.enabled=false
   service:
-    health: {http: /json/, port: http, grace: 5m}
+    health: {http: /json/, port: http}
     # Workers must not register with a master that is about to stop.
     stop_first: true
 
@@ -34,4 +34,4 @@
   # The worker stops its executors itself.
   stop_main_only: true
   service:
-    health: {http: /json/, port: http, grace: 5m}
+    health: {http: /json/, port: http}
