@@ -17,10 +17,6 @@ use crate::audit::listings;
 use crate::context::{get, host_of};
 use crate::quorum::Quorum;
 
-/// The defaults of `lost_after`.
-const SERVICE_LOST_AFTER_MS: u64 = 60_000;
-const BATCH_LOST_AFTER_MS: u64 = 600_000;
-
 /// The flags of a master. A caller without `view_flags` has to assume their defaults.
 #[derive(Default, Deserialize)]
 struct Flags {
@@ -78,18 +74,18 @@ pub async fn read(operator: &Operator, quorum: &Quorum, fault: Fault) -> Result<
     let exposed = tasks.filter(|it| it.life == Life::Live && agents.contains_key(&it.agent));
     for id in BTreeSet::from_iter(exposed.filter_map(|it| Some(it.job?.id))) {
         let Detail { summary, spec, .. } = get(operator, &format!("/jobs/{id}")).await?;
-        // Such instances wait for their volumes.
-        if summary.is_service() && spec.is_stateful() {
+        // No timeout replaces these tasks.
+        if (summary.is_service() && spec.is_stateful()) || spec.waits_for_agents() {
             continue;
         }
-        let (kind, default_ms) = if summary.is_service() {
-            ("service", SERVICE_LOST_AFTER_MS)
+        let kind = if summary.is_service() {
+            "service"
         } else {
-            ("job", BATCH_LOST_AFTER_MS)
+            "job"
         };
         let name = team::qualify(&summary.name, summary.team.as_deref());
         timeouts.push(Timeout {
-            after_ms: (spec.lost_after).map_or(default_ms, |it| it.0.0.unsigned_abs()),
+            after_ms: spec.agent_timeout().0.unsigned_abs(),
             effect: "lost_after replaces the tasks on an agent that the fault stops:",
             subject: format!("{kind} {name}"),
         });

@@ -9,6 +9,8 @@
     SPARK_LOCAL_IP: {template: "{{ address }}"}
     SPARK_DAEMON_MEMORY: {template: "{{ mem * 0.6 }}m"}
     SPARK_MASTER_OPTS: -Dspark.master.rest.enabled=false
+  # Moves the master when its machine dies. With stop_first alone, it would wait for that machine.
+  lost_after: 1m
   service:
     health: {http: /json/, port: http}
     # Workers must not register with a master that is about to stop.

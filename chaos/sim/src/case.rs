@@ -64,6 +64,9 @@ impl Case {
         if crate::outages::is_chosen(seed) {
             return Self::of_long_outages(seed);
         }
+        if jobs::writers::is_chosen(seed) {
+            return Self::of_single_writers(seed);
+        }
         let mut case = Self::without_lending(seed);
         jobs::plan_time_limits(&mut case, &mut Rng::new(seed, 400));
         crate::lending::plan(&mut case, &mut Rng::new(seed, 50));

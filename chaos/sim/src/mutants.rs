@@ -100,6 +100,7 @@ pub fn all() -> Vec<Mutant> {
         ("ReclaimBeyondGuarantee", "without precedence"),
         ("GrowUnchecked", "beyond its sender's rights"),
         ("OverlapWriters", "a single writer runs twice"),
+        ("GiveUpWriters", "a single writer runs twice"),
         ("ShutDownAtOnce", "is cut short"),
         ("IgnoreHolds", "is on hold"),
         ("IgnoreConstraints", "against its constraint"),
@@ -205,6 +206,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     for seed in (0..seeds).map(|offset| (likely_seed(mutant) + offset) % seeds) {
         let case = match mutant.fault {
             "OverlapWriters" | "ShutDownAtOnce" => Case::of_maintenance(seed),
+            "GiveUpWriters" => Case::of_single_writers(seed),
             "ForgetPlaces" | "UpdateBeyondLimit" => Case::of(full_queue::FIRST_SEED + seed),
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),

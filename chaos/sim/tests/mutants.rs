@@ -33,3 +33,13 @@ fn single_writers_keep_their_grace_and_never_overlap_without_a_fault() {
         assert_eq!(result.err(), None, "seed {seed}");
     }
 }
+
+#[test]
+fn single_writers_on_silent_agents_run_twice_only_with_the_fault() {
+    for seed in 0..40 {
+        let result = run_case(Case::of_single_writers(seed));
+        assert_eq!(result.err(), None, "seed {seed}");
+    }
+    let mutant = all().into_iter().find(|it| it.fault == "GiveUpWriters");
+    assert!(hunt(mutant.unwrap(), 20).first.is_some());
+}

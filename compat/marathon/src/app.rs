@@ -275,7 +275,13 @@ fn lifecycle(app: &mut Source<'_>, job: &mut Job) {
         app.take("residency");
         app.ignore_default("unreachableStrategy", &[json!("disabled")]);
     }
+    // Marathon replaces an unreachable instance, but `stop_first` alone would wait for its agent.
+    let stops_first = job
+        .get("service")
+        .is_some_and(|it| it["stop_first"] == true);
+    let failover = (stops_first && !is_resident).then(|| json!("1m"));
     match app.take("unreachableStrategy") {
+        Some(Value::String(_)) if stops_first => {}
         Some(Value::String(_)) => {
             let text = "not translated: set a long 'lost_after' to keep unreachable instances";
             app.note("unreachableStrategy", text);
@@ -283,18 +289,15 @@ fn lifecycle(app: &mut Source<'_>, job: &mut Job) {
         Some(strategy) => {
             let mut strategy = app.child("unreachableStrategy", strategy);
             let inactive = strategy.number("inactiveAfterSeconds");
-            set(
-                job,
-                "lost_after",
-                inactive.filter(|it| *it > 0.0).map(seconds),
-            );
+            let inactive = inactive.filter(|it| *it > 0.0).map(|it| json!(seconds(it)));
+            set(job, "lost_after", inactive.or(failover));
             strategy.ignore_default("expungeAfterSeconds", &[json!(0), json!(600)]);
             strategy.unsupported(
                 "expungeAfterSeconds",
                 "a replaced task is killed if it returns",
             );
         }
-        None => {}
+        None => set(job, "lost_after", failover),
     }
 }
 

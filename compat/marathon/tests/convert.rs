@@ -137,6 +137,23 @@ fn volumes_secrets_constraints_and_update_settings_are_translated() {
 }
 
 #[test]
+fn app_that_stops_first_keeps_its_failover_unless_it_disables_it() {
+    let app = json!({"id": "a", "cmd": "x",
+        "upgradeStrategy": {"minimumHealthCapacity": 0, "maximumOverCapacity": 0}});
+    assert_eq!(one(&app).0["lost_after"], "1m");
+    for (strategy, expected) in [
+        (json!({"inactiveAfterSeconds": 0}), json!("1m")),
+        (json!({"inactiveAfterSeconds": 30}), json!("30s")),
+        (json!("disabled"), json!(null)),
+    ] {
+        let mut app = app.clone();
+        app["unreachableStrategy"] = strategy;
+        let (job, notes) = one(&app);
+        assert_eq!((&job["lost_after"], notes.len()), (&expected, 0));
+    }
+}
+
+#[test]
 fn everything_that_is_not_translated_is_named_without_its_value() {
     let app = json!({"id": "a", "cmd": "x", "user": "root", "mem": "lots", "colour": "blue",
         "dependencies": ["/db"], "constraints": [["a", "LIKE", "\\d+"], ["a", "CLUSTER"]],

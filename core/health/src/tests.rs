@@ -153,6 +153,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
         },
         unhealthy: None,
         unreachable: None,
+        awaited_agent: None,
         crashes: None,
         reason: String::new(),
         on_hold: false,
@@ -322,6 +323,18 @@ fn schedule_that_skips_its_runs_is_a_warning() {
     expect(Ok, "", with_jobs(vec![dump.clone()], false));
     dump.skipped_runs = Some(3);
     expect(Warning, "schedule_stalled", with_jobs(vec![dump], false));
+}
+
+#[test]
+fn single_writer_that_waits_for_its_agent_suggests_marking_it_gone() {
+    let mut migration = job("batch", State::Cancelling, 0, 0);
+    expect(Ok, "", with_jobs(vec![migration.clone()], false));
+    migration.awaited_agent = Some("a1".to_owned());
+    let waiting = || with_jobs(vec![migration.clone()], false);
+    expect(Warning, "writers_waiting", waiting());
+    let verdict = verdict(waiting());
+    let message = &verdict.problems().next().unwrap().message;
+    assert!(message.contains("`caprock agent gone a1`"), "{message}");
 }
 
 #[test]

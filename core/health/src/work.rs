@@ -52,7 +52,8 @@ fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
 
 /// Returns whether a job makes the verdict a warning.
 pub fn is_troubled(job: &Summary, now_ms: i64) -> bool {
-    is_degraded(job) || has_just_failed(job, now_ms) || job.skipped_runs.is_some()
+    let is_stuck = job.skipped_runs.is_some() || job.awaited_agent.is_some();
+    is_degraded(job) || has_just_failed(job, now_ms) || is_stuck
 }
 
 fn name_of(job: &Summary) -> String {
@@ -127,6 +128,17 @@ impl Work {
         if !stalled.is_empty() {
             let names = Vec::from_iter(stalled.iter().rev().map(|job| name_of(job))).join(", ");
             check.mention(&format!("schedules that skip their runs: {names}"));
+        }
+        let mut writers = newest().filter_map(|job| Some((job, job.awaited_agent.as_ref()?)));
+        if let Some((job, agent)) = writers.next() {
+            let count = 1 + writers.count();
+            let message = format!(
+                "{} for an agent without contact; {} must not run twice, so run `caprock agent \
+                 gone {agent}` only if that machine is off",
+                counted(count, "job waits", "jobs wait"),
+                name_of(job)
+            );
+            check.report(Problem::new("writers_waiting", Warning, message).times(count));
         }
         for (kind, jobs, noun, [one, several]) in [
             (

@@ -27,6 +27,8 @@ caprock_model::declare_faults! {
     StopBeforeReplacing,
     /// The successor of an instance with `stop_first` starts beside it.
     OverlapWriters,
+    /// A single writer is replaced when its agent has been silent for the usual time.
+    GiveUpWriters,
     /// An update stops all instances at once.
     IgnoreParallel,
     /// An update does not wait for promotion.

@@ -11,6 +11,7 @@ pub(crate) mod fields;
 mod file;
 pub mod identity;
 mod index_set;
+mod lost_after;
 mod named_ports;
 mod options;
 mod owner;
@@ -116,7 +117,8 @@ pub struct Spec {
     /// The expected run time of a task, used to order the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<Span>,
-    /// A task is replaced after this long without contact with its agent.
+    /// A task is replaced after this long without contact with its agent. The default is 10
+    /// minutes, or 1 minute for a service, and never with `stop_first` or `overlap: false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_after: Option<Span>,
     /// Jobs that must succeed first, and services that must be ready. `NAME:started` only has to
@@ -300,8 +302,9 @@ pub struct Service {
     /// The number of instances that an update replaces at a time.
     #[serde(default = "one", with = "Number::<u32>")]
     pub parallel: u32,
-    /// An update stops an old instance before it starts the new one. This needs no spare capacity,
-    /// but reduces availability.
+    /// An instance starts only after its predecessor has exited, even if that is on an agent
+    /// without contact, unless `lost_after` is set. This needs no spare capacity, but reduces
+    /// availability.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_first: bool,
     /// How long a new instance must stay healthy to count as ready.

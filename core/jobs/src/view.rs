@@ -84,6 +84,10 @@ pub struct Summary {
     /// How many of the tasks that count as running are on agents without contact, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreachable: Option<usize>,
+    /// The ID of an agent without contact that has a task which must not run twice. The job waits
+    /// until the agent returns or is marked gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaited_agent: Option<String>,
     /// It is present while a service keeps failing, even if its instances run at the moment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crashes: Option<Crashes>,

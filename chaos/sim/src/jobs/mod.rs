@@ -13,6 +13,7 @@ mod standby;
 mod teams;
 mod updates;
 mod user;
+pub mod writers;
 
 pub use arrays::plan_arrays;
 pub use contention::TOO_MANY_PORTS;

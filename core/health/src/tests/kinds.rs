@@ -250,6 +250,12 @@ pub const WARNINGS: &[Kind] = &[
         "`caprock job status NAME` [gives the reason](../guides/troubleshooting.md).",
     ),
     kind(
+        "writers_waiting",
+        "A job that [must not run twice](../guides/services.md#programs-that-must-not-run-twice) \
+         has a task on an agent without contact. Nothing replaces that task.",
+        "Start the agent again, or switch its machine off and run `caprock agent gone`.",
+    ),
+    kind(
         "schedule_stalled",
         "A schedule has skipped three runs in a row, or one if it runs at most hourly.",
         "Cancel the run that hangs, and give the job a `time_limit`.",

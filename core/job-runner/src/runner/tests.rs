@@ -57,6 +57,7 @@ mod timeline;
 mod views;
 mod volumes;
 mod world;
+mod writers;
 
 use caprock_jobs::spec::{Service, Span, Spec};
 use caprock_jobs::view::State;

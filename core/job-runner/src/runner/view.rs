@@ -22,7 +22,6 @@ use caprock_jobs::{Index, JobId};
 use caprock_registry::readiness;
 
 use crate::job::{Job, Live, Outcome, Phase, Readiness, Run, Version};
-use crate::runner::lifecycle::agents::lost_after;
 use crate::runner::{Explainer, Jobs, Refusal};
 use obstacle::visible_obstacle;
 use reason::{Reader, Reason};
@@ -181,6 +180,7 @@ fn may_be_troubled(job: &Job) -> bool {
     (job.phase == Phase::Failed && job.expired.is_none())
         || (job.is_service() && !job.phase.is_finished())
         || job.skipped_runs().is_some()
+        || job.silent_writer().is_some()
 }
 
 fn add_outlook(summary: &mut Summary, job: &Job, explainer: &Explainer<'_>) {
@@ -245,6 +245,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         tasks,
         unhealthy: unhealthy(job),
         unreachable: unreachable(job),
+        awaited_agent: job.silent_writer().map(|task| task.agent.id.clone()),
         on_hold: job.is_on_hold,
         position: None,
         expected_start: None,
@@ -285,7 +286,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     match job.phase {
         Phase::Blocked => return blockers(),
         Phase::Active => {}
-        _ => return String::new(),
+        _ => return silent_writer_reason(job).unwrap_or_default(),
     }
     let mut parts = Vec::new();
     if job.pending.is_some() {
@@ -339,14 +340,26 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
              volumes",
             job.spec.name
         ));
+    } else {
+        parts.extend(silent_writer_reason(job).or_else(|| silent_member_reason(job)));
     }
-    parts.extend(silent_member_reason(job));
     parts.extend(eviction_reason(job, explainer));
     parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
     if parts.is_empty() && unreachable(job).is_some() {
         parts.push("no contact with an agent: see 'caprock agent list'".to_owned());
     }
     parts.join("; ")
+}
+
+/// Says that a single writer waits for an agent without contact, and what ends the wait.
+fn silent_writer_reason(job: &Job) -> Option<String> {
+    let task = job.silent_writer()?;
+    let agent = &task.agent.id;
+    Some(format!(
+        "task {} must not run twice, and waits for its agent; if that machine is off, an operator \
+         runs 'caprock agent gone {agent}'",
+        task.task
+    ))
 }
 
 /// Says that a gang waits for a task on an agent without contact.
@@ -357,7 +370,7 @@ fn silent_member_reason(job: &Job) -> Option<String> {
         "no contact with the agent of task {}; the gang waits for it for up to {}, which \
          'lost_after' sets",
         task.index,
-        lost_after(job)
+        job.spec.agent_timeout()
     ))
 }
 

@@ -1,13 +1,15 @@
 //! Properties of stops: a single writer never runs twice, and an instance gets its whole grace
-//! period. Neither holds on an agent that is lost, or that an operator has removed by force.
+//! period. Neither holds on an agent that was removed by force. A silent agent excuses a second
+//! copy only in a job that has set `lost_after`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_agent_core::{Effect, Signal};
 use caprock_jobs::Spec;
 use caprock_model::DurationMs;
 use caprock_model::job_task::JobTask;
 use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::remove_agent::Removal;
 use caprock_proto::mesos::v1::TaskInfo;
 
 use super::{JOBS, Slot, parse};
@@ -15,6 +17,8 @@ use crate::world::World;
 
 /// How much longer than the grace period maintenance waits for an agent that does not report.
 const MAINTENANCE_MARGIN_MS: i64 = 60_000;
+/// The cause of a removal by maintenance.
+const MACHINE_DOWN: &str = "Machine DOWN";
 
 #[derive(Debug, Default)]
 pub(super) struct Stops {
@@ -28,6 +32,8 @@ pub(super) struct Stops {
     down_since: BTreeMap<String, i64>,
     /// The agents that nothing but maintenance has removed, each with how long that had waited.
     vacated: BTreeMap<String, i64>,
+    /// The agents that an operator has removed, or that a new agent at their address has replaced.
+    removed: BTreeSet<String>,
 }
 
 impl Stops {
@@ -59,6 +65,11 @@ impl World {
     /// Records what operators do to agents, before a removal counts as harm.
     pub(in crate::oracle) fn note_forced_stops(&mut self, member: usize, command: &Command) {
         let (stops, registry) = (&mut self.oracles.jobs.stops, &self.members[member].registry);
+        if let Command::RemoveAgent(removal) = command
+            && (removal.removal() != Removal::Unregistered || removal.cause.contains(MACHINE_DOWN))
+        {
+            stops.removed.insert(removal.agent_id.clone());
+        }
         match command {
             Command::DrainAgent(drain) => {
                 if let Some(limit) = drain.config.and_then(|it| it.max_grace_period) {
@@ -75,7 +86,7 @@ impl World {
                     }
                 }
             }
-            Command::RemoveAgent(removal) if removal.cause.contains("Machine DOWN") => {
+            Command::RemoveAgent(removal) if removal.cause.contains(MACHINE_DOWN) => {
                 let id = &removal.agent_id;
                 if let Some(since) = stops.down_since.get(id)
                     && !self.oracles.harm.may_lose(id, true)
@@ -99,14 +110,24 @@ impl World {
     }
 
     pub(super) fn judge_single_writer(&mut self, task: &str, name: &str, slot: Slot) {
-        let is_lost = |it: &str| self.is_abandoned(it) || self.oracles.jobs.overdue.contains(it);
-        if !self.planned_job(name).is_some_and(is_single_writer) || is_lost(task) {
+        let is_exclusive = |job: &&Spec| is_single_writer(job) || job.overlap == Some(false);
+        let Some(job) = self.planned_job(name).filter(is_exclusive) else {
+            return;
+        };
+        let history = &self.oracles.jobs;
+        let is_lost = |it: &str| match job.lost_after {
+            Some(_) => self.is_abandoned(it) || history.overdue.contains(it),
+            None => (history.agents.get(it)).is_some_and(|it| history.stops.removed.contains(it)),
+        };
+        if is_lost(task) {
             return;
         }
+        // A batch job waits for all tasks of its predecessor, whatever their indexes.
+        let excludes = |at: Slot| at.1 == slot.1 || (job.service.is_none() && at.0 != slot.0);
         let containers = self.agents.iter().flat_map(|host| host.containers.values());
         let alive = containers.filter(|it| it.is_alive());
         let twin = alive.filter_map(|it| it.task.as_deref()).find(|other| {
-            let is_twin = parse(other).is_some_and(|(its, at)| its == name && at.1 == slot.1);
+            let is_twin = parse(other).is_some_and(|(its, at)| its == name && excludes(at));
             is_twin && *other != task && !is_lost(other)
         });
         if let Some(twin) = twin {

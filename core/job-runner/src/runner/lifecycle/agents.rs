@@ -13,16 +13,36 @@ use caprock_model::{DurationMs, Millis};
 use super::end::End;
 use super::live::LiveRuns;
 use crate::cluster::Host;
+use crate::faults::{self, Fault};
 use crate::job::{Job, Live, Outcome, Phase};
 use crate::runner::services::Services;
 use crate::runner::{JobTable, Jobs};
 
-/// The default values of `lost_after`.
-const LOST_AFTER: DurationMs = DurationMs::from_secs(10 * 60);
-const SERVICE_LOST_AFTER: DurationMs = DurationMs::from_secs(60);
-/// The same for a task of a gang that was stopped. It can achieve nothing without its peers, and
-/// the next attempt waits for it.
+/// The `lost_after` of a task of a gang that was stopped. It can achieve nothing without its peers,
+/// and the next attempt waits for it.
 const STOPPED_LOST_AFTER: DurationMs = DurationMs::from_secs(15);
+
+impl Job {
+    /// Returns how long the task of a run may be without contact, or `None` if there is no limit.
+    fn lost_after(&self, index: Index) -> Option<DurationMs> {
+        if self.spec.waits_for_agents() && !faults::is(Fault::GiveUpWriters) {
+            return None;
+        }
+        let timeout = self.spec.agent_timeout();
+        let may_hurry = self.spec.gang && !self.spec.is_single_writer();
+        let run = self.runs.get(index.position()).filter(|_| may_hurry);
+        match run.and_then(|run| run.eviction_of(run.live()?)) {
+            Some(_) => Some(timeout.min(STOPPED_LOST_AFTER)),
+            None => Some(timeout),
+        }
+    }
+
+    /// Returns a task without contact that no timeout will replace.
+    pub(crate) fn silent_writer(&self) -> Option<&Live> {
+        let mut tasks = self.live().take_while(|_| self.spec.waits_for_agents());
+        tasks.find(|task| task.lost_since().is_some())
+    }
+}
 
 impl LiveRuns {
     /// Returns the draining agents that run tasks of jobs without `every_agent`, each with whether
@@ -109,21 +129,24 @@ impl Jobs {
         // Nothing could replace the task, and after a restore its agent may only be late.
         let is_kept = self.quarantine.awaits_operator(id);
         let job = &self.jobs[&id];
-        let run = job.runs.get(index.position()).filter(|_| job.spec.gang);
-        let timeout = match run.and_then(|run| run.eviction_of(run.live()?)) {
-            Some(_) => lost_after(job).min(STOPPED_LOST_AFTER),
-            None => lost_after(job),
-        };
+        let timeout = job.lost_after(index).filter(|_| !is_kept);
+        let is_single_writer = job.spec.is_single_writer();
         let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
         let waits_for_agent = keeps_lost && job.goal(index).0.is_stateful();
         for task in self.jobs[(id, index)].tasks_mut() {
             let host = self.hosts.get(&task.agent.id);
+            let was_silent = task.silent_since.is_some();
             // A removed agent leaves the supply before its tasks are reported as lost.
             task.silent_since = host.map_or(task.silent_since, |host| host.silent_since);
+            // The leader drops the kill of an unreachable task, and the successor waits for it.
+            let has_returned = was_silent && task.silent_since.is_none();
+            if has_returned && is_single_writer && task.killed.is_some() {
+                self.outbox.kill(&task.task, &task.agent.id);
+            }
             task.is_withdrawn = self.services.withdrawn().contains(task.agent.id.as_str());
             task.draining = host.is_some_and(Host::is_draining);
-            let since = task.lost_since().filter(|_| !is_kept);
-            let deadline = since.map(|since| since + timeout + self.clock.paused());
+            let limit = task.lost_since().zip(timeout);
+            let deadline = limit.map(|(since, timeout)| since + timeout + self.clock.paused());
             task.overdue = deadline.is_some_and(|deadline| deadline <= now);
             let next = deadline.filter(|_| !task.overdue).into_iter();
             self.hosts.next_lost = next.chain(self.hosts.next_lost).min();
@@ -134,17 +157,21 @@ impl Jobs {
             .live()
             .filter(|live| live.overdue && !(waits_for_agent && live.has_volumes));
         // The rollout replaces a lost instance, and keeps it in case its agent returns first.
-        if lost.is_some_and(|live| live.killed.is_some() || !keeps_lost) {
+        if lost.is_some_and(|live| live.killed.is_some() || !keeps_lost)
+            && let Some(timeout) = timeout
+        {
             let message = format!("its agent was unreachable for {timeout}");
             self.abandon_live(now, (id, index), message);
         }
     }
 
     /// Stops waiting for killed tasks on lost agents. They are killed again if the agent returns.
+    /// The successor of a single writer must not start yet, so that task stays until it is overdue.
     fn forget_lost_kills(&mut self, now: Millis, id: JobId, index: Index) {
+        let is_single_writer = self.jobs[&id].spec.is_single_writer();
         let stopping = self.jobs[(id, index)].tasks.stopping().iter();
         let lost: Vec<(String, End)> = stopping
-            .filter(|it| it.lost_since().is_some())
+            .filter(|it| it.lost_since().is_some() && (it.overdue || !is_single_writer))
             .map(|it| (it.task.clone(), End::of_lost_kill(it)))
             .collect();
         for (task, end) in lost {
@@ -187,7 +214,8 @@ impl Jobs {
                 let since = host
                     .silent_since
                     .filter(|_| has_place && run.live().is_none());
-                let deadline = since.map(|since| since + lost_after(job) + self.clock.paused());
+                let timeout = job.spec.agent_timeout();
+                let deadline = since.map(|since| since + timeout + self.clock.paused());
                 let deadline = deadline.filter(|at| *at > self.clock.now());
                 deadlines.extend(deadline);
                 is_wanted && (host.accepts_tasks() || keeps_task || deadline.is_some())
@@ -233,13 +261,5 @@ impl Jobs {
             }
         }
         self.resize(id);
-    }
-}
-
-pub(crate) fn lost_after(job: &Job) -> DurationMs {
-    match (job.spec.lost_after, job.is_service()) {
-        (Some(timeout), _) => timeout.0,
-        (None, true) => SERVICE_LOST_AFTER,
-        (None, false) => LOST_AFTER,
     }
 }

@@ -306,6 +306,11 @@ impl Jobs {
             return self.outbox.kill(task_id, &live.agent.id);
         };
         let (is_service, spec) = (job.is_service(), Arc::clone(&job.spec));
+        // A single writer may still run, although its run has ended later tasks or was scaled away.
+        let is_awaited = spec.is_single_writer()
+            && is_service
+            && live.unreachable_since.is_some()
+            && job.attempts().all(|it| it.task != *task_id);
         let pin = job.pins.get(index.position());
         let is_misplaced = pin.is_some_and(|agent| *agent != live.agent.id);
         let Some(run) = job.runs.get_mut(index.position()) else {
@@ -322,8 +327,9 @@ impl Jobs {
         let binding = self.services.volumes.get(&spec.qualified_name(), index);
         let is_detached = live.has_volumes && binding.is_none_or(|it| it.agent != live.agent.id);
         // A service may have an old instance that keeps running after newer attempts have ended.
-        let is_abandoned =
-            place.number <= run.ended && (!is_service || live.unreachable_since.is_some());
+        let is_abandoned = place.number <= run.ended
+            && (!is_service || live.unreachable_since.is_some())
+            && !(is_awaited && run.live().is_none());
         // No replacement may start before such a task has exited.
         let stops_first = spec
             .service

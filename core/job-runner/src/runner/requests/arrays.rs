@@ -70,6 +70,11 @@ impl Jobs {
 
     /// Kills the task of a run, or finishes the run if it has none.
     pub(crate) fn cancel_run(&mut self, id: JobId, index: Index) {
+        // A new leader may not know the task yet. Its first reconciliation repeats this call.
+        let job = &self.jobs[&id];
+        if !self.hosts.are_known && job.spec.is_single_writer() && job.phase != Phase::Blocked {
+            return;
+        }
         self.dequeue(id, index);
         self.kill_live(id, index, Killed::Cancelled);
         self.stop_previous(id, index);

@@ -26,7 +26,9 @@ impl JobTable {
         let namesakes = self.named(&job.spec.qualified_name());
         let cancelled = namesakes.filter(|it| it.is_service() && it.phase == Phase::Cancelling);
         let surplus = job.surplus_runs().flat_map(|(_, run)| run.tasks());
+        // An instance on a dead machine must not keep those with other indexes from starting.
         surplus
+            .filter(|task| task.lost_since().is_none() || !job.is_surplus(task.index))
             .chain(cancelled.flat_map(Job::live))
             .any(|task| !task.overdue)
     }

@@ -189,6 +189,8 @@ impl Jobs {
         let mut versions = Versions::of(&mut self.jobs[&id], &mut self.changed);
         change(&mut versions);
         let has_new_goal = versions.has_new_goal;
+        // The new definition may wait for a silent agent for another time.
+        self.hosts.have_changed |= self.jobs[&id].live().any(|it| it.lost_since().is_some());
         self.roles.note(&self.jobs[&id]);
         self.changed.insert(Key::Job(id));
         match has_new_goal {

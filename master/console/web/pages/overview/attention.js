@@ -23,6 +23,7 @@ const PAGES = {
   volumes_unusable: ["volumes"],
   restore_held: ["restore"],
   service_degraded: ["jobs", { state: "degraded" }],
+  writers_waiting: ["agents"],
   schedule_stalled: ["jobs", { state: "scheduled" }],
   job_failed: ["jobs", { state: "failed", runs: 1 }],
   tasks_failed: ["tasks", { state: "failed,lost" }],
