@@ -109,7 +109,7 @@ pub enum JobCommand {
     Retry {
         #[command(flatten)]
         target: ActionTarget,
-        /// Run these failed or cancelled tasks instead, such as 2 or 1,3,7-20
+        /// Run these failed, cancelled or unreachable tasks instead, such as 2 or 1,3,7-20
         #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES")]
         index: Option<IndexSet>,
         #[command(flatten)]

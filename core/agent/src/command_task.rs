@@ -457,6 +457,7 @@ impl Agent {
         let started_at = process.and_then(|it| it.started_at);
         let mut report = wait_status.map_or_else(ExitReport::default, ExitReport::of_wait_status);
         report.used = process.map(|it| it.used).unwrap_or_default();
+        report.machine_crashed = process.is_some_and(|it| it.machine_crashed && it.kill.is_none());
         if report.as_prologue_failure().is_some() {
             report.prologue_failed = process.map(|it| it.prologue_failed);
         }

@@ -59,6 +59,8 @@ pub(crate) struct Process {
     pub used: Consumption,
     /// Whether it has exited before starting its job's command.
     pub prologue_failed: bool,
+    /// Whether its machine went down under it, without having been shut down.
+    pub machine_crashed: bool,
     /// The last signal from the operator API, with the principal who sent it.
     pub signalled: Option<(u8, String)>,
 }
@@ -196,6 +198,7 @@ impl Process {
             unhealthy: 0,
             used: Consumption::default(),
             prologue_failed: false,
+            machine_crashed: false,
             signalled: None,
         }
     }
@@ -237,6 +240,7 @@ impl Process {
             unhealthy: 0,
             used: Consumption::default(),
             prologue_failed: false,
+            machine_crashed: false,
             signalled: None,
         }
     }

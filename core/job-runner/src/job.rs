@@ -443,6 +443,8 @@ pub struct Run {
     /// The highest task number among this run's tasks that are recorded as terminal.
     pub ended: u32,
     pub failures: u32,
+    /// The numbers of the batch tasks under which a machine has crashed.
+    pub crashes: Vec<u32>,
     /// The earliest time for the next attempt.
     pub not_before: Option<Millis>,
     pub outcome: Option<Outcome>,

@@ -385,6 +385,9 @@ pub struct RunRecord {
     /// Added in log revision 11.
     #[serde(skip_serializing_if = "is_default")]
     pub cut_off: bool,
+    /// Added in log revision 12: the numbers of the tasks under which a machine has crashed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub crashes: Vec<u32>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

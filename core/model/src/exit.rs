@@ -14,6 +14,7 @@ use crate::DurationMs;
 const CODE_LABEL: &str = "caprock_exit_code";
 const SIGNAL_LABEL: &str = "caprock_exit_signal";
 const PROLOGUE_LABEL: &str = "caprock_prologue_failed";
+const CRASH_LABEL: &str = "caprock_machine_crashed";
 const CPU_LABEL: &str = "caprock_cpu_ms";
 const PEAK_LABEL: &str = "caprock_peak_mem_bytes";
 const MEM_LABEL: &str = "caprock_mem_mb_ms";
@@ -67,6 +68,8 @@ pub struct ExitReport {
     /// Whether the agent has found [`PrologueFailure::MARK`]. It is `None` if the prologue does not
     /// use the exit code, and from agents up to 0.6.0.
     pub prologue_failed: Option<bool>,
+    /// Whether the machine went down under the process, without having been shut down.
+    pub machine_crashed: bool,
     pub used: Consumption,
 }
 
@@ -79,6 +82,7 @@ impl ExitReport {
             code: (signal == 0).then_some(code),
             signal: (signal != 0).then_some(signal),
             prologue_failed: None,
+            machine_crashed: false,
             used: Consumption::default(),
         }
     }
@@ -101,6 +105,7 @@ impl ExitReport {
             code: label(status, CODE_LABEL),
             signal: label(status, SIGNAL_LABEL),
             prologue_failed: label(status, PROLOGUE_LABEL),
+            machine_crashed: label(status, CRASH_LABEL) == Some(true),
             used: Consumption {
                 cpu_ms: label(status, CPU_LABEL),
                 peak_mem_bytes: label(status, PEAK_LABEL),
@@ -115,6 +120,7 @@ impl ExitReport {
         add_label(status, CODE_LABEL, self.code);
         add_label(status, SIGNAL_LABEL, self.signal);
         add_label(status, PROLOGUE_LABEL, self.prologue_failed);
+        add_label(status, CRASH_LABEL, self.machine_crashed.then_some(true));
         add_label(status, CPU_LABEL, self.used.cpu_ms);
         add_label(status, PEAK_LABEL, self.used.peak_mem_bytes);
         add_label(status, MEM_LABEL, self.used.mem_mb_ms);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::exit::ExitReport;
 use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, Resources, TaskId, attribute};
@@ -48,6 +49,18 @@ impl Probes {
 
     fn get(&self, container: &ContainerId) -> Option<&ContainerProbe> {
         self.by_container.get(container)
+    }
+
+    /// Returns whether the machine went down under a container. A shutdown would have sent SIGTERM
+    /// to the launcher or to the command, and the launcher would have recorded that.
+    fn has_crashed_under(&self, container: &ContainerId) -> bool {
+        let is_abrupt = |probe: &ContainerProbe| {
+            let was_killed = |status| ExitReport::of_wait_status(status).is_from_signal(9);
+            !probe.was_signalled
+                && probe.limitation.is_none()
+                && probe.wait_status.is_none_or(was_killed)
+        };
+        self.rebooted && self.get(container).is_none_or(is_abrupt)
     }
 
     /// Returns the exit status of an exited container and its cause, as far as they are known.
@@ -392,6 +405,10 @@ impl Agent {
             let used = probe.map(|it| it.used).unwrap_or_default();
             self.note_exit(container, used, probe.is_some_and(|it| it.prologue_failed));
             let (wait_status, cause) = probes.end_of(container);
+            let task = self.task_mut(framework, id);
+            if let Some(process) = task.and_then(|task| task.process.as_mut()) {
+                process.machine_crashed = probes.has_crashed_under(container);
+            }
             let process = self
                 .task_in(container)
                 .and_then(|task| task.process.as_ref());

@@ -35,6 +35,34 @@ fn job_reports_who_sent_the_signal_that_terminated_it() {
 }
 
 #[test]
+fn job_reports_a_crash_of_its_machine_but_not_a_shutdown() {
+    for (rebooted, wait_status, was_signalled, expected) in [
+        (true, None, false, true),
+        (true, Some(9), false, true),
+        (true, Some(9), true, false),
+        (true, Some(15), false, false),
+        (true, Some(0), false, false),
+        (false, None, false, false),
+    ] {
+        let (mut rig, mut runner) = (AgentRig::attached(), framework());
+        runner.id = Some("caprock-jobs-1".into());
+        (runner.name, runner.principal) = ("jobs".to_owned(), None);
+        let launched = launches(&rig.launch_of(runner, task("t"), true)).remove(0);
+        let effects = rig.started(&launched.container);
+        rig.acknowledge_all(&effects);
+        let probe = |stored| ContainerProbe {
+            wait_status,
+            was_signalled,
+            ..dead(stored)
+        };
+        let containers = rig.stored().iter().map(probe).collect();
+        rig.restart_with(containers, rebooted);
+        let end = statuses(&rig.attach()).remove(0);
+        assert_eq!(ExitReport::read(&end).machine_crashed, expected, "{end:?}");
+    }
+}
+
+#[test]
 fn job_reports_whether_its_prologue_has_failed_while_the_agent_was_down() {
     for (code, prologue_failed, expected) in [
         (200, true, Some(true)),

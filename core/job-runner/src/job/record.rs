@@ -9,6 +9,7 @@ use caprock_jobs::record::{
 };
 use caprock_jobs::timeline::{Ended, Timeline};
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::Feature;
 
 use super::{
     Counted, Dependency, Eviction, Fallback, Job, Outcome, Phase, Readiness, Run, ScheduleLog,
@@ -211,6 +212,7 @@ impl Stored for Run {
         RunRecord {
             ended: self.ended,
             failures: self.failures,
+            crashes: self.crashes.clone(),
             not_before: self.not_before.map(|at| at.0),
             outcome: self.outcome.map(|outcome| match outcome {
                 Outcome::Succeeded => OutcomeRecord::Succeeded,
@@ -238,11 +240,18 @@ impl Stored for Run {
         }
     }
 
+    fn withhold(record: &mut RunRecord, revision: u32) {
+        if !Feature::MachineCrashes.is_in(revision) {
+            record.crashes.clear();
+        }
+    }
+
     fn from_record(record: RunRecord) -> Self {
         let attempts = record.earlier.into_iter().chain(record.last);
         Self {
             ended: record.ended,
             failures: record.failures,
+            crashes: record.crashes,
             not_before: record.not_before.map(Millis),
             outcome: record.outcome.map(|outcome| match outcome {
                 OutcomeRecord::Succeeded => Outcome::Succeeded,

@@ -6,6 +6,7 @@ pub(super) mod end;
 pub(super) mod eviction;
 mod failed_launches;
 mod gangs;
+mod interruptions;
 pub(super) mod live;
 pub(super) mod phases;
 mod rank_zero;

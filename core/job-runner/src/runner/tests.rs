@@ -20,6 +20,7 @@ mod files;
 mod fixed_ports;
 mod forced_updates;
 mod gangs;
+mod interruptions;
 mod kinds;
 mod lifecycle;
 mod limits;

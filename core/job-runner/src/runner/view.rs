@@ -13,7 +13,7 @@ mod timeline;
 
 use std::collections::BTreeSet;
 
-use caprock_jobs::spec::Spec;
+use caprock_jobs::spec::{IndexSet, Spec};
 use caprock_jobs::view::{
     Counts, Detail, JobKind, Queue, Rollout, RolloutState, Schedule, State, Summary, Task,
     VersionState, VersionSummary,
@@ -29,6 +29,8 @@ use task::task;
 
 /// How many upcoming start times of a schedule are shown.
 const NEXT_STARTS: usize = 3;
+/// The reason of a job names at most this many tasks on agents without contact.
+const STUCK_NAMED_MAX: usize = 64;
 const EXPIRED: &str = "only the outcome is kept, because many jobs have finished since this one";
 
 /// The jobs that have details, without a summary of each job in a long queue.
@@ -348,7 +350,24 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     if parts.is_empty() && unreachable(job).is_some() {
         parts.push("no contact with an agent: see 'caprock agent list'".to_owned());
     }
+    parts.extend(stuck_task_advice(job));
     parts.join("; ")
+}
+
+/// Says how the owner of a batch job ends the wait for an agent without contact.
+fn stuck_task_advice(job: &Job) -> Option<String> {
+    if job.is_service() || job.spec.waits_for_agents() {
+        return None;
+    }
+    let stuck = job
+        .used_runs()
+        .filter(|(_, run)| run.stuck_task().is_some());
+    let stuck = stuck.map(|(index, _)| job.spec.task_index(index));
+    let indexes = IndexSet::of(stuck.take(STUCK_NAMED_MAX).collect())?;
+    Some(format!(
+        "if the machine is dead, 'caprock job retry {} --index {indexes}' continues elsewhere",
+        job.id
+    ))
 }
 
 /// Says that a single writer waits for an agent without contact, and what ends the wait.

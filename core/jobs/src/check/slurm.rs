@@ -27,6 +27,8 @@ pub(crate) fn check(spec: &Spec) -> Result<(), Problem> {
         "'umask' is not octal: write one such as \"0022\"".to_owned()
     } else if slurm.singleton && is_lasting {
         "a service or a schedule cannot be a singleton: remove the dependency".to_owned()
+    } else if slurm.no_requeue && spec.service.is_some() {
+        "a service always starts again: remove --no-requeue".to_owned()
     } else if spec.whole_resources().next().is_some() && !spec.sidecars.is_empty() {
         "a task that takes a whole agent cannot have sidecars: remove them".to_owned()
     } else if let Some(Err(error)) = slurm.signal.as_deref().map(Warning::parse) {

@@ -26,6 +26,9 @@ pub struct SlurmRecord {
     signal: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     singleton: bool,
+    /// Added in log revision 12.
+    #[serde(skip_serializing_if = "is_default")]
+    no_requeue: bool,
     #[serde(skip_serializing_if = "is_default")]
     all_cpus: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -45,6 +48,7 @@ impl From<Slurm> for SlurmRecord {
             umask: slurm.umask,
             signal: slurm.signal,
             singleton: slurm.singleton,
+            no_requeue: slurm.no_requeue,
             all_cpus: slurm.all_cpus,
             all_memory: slurm.all_memory,
             stored_environment: slurm.stored_environment,
@@ -63,6 +67,7 @@ impl From<SlurmRecord> for Slurm {
             umask: record.umask,
             signal: record.signal,
             singleton: record.singleton,
+            no_requeue: record.no_requeue,
             all_cpus: record.all_cpus,
             all_memory: record.all_memory,
             environment: BTreeMap::new(),

@@ -117,6 +117,7 @@ impl Stored for Ended {
             code: record.exit_code,
             signal: record.signal,
             prologue_failed: None,
+            machine_crashed: false,
             used: Consumption {
                 cpu_ms: record.cpu_ms,
                 peak_mem_bytes: record.peak_mem_bytes,

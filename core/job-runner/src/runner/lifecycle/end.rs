@@ -41,6 +41,8 @@ pub(crate) struct End {
     pub exit: ExitReport,
     /// The time of the exit on the agent's clock, and how long the process ran.
     pub times: Option<(Millis, DurationMs)>,
+    /// Whether a user has given the task up, to start it again.
+    pub is_retried: bool,
 }
 
 impl End {
@@ -68,6 +70,7 @@ impl End {
             cause,
             exit,
             times,
+            is_retried: false,
         }
     }
 
@@ -125,6 +128,7 @@ impl End {
             exit: ExitReport {
                 // The record of an attempt has its cause instead.
                 prologue_failed: None,
+                machine_crashed: false,
                 ..self.exit
             },
             has_sidecars: task.has_sidecars,
@@ -339,7 +343,10 @@ impl Jobs {
     /// Gives a run its outcome, or queues it again.
     fn continue_run(&mut self, now: Millis, id: JobId, index: Index, task: &Live, end: &End) {
         let is_excused = self.excuse_failed_launch(now, (id, index), task, end);
+        self.note_crash((id, index), task.number, end);
         let job = &self.jobs[&id];
+        let last = job.end_without_restart(index, end);
+        let end = last.as_ref().unwrap_or(end);
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
         let is_outdated = is_service && task.version != job.goal(index).1;
         let spec = Arc::clone(&job.spec);
@@ -375,7 +382,7 @@ impl Jobs {
             TaskState::TaskFinished if !is_service => Some(Outcome::Succeeded),
             _ if phase == Phase::Cancelling || run.is_cancelled => Some(Outcome::Cancelled),
             _ if is_service => None,
-            _ if spec.is_stand_in() => Some(Outcome::Failed),
+            _ if spec.is_stand_in() || last.is_some() => Some(Outcome::Failed),
             // The task is invalid, so a retry would fail in the same way.
             TaskState::TaskError => Some(Outcome::Failed),
             TaskState::TaskFailed if faults::is(Fault::HideFailures) => Some(Outcome::Succeeded),

@@ -65,7 +65,9 @@ impl Jobs {
         let Some(live) = run.and_then(|run| run.tasks_mut().find(|task| task.task == id)) else {
             // The task was replaced while its agent was unreachable, or its job was deleted.
             if has_ended {
-                self.accept_late_success(now, &place, &End::of_status(status));
+                let end = End::of_status(status);
+                self.note_crash((job, index), place.number, &end);
+                self.accept_late_success(now, &place, &end);
             } else if state != TaskState::TaskUnreachable {
                 let agent = status.agent_id.as_ref();
                 self.outbox

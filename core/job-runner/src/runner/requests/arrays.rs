@@ -100,11 +100,12 @@ impl Jobs {
     }
 
     /// Queues tasks of a batch job again with all of their retries, and returns them. By default
-    /// these are the failed ones. A finished job becomes unfinished, and keeps its ID. Repeating
-    /// the call with the same non-empty `key` has no further effect.
+    /// these are the failed ones. A named task may also be on an agent without contact. A finished
+    /// job becomes unfinished, and keeps its ID. Repeating the call with the same non-empty `key`
+    /// has no further effect.
     ///
     /// # Errors
-    /// A task has neither failed nor been cancelled, or the job could not be submitted now.
+    /// A task has succeeded or is known to run, or the job could not be submitted now.
     pub fn retry(
         &mut self,
         id: JobId,
@@ -143,7 +144,9 @@ impl Jobs {
             run.ended = run.ended.saturating_add(may_have_task.into());
             (run.outcome, run.is_cancelled, run.failures) = (None, false, 0);
             run.cancelled_by = None;
+            run.crashes.clear();
             self.changed.insert(Key::Run(id, index));
+            self.restart_stuck(id, index);
         }
         self.enqueue(id);
         Ok(retried)
@@ -261,18 +264,26 @@ impl Job {
         match self.phase {
             Phase::Succeeded => return Err(self.conflict("has succeeded: submit it again")),
             Phase::Cancelling => return Err(self.conflict("is being cancelled: wait for it")),
-            Phase::Blocked | Phase::Active if self.spec.gang => {
-                return Err(self.conflict("is a gang that has not finished: wait for it"));
-            }
             Phase::Blocked | Phase::Active | Phase::Failed | Phase::Cancelled => {}
         }
         let runs = match indexes {
             Some(indexes) => self.runs_with(indexes)?,
             None => self.failed_runs(),
         };
+        let stuck = self.stuck_runs(&runs)?;
+        if self.spec.gang && !self.phase.is_finished() {
+            // The loss of these tasks stops the others, and the whole gang starts again.
+            let has_failed = !self.failed_runs().is_empty();
+            if stuck.is_empty() || has_failed || self.has_rank_0_succeeded() {
+                return Err(self.conflict("is a gang that has not finished: wait for it"));
+            }
+            return Ok(stuck);
+        }
         if runs.is_empty() {
-            return Err(self
-                .conflict("has no failed task: to run cancelled tasks again, name their indexes"));
+            return Err(self.conflict(
+                "has no failed task: to run cancelled or unreachable tasks again, name their \
+                 indexes",
+            ));
         }
         if self.spec.gang {
             return match indexes.is_none() || runs.len() == self.runs.len() {
@@ -285,10 +296,12 @@ impl Job {
             let obstacle = match run.outcome {
                 Some(Outcome::Succeeded) => "has succeeded",
                 Some(_) if run.tasks().next().is_none() => continue,
+                None if run.stuck_task().is_some() => continue,
                 Some(_) | None => "has not finished",
             };
             return Err(Refusal::Conflict(format!(
-                "task {} of job {} {obstacle}: name only tasks that have failed or were cancelled",
+                "task {} of job {} {obstacle}: name only tasks that have failed, were cancelled or \
+                 are unreachable",
                 self.spec.task_index(*index),
                 self.id
             )));

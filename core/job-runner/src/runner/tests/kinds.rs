@@ -76,6 +76,7 @@ const JOB: Rows = &[
     ("identity", "EEEEEE", r#"{"identity":true}"#),
     ("slurm", "EEEEEE", r#"{"slurm":{"ntasks":2}}"#),
     ("slurm", "EERRRR", r#"{"slurm":{"singleton":true}}"#),
+    ("slurm", "EEERRR", r#"{"slurm":{"no_requeue":true}}"#),
     ("slurm", "EEERRR", r#"{"slurm":{"signal":"USR1"},"time_limit":"1h"}"#),
     ("slurm", "EEEWWW", r#"{"slurm":{"signal":"USR1"}}"#),
     ("warn_before", "EEERRR", r#"{"warn_before":"1s","time_limit":"1h"}"#),
