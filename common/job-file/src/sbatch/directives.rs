@@ -221,7 +221,8 @@ impl Directives {
     /// Accepts, ignores or refuses an option that has no equivalent.
     fn set_other(&mut self, name: &str, value: &str, spec: &mut Spec) -> anyhow::Result<()> {
         match name {
-            "requeue" | "ignore-pbs" => {}
+            "requeue" | "no-requeue" => self.slurm.no_requeue = name == "no-requeue",
+            "ignore-pbs" => {}
             "kill-on-invalid-dep" if value == "yes" => {}
             "begin" if value.eq_ignore_ascii_case("now") => {}
             // The leader knows whether agents define the partition.
@@ -234,7 +235,6 @@ impl Directives {
                 spec.env.insert(variable, value.to_owned().into());
                 self.ignore(name);
             }
-            "no-requeue" => self.ignore("no-requeue (a task whose agent is lost starts again)"),
             "begin" | "hold" => {
                 let advice = "remove it; 'caprock job hold' holds a job that is queued";
                 bail!("a submission cannot be held back: {advice}")
