@@ -66,7 +66,8 @@ pub struct AgentConfig {
     #[arg(long, value_name = "JSON", value_parser = domain, help_heading = "Description")]
     pub domain: Option<DomainInfo>,
 
-    /// Maximum time for an executor to subscribe or a command to start, including fetching
+    /// Maximum time for an executor to subscribe or a command to start, including the downloads of
+    /// frameworks
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub executor_registration_timeout: DurationMs,

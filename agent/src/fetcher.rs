@@ -2,8 +2,8 @@
 //! task's user, so that it has no root privileges and can be killed if it hangs (Mesos:
 //! src/launcher/fetcher.cpp).
 //!
-//! Reading order: `source`, `download` with `http` and `ftp`, `hadoop`, `checksum`, `archive` with
-//! `sparse` and `merge`.
+//! Reading order: `source`, `download` with `http` and `ftp`, `hadoop`, `stall`, `checksum`,
+//! `archive` with `sparse` and `merge`.
 
 mod archive;
 pub mod cache;
@@ -18,6 +18,7 @@ mod merge;
 mod saving;
 mod source;
 mod sparse;
+mod stall;
 mod tls;
 
 use std::fs::{self, Permissions};
@@ -86,13 +87,36 @@ pub struct Item {
 }
 
 impl Item {
-    /// Returns the name without the URL's query, under which a job finds the file. The name with
-    /// the query remains, because existing jobs use it.
-    fn alias(&self) -> Option<&str> {
+    /// Returns the name of the file, unless `output_file` sets it. Mesos includes the URL's query.
+    fn name(&self) -> Result<&str, Error> {
         let uri = checksum::split(&self.uri).1;
-        let name = source::plain_name(uri).ok();
-        let differs = name != source::base_name(uri).ok();
-        name.filter(|_| differs && self.is_of_job && self.output_file.is_none())
+        let (plain, whole) = (source::plain_name(uri), source::base_name(uri));
+        match whole {
+            Ok(name) if name.len() <= NAME_MAX && !(self.is_of_job && plain.is_ok()) => Ok(name),
+            // The query of a signed URL can be too long for a file name, or end with a slash.
+            _ => plain,
+        }
+    }
+
+    /// Returns whether only the end of the URL's query marks the file as an archive, as in
+    /// `get?file=app.zip`.
+    fn is_archive_by_query(&self) -> bool {
+        self.is_of_job && self.output_file.is_none() && archive::is_archive(&self.uri)
+    }
+
+    /// Returns whether a job would lose an earlier download that differs in its query. Masters
+    /// refuse such a job, but a stored one is not checked again.
+    fn replaces(&self, earlier: &Self) -> bool {
+        let is_named = |it: &Self| it.is_of_job && it.output_file.is_none();
+        let is_extracted = earlier.extract
+            && !earlier.executable
+            && (earlier.is_archive_by_query() || earlier.name().is_ok_and(archive::is_archive));
+        is_named(self)
+            && is_named(earlier)
+            && !is_extracted
+            && self.uri != earlier.uri
+            && (self.uri.contains('?') || earlier.uri.contains('?'))
+            && self.name().ok() == earlier.name().ok()
     }
 }
 
@@ -120,24 +144,13 @@ pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
             reason: source::hide_query(uri, error.to_string()),
         }
     };
-    for item in &spec.items {
+    for (at, item) in spec.items.iter().enumerate() {
+        if spec.items[..at].iter().any(|it| item.replaces(it)) {
+            return Err(failed(item, Error::SameName));
+        }
         fetch_item(spec, item).map_err(|error| failed(item, error))?;
     }
-    // The aliases come last, so that no other download is written through one.
-    for item in &spec.items {
-        link_alias(&spec.directory, item).map_err(|error| failed(item, error))?;
-    }
     Ok(())
-}
-
-/// Gives a file its alias, unless another file has that name.
-fn link_alias(sandbox: &Path, item: &Item) -> Result<(), Error> {
-    let alias = item.alias().map(|name| sandbox.join(name));
-    let Some(alias) = alias.filter(|path| path.symlink_metadata().is_err()) else {
-        return Ok(());
-    };
-    let file = sandbox.join(output_name(item, checksum::split(&item.uri).1)?);
-    fs::hard_link(file, &alias).map_err(|error| Error::file("create", &alias, error))
 }
 
 fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
@@ -146,20 +159,25 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
     let sandbox = &spec.directory;
     let (target, extract_into) = match &item.output_file {
         Some(path) if item.has_destination => destination::resolve(sandbox, path, uri)?,
-        _ => (sandbox.join(output_name(item, uri)?), Some(sandbox.clone())),
+        _ => (sandbox.join(output_name(item)?), Some(sandbox.clone())),
     };
     if let Some(dir) = target.parent() {
         fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     }
     let cache = spec.cache.as_ref().filter(|_| item.cache);
+    // The registration timeout ends a framework's download, but not a job's.
+    let limit = item.is_of_job.then_some(spec.stall_timeout);
     // A download is verified before it enters the cache, whose key includes the checksum.
     let save = |path: &Path| {
         match &source {
-            Source::Local(from) => copy(from, path)?,
+            Source::Local(from) => {
+                let (from, to) = (from.clone(), path.to_owned());
+                stall::watch(path, limit, move || copy(&from, &to))??;
+            }
             Source::Remote(url) => download::download(url.clone(), path, spec.stall_timeout)?,
             Source::Hadoop => {
                 let scratch = target.parent().unwrap_or(sandbox);
-                hadoop::download(spec.hadoop_home.as_deref(), uri, scratch, path)?;
+                hadoop::download(spec.hadoop_home.as_deref(), uri, scratch, path, limit)?;
             }
         }
         checksum::verify(path, checksum)
@@ -173,7 +191,7 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
             .map_err(|error| Error::file("chmod", &target, error))?;
     } else if item.extract
         && let Some(directory) = extract_into
-        && let Err(error) = archive::extract(&target, item.alias(), &directory)
+        && let Err(error) = archive::extract(&target, item.is_archive_by_query(), &directory)
     {
         // A truncated archive or a proxy's error page would otherwise fail every later task too.
         if let Some(directory) = cache {
@@ -185,14 +203,10 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
 }
 
 /// Returns the item's path relative to the sandbox, which it must not leave.
-fn output_name(item: &Item, uri: &str) -> Result<PathBuf, Error> {
+fn output_name(item: &Item) -> Result<PathBuf, Error> {
     let name = match &item.output_file {
         Some(name) => name,
-        None => match source::base_name(uri) {
-            Ok(name) if name.len() <= NAME_MAX => name,
-            // The query of a signed URL can be too long for a file name, or end with a slash.
-            _ => source::plain_name(uri)?,
-        },
+        None => item.name()?,
     };
     let path = PathBuf::from(name);
     let inside = path

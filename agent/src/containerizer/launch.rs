@@ -212,9 +212,11 @@ impl Containerizer {
                 _ = signals.wait_for(Option::is_some) => Err(Error::Killed),
             }
         });
-        let provided = match &prepared.root {
-            Some(root) => self.report_if_slow(&root.id, provided).await,
-            None => provided.await,
+        // Only a stall ends a job's download, as it does the pull of an image.
+        let provided = if prepared.root.is_some() || prepared.items.iter().any(|it| it.is_of_job) {
+            self.report_if_slow(&prepared.id, provided).await
+        } else {
+            provided.await
         };
         if !prepared.items.is_empty() {
             self.shared.counts.fetched(provided.is_ok());
@@ -226,7 +228,7 @@ impl Containerizer {
         Box::pin(self.spawn(prepared, provided, signals)).await
     }
 
-    /// Reports a slow pull to the state machine, which pauses the registration timeout.
+    /// Reports a slow pull or download to the state machine, which pauses the registration timeout.
     async fn report_if_slow<T>(&self, id: &str, provided: impl Future<Output = T>) -> T {
         let mut provided = pin!(provided);
         if let Ok(provided) = tokio::time::timeout(QUICK_PULL, provided.as_mut()).await {

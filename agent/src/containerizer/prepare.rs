@@ -28,6 +28,7 @@ use crate::volumes::files::Files;
 /// A container that can start once its URIs, images and networks are ready.
 #[derive(Debug)]
 pub(super) struct Prepared {
+    pub id: String,
     pub run: RunDir,
     pub launch_info: LaunchInfo,
     pub group: Option<cgroups::Request>,
@@ -94,6 +95,7 @@ impl Containerizer {
             ..Item::from(uri)
         };
         Ok(Prepared {
+            id: config.id.clone(),
             run: config.run.clone(),
             launch_info,
             group: config.group.clone(),

@@ -29,13 +29,19 @@ fn suffix_of(name: &OsStr) -> Option<&'static str> {
     SUFFIXES.into_iter().find(fits)
 }
 
-/// Extracts a file if its name or its alias marks it as an archive.
-pub fn extract(file: &Path, alias: Option<&str>, directory: &Path) -> Result<(), Error> {
-    let mut names = file.file_name().into_iter().chain(alias.map(OsStr::new));
-    let Some((name, suffix)) = names.find_map(|name| Some((name, suffix_of(name)?))) else {
+/// Returns whether a name marks an archive, and not just a compressed file.
+pub fn is_archive(name: &str) -> bool {
+    suffix_of(name.as_ref()).is_some_and(|suffix| suffix != GZ)
+}
+
+/// Extracts a file if its name marks it as an archive, or if it is known to be one.
+pub fn extract(file: &Path, is_known_archive: bool, directory: &Path) -> Result<(), Error> {
+    let name = file.file_name().unwrap_or_default();
+    let suffix = suffix_of(name);
+    if suffix.is_none() && !is_known_archive {
         return Ok(());
-    };
-    let unpacked = if suffix == GZ {
+    }
+    let unpacked = if suffix == Some(GZ) {
         let stem = Path::new(name).file_stem().unwrap_or(name);
         gunzip(file, &directory.join(stem))
     } else {

@@ -44,6 +44,8 @@ pub enum Error {
     OutsideSandbox(String),
     #[error("the destination '{0}' leads through a link: choose another path")]
     ThroughLink(String),
+    #[error("an earlier download has the same file name: give each a 'destination'")]
+    SameName,
     #[error("Local URI '{}' does not exist", .0.display())]
     Missing(PathBuf),
     #[error("'{}' is a directory", .0.display())]

@@ -2,10 +2,14 @@
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::{env, fs};
 
-use super::error::Error;
+use caprock_model::DurationMs;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::error::{DownloadError, Error};
+use super::stall;
 use crate::container::account;
 
 /// The name under which the client saves a download.
@@ -20,15 +24,28 @@ pub fn download(
     uri: &str,
     scratch: &Path,
     target: &Path,
+    stall_timeout: Option<DurationMs>,
 ) -> Result<(), Error> {
     let directory = tempfile::tempdir_in(scratch);
     let directory = directory.map_err(|error| Error::file("write to", scratch, error))?;
     let program = program(home);
-    let output = command(&program)
+    let client = command(&program)
         .args(["fs", "-copyToLocal", uri, SAVED])
         .current_dir(directory.path())
-        .output()
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
         .map_err(|source| Error::NoHadoop { program, source })?;
+    let pid = Pid::from_child(&client);
+    let output = stall::watch(directory.path(), stall_timeout, || {
+        client.wait_with_output()
+    });
+    if output.is_err() {
+        // This fails only if the client has just exited.
+        let _ = kill_process(pid, Signal::KILL);
+    }
+    let output = output?.map_err(DownloadError::Io)?;
     let printed = [output.stdout, output.stderr].concat();
     // This goes to the task's log. If that disk is full, the download reports the error.
     let _ = io::stderr().write_all(&printed);

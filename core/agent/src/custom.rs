@@ -101,13 +101,13 @@ impl Agent {
     }
 
     /// Sets the deadline for a container's executor to subscribe or its command to start. The time
-    /// counts from the start of the launch or the end of an image pull, and includes fetching.
+    /// counts from the start of the launch or the end of a pull. A job's download is a pull too.
     pub(crate) fn limit_launch(&mut self, container: ContainerId) {
         let at = self.after(self.config.executor_registration_timeout);
         self.wake(at, TimerKey::Registration(container));
     }
 
-    /// Suspends the registration timeout while images are being pulled.
+    /// Suspends the registration timeout while images or the downloads of a job are being pulled.
     pub(crate) fn pull_began(&mut self, container: &ContainerId) {
         if let Some(owner) = self.owners.get(container).cloned()
             && let Some(found) = self.executor_mut(&owner.framework, &owner.executor)

@@ -95,8 +95,8 @@ pub enum Input {
     ConnectionClosed(ConnectionId),
     /// The KILL event for this task is on its executor's stream.
     KillSent(ConnectionId, TaskId),
-    /// A container's images are being pulled. Its registration timeout restarts when the pull
-    /// finishes.
+    /// A container's images, or the downloads of its job, are being pulled. Its registration
+    /// timeout restarts when the pull finishes.
     PullBegan(ContainerId),
     /// The image pull has succeeded or failed.
     PullEnded(ContainerId),

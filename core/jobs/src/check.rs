@@ -110,7 +110,6 @@ pub fn warnings(spec: &Spec) -> Vec<Problem> {
         effects::warnings(spec),
         deadlines::warnings(spec),
         placeholders::warnings(spec),
-        fetch::warnings(spec),
         gangs::warnings(spec),
         step,
     ]

@@ -51,8 +51,8 @@ fn signed_url_is_stored_and_extracted_without_its_query() {
         (long.as_str(), true, "a a.gz"),
         (long.as_str(), false, "a a.gz"),
         ("sig=x/", true, "a a.gz"),
-        ("sig=x/y", true, "a a.gz y"),
-        ("sig=x", true, "a a.gz a.gz?sig=x"),
+        ("sig=x/y", true, "a a.gz"),
+        ("sig=x", true, "a a.gz"),
         ("sig=x", false, "a.gz?sig=x"),
     ] {
         let (sandbox, _) = sandbox_and_source();
@@ -242,8 +242,39 @@ fn errors_do_not_show_the_signature_in_the_name_of_a_file() {
             fs::create_dir(sandbox.path().join("a.gz?sig=secret")).unwrap();
         }
         let mut wanted = item(format!("http://{address}/a.gz?{query}"));
-        wanted.is_of_job = true;
+        wanted.is_of_job = query != "sig=secret";
         let error = fetch_into(sandbox.path(), &[wanted]).unwrap_err();
         assert!(!error.to_string().contains("secret"), "{error}");
     }
+}
+
+#[test]
+fn archive_that_only_the_query_names_is_extracted_for_a_job() {
+    let (sandbox, _) = sandbox_and_source();
+    let (address, _) = serve(|stream| {
+        stream.write_all(b"HTTP/1.0 200 OK\r\n\r\n").unwrap();
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        header.set_mode(0o644);
+        let mut archive = tar::Builder::new(stream);
+        archive.append_data(&mut header, "app", &b""[..]).unwrap();
+        archive.finish().unwrap();
+    });
+    let mut wanted = item(format!("http://{address}/get?file=app.tar"));
+    wanted.is_of_job = true;
+    fetch_into(sandbox.path(), &[wanted]).unwrap();
+    assert!(sandbox.path().join("get").exists() && sandbox.path().join("app").exists());
+}
+
+#[test]
+fn download_of_a_job_does_not_replace_one_with_another_query() {
+    let (sandbox, _) = sandbox_and_source();
+    let (address, _) = serve_text("200 OK", "", "first");
+    let parts = [1, 2].map(|part| {
+        let mut wanted = item(format!("http://{address}/rows.csv?part={part}"));
+        wanted.is_of_job = true;
+        wanted
+    });
+    let error = fetch_into(sandbox.path(), &parts).unwrap_err();
+    assert!(error.to_string().contains("'destination'"), "{error}");
 }

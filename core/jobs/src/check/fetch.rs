@@ -1,12 +1,15 @@
 //! Validates downloads.
 
+use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
 
 use super::{Problem, problem};
 use crate::spec::{Fetch, Spec};
 
-/// The maximum length of a file name on Linux.
-const FILE_NAME_MAX: usize = 255;
+/// The suffixes of the files that agents extract, other than single compressed files.
+const ARCHIVES: [&str; 10] = [
+    ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst", ".zip",
+];
 
 pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     let is_sha256 = |sum: &str| sum.len() == 64 && sum.chars().all(|c| c.is_ascii_hexdigit());
@@ -21,36 +24,44 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
             return problem("fetch", format!("destination '{destination}': {text}"));
         }
     }
+    check_paths_differ(spec)
+}
+
+/// Refuses a download that would replace an earlier one. An archive is extracted before that. The
+/// text omits the URIs, because a query may hold a signature.
+fn check_paths_differ(spec: &Spec) -> Result<(), Problem> {
+    let mut stored = BTreeMap::new();
+    for fetch in &spec.fetch {
+        let (uri, destination) = (fetch.uri.trim(), fetch.destination.as_deref());
+        let directory = destination.unwrap_or("./");
+        let is_file = !directory.ends_with('/');
+        let name = if is_file { "" } else { file_name(uri) };
+        if !is_file && name.is_empty() {
+            continue;
+        }
+        let path = without_dots(&format!("{directory}{name}"));
+        if stored.get(&path).is_some_and(|earlier| *earlier != uri) {
+            let text = format!(
+                "two downloads would be stored as '{}': give each its own 'destination'",
+                path.display()
+            );
+            return problem("fetch", text);
+        }
+        let marks_archive = |text: &str| ARCHIVES.iter().any(|it| text.ends_with(it));
+        let is_archive = marks_archive(name) || (destination.is_none() && marks_archive(uri));
+        if fetch.executable || !is_archive {
+            stored.insert(path, uri);
+        }
+    }
     Ok(())
 }
 
-/// Warns about downloads with two names, which a pattern such as `rows.csv.gz*` reads twice. The
-/// text omits the query, because it may hold a signature.
-pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
-    spec.fetch
-        .iter()
-        .filter(|fetch| fetch.destination.is_none())
-        .filter_map(|fetch| second_name(fetch.uri.trim()))
-        .map(|name| Problem {
-            field: "fetch",
-            text: format!(
-                "'{name}' is also stored under a name with the URL's query, so '{name}*' can \
-                 match both: set 'destination: {name}' to store it once, or 'destination: ./' to \
-                 also extract an archive"
-            ),
-        })
-        .collect()
-}
-
-/// Returns the name without the query, if an agent stores the file under that and under the text
-/// after the URL's last slash.
-fn second_name(uri: &str) -> Option<&str> {
-    let (_, location) = uri.split_once("://").filter(|it| it.0 != "file")?;
-    let (path, _) = location.split_once(['?', '#'])?;
-    let (_, plain) = path.rsplit_once('/')?;
-    let (_, last) = location.rsplit_once('/')?;
-    let is_file_name = |name: &str| (1..=FILE_NAME_MAX).contains(&name.len());
-    (plain != last && is_file_name(plain) && is_file_name(last)).then_some(plain)
+/// Returns the last component of a URI's path.
+fn file_name(uri: &str) -> &str {
+    let has_query = uri.contains("://") && !uri.starts_with("file:");
+    let split = uri.split_once(['?', '#']).filter(|_| has_query);
+    let path = split.map_or(uri, |(path, _)| path);
+    path.rsplit('/').next().unwrap_or(path)
 }
 
 fn without_dots(path: &str) -> PathBuf {
@@ -91,39 +102,42 @@ fn destination_problem(spec: &Spec, fetch: &Fetch, destination: &str) -> Option<
 mod tests {
     use serde_json::{Value, json};
 
-    fn warnings(fetch: &Value) -> Vec<String> {
-        let job = json!({"name": "a", "command": "b", "user": "c", "fetch": [fetch]});
+    fn refusal(fetch: &Value) -> Option<String> {
+        let job = json!({"name": "a", "command": "b", "user": "c", "fetch": fetch});
         let spec = crate::read(job).unwrap().0;
-        crate::check::check(&spec).unwrap();
-        let found = crate::check::warnings(&spec);
-        found.iter().map(ToString::to_string).collect()
+        crate::check::check(&spec).err().map(|it| it.to_string())
     }
 
     #[test]
-    fn download_with_two_names_causes_a_warning_without_its_query() {
-        for rest in ["?sig=secret", "#secret", "?from=old/secret.py"] {
-            let found = warnings(&json!(format!("https://example.com/a/rows.gz{rest}")));
-            assert_eq!(found.len(), 1, "{rest}");
-            assert!(found[0].contains("'destination: rows.gz'"), "{found:?}");
-            assert!(!found[0].contains("secret"), "{found:?}");
+    fn downloads_with_the_same_path_are_refused_without_their_queries() {
+        let uri = "https://example.com/rows.gz";
+        for fetch in [
+            json!([format!("{uri}?sig=secret1"), format!("{uri}?sig=secret2")]),
+            json!([uri, "/srv/rows.gz"]),
+            json!([uri, {"uri": "/srv/other", "destination": "./rows.gz"}]),
+        ] {
+            let text = refusal(&fetch).unwrap();
+            assert!(text.contains("stored as 'rows.gz'"), "{text}");
+            assert!(!text.contains("secret"), "{text}");
         }
     }
 
     #[test]
-    fn download_with_one_name_causes_no_warning() {
+    fn downloads_that_lose_nothing_may_share_a_name() {
         let uri = "https://example.com/rows.gz";
         for fetch in [
-            json!(uri),
-            json!({"uri": format!("{uri}?dl=1"), "destination": "rows.gz"}),
-            json!({"uri": format!("{uri}?dl=1"), "destination": "./"}),
-            json!(format!("{uri}?sig={}", "x".repeat(300))),
-            json!(format!("{uri}?from=old/")),
-            json!(format!("{uri}?from=old/rows.gz")),
-            json!("https://example.com/?file=rows.gz"),
-            json!("file:///srv/rows.gz?dl=1"),
-            json!("/srv/rows.gz?dl=1"),
+            json!([uri, uri]),
+            json!([uri, {"uri": format!("{uri}?part=2"), "destination": "second/"}]),
+            json!([
+                "https://example.com/a/v1.tgz",
+                "https://example.com/b/v1.tgz"
+            ]),
+            json!([
+                "https://example.com/get?f=a.zip",
+                "https://example.com/get?f=b.zip"
+            ]),
         ] {
-            assert_eq!(warnings(&fetch), [""; 0], "{fetch}");
+            assert_eq!(refusal(&fetch), None, "{fetch}");
         }
     }
 }
