@@ -11,6 +11,7 @@ pub fn launch_spec(container: &str) -> LaunchSpec {
         container: container.into(),
         framework_id: "F0".into(),
         is_job: false,
+        batch_job: None,
         executor_id: "e1".into(),
         agent_id: "S0".into(),
         command: CommandInfo {

@@ -118,6 +118,7 @@ impl Containerizer {
             inside: None,
             is_executor: false,
             is_measured: false,
+            batch_job: None,
             network_of: None,
             pod: None,
             resources: ContainerResources::default(),

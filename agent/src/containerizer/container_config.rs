@@ -38,6 +38,8 @@ pub(super) struct ContainerConfig {
     pub is_executor: bool,
     /// Whether the launcher records what the container has used.
     pub is_measured: bool,
+    /// See [`LaunchSpec::batch_job`].
+    pub batch_job: Option<String>,
     /// The ancestor container whose network this container uses.
     pub network_of: Option<String>,
     /// The pod whose network this container shares.
@@ -142,6 +144,7 @@ impl Containerizer {
             confinement: spec.confinement,
             inherited: confinement::inherited_from(parent.as_ref()),
             is_measured: spec.is_job,
+            batch_job: spec.batch_job,
             is_executor: spec.task_id.is_none(),
             inside: None,
             network_of: None,

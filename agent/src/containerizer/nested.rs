@@ -183,6 +183,7 @@ impl Containerizer {
             inherited,
             is_executor: false,
             is_measured: false,
+            batch_job: None,
             inside,
             // The top-level container or pod is the one that is attached to networks.
             network_of: above.first().cloned(),

@@ -37,6 +37,7 @@ pub(super) struct OciContainer {
     pub id: String,
     /// `None` is the default team.
     pub team: Option<String>,
+    pub batch_job: Option<String>,
     pub confinement: Confinement,
     pub description: Description,
     pub info: ContainerInfo,
@@ -86,6 +87,7 @@ impl OciContainer {
             description,
             id: config.id,
             team: config.team,
+            batch_job: config.batch_job,
             info: config.info,
             command: config.command,
             environment: config.environment,
@@ -215,6 +217,7 @@ impl Containerizer {
         let progress = |line: &str| drop(writeln!(&mut { stderr }, "{line}"));
         let request = ImageRequest {
             team: root.team.clone(),
+            batch_job: root.batch_job.clone(),
             ..request.clone()
         };
         Ok(images.provide(&request, progress).await?)
@@ -302,6 +305,7 @@ mod tests {
             shared: false,
         };
         let root = OciContainer {
+            batch_job: None,
             id: "c1".into(),
             confinement: Confinement::NONE,
             description: Description::default(),

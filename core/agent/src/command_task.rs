@@ -68,10 +68,15 @@ impl Agent {
             .clone()
             .unwrap_or_else(CommandInfo::default);
         let is_pod = found.kind == ExecutorKind::Pods;
+        // Only the main task of a group says that it is an instance.
+        let mut of_jobs = found.tasks.values().filter_map(|it| it.job.as_ref());
+        let is_batch = task.job.is_some() && !of_jobs.any(|it| it.is_instance());
+        let batch_job = caprock_model::job_task::JobTaskId::parse(id).filter(|_| is_batch);
         let spec = LaunchSpec {
             container: process.container.clone(),
             framework_id: framework.to_string(),
             is_job: task.job.is_some(),
+            batch_job: batch_job.map(|it| format!("{}.{}", it.name, it.job)),
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),
             user: Some(

@@ -63,6 +63,7 @@ impl Agent {
             framework_id: framework.to_string(),
             // Jobs have no custom executors.
             is_job: false,
+            batch_job: None,
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),
             user: Some(

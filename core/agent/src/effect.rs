@@ -160,6 +160,8 @@ pub struct LaunchSpec {
     pub framework_id: String,
     /// Whether the framework is the job runner.
     pub is_job: bool,
+    /// Identifies the job, unless it is a service or the framework is not the job runner.
+    pub batch_job: Option<String>,
     pub executor_id: String,
     pub agent_id: String,
     /// Command of the executor, or of the task itself for a command task.

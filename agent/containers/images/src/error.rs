@@ -338,6 +338,25 @@ pub enum PullError {
 }
 
 impl PullError {
+    /// Returns whether the registry could not say which image a name stands for.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            Self::Registry(RegistryError::Status { status, .. }) => status.is_server_error(),
+            Self::Registry(error) => matches!(
+                error,
+                RegistryError::Connect { .. }
+                    | RegistryError::Disconnected { .. }
+                    | RegistryError::Tls { .. }
+                    | RegistryError::Request(_)
+                    | RegistryError::Stalled(_)
+                    | RegistryError::Truncated { .. }
+                    | RegistryError::RateLimited { .. }
+                    | RegistryError::RetryTooLate { .. }
+            ),
+            _ => false,
+        }
+    }
+
     pub(crate) fn read(what: impl Into<String>, source: io::Error) -> Self {
         Self::Read {
             what: what.into(),

@@ -13,8 +13,8 @@
 //!                 (logins, tls)      (local, archive)     (compression, unpack)
 //! ```
 //!
-//! Reading order: `request`, `name`, `source`; `shared`, `pull`, `manifest`; `registry` with
-//! `logins` and `tls`; `local` and `archive`; `unpack`, `store` with `readers`.
+//! Reading order: `request`, `name`, `source`; `shared`, `pull`, `manifest`; `latest`; `registry`
+//! with `logins` and `tls`; `local` and `archive`; `unpack`, `store` with `readers`.
 //!
 //! [`Images::collect`] keeps every [`Image`] that is still referenced. Hold the value until the
 //! container's layers are recorded on disk, where `collect` also looks.
@@ -23,6 +23,7 @@ mod archive;
 mod compression;
 mod digest;
 mod error;
+mod latest;
 mod local;
 mod logins;
 mod manifest;
@@ -108,15 +109,17 @@ pub struct Image {
     pub layers: Vec<PathBuf>,
     /// The image's runtime configuration.
     pub config: Config,
+    record: Arc<Record>,
     _leases: Arc<Vec<Lease>>,
 }
 
 impl Image {
     fn new(store: &Store, record: Record, leases: Vec<Lease>) -> Self {
         Self {
-            digest: record.digest,
+            digest: record.digest.clone(),
             layers: store.dirs(&leases),
-            config: record.config,
+            config: record.config.clone(),
+            record: Arc::new(record),
             _leases: Arc::new(leases),
         }
     }
@@ -128,6 +131,7 @@ pub struct Images {
     puller: Arc<Puller>,
     counters: Arc<Counters>,
     pulls: Pulls,
+    pins: latest::Pins,
 }
 
 impl Images {
@@ -153,6 +157,7 @@ impl Images {
             puller: Arc::new(Puller::new(settings, store)),
             counters: Arc::default(),
             pulls: Pulls::default(),
+            pins: latest::Pins::default(),
         })
     }
 
@@ -169,24 +174,48 @@ impl Images {
             name: request.name.clone(),
             source,
         })?;
-        let key = self.key(&name);
-        let store = &self.puller.store;
-        let team = Readers::team(request.team.as_deref());
-        if !request.force_pull
-            && let Some((record, leases)) = store.image(&key, &team)
-        {
-            return Ok(Image::new(store, record, leases));
+        if let Some(job) = request.job_to_resolve(&name) {
+            return self.provide_latest((request, job), &name, &progress).await;
         }
+        let (key, team) = (self.key(&name), Readers::team(request.team.as_deref()));
+        if !request.force_pull
+            && let Some(image) = self.stored(&key, &team)
+        {
+            return Ok(image);
+        }
+        let image = self.pull(request, &name, key, None, &progress).await?;
+        self.update_batch_copy(&image, &name)?;
+        Ok(image)
+    }
+
+    fn stored(&self, key: &str, readers: &Readers) -> Option<Image> {
+        let store = &self.puller.store;
+        let (record, leases) = store.image(key, readers)?;
+        Some(Image::new(store, record, leases))
+    }
+
+    /// Pulls an image, and stores it under `key`.
+    async fn pull(
+        &self,
+        request: &Request,
+        name: &Name,
+        key: String,
+        answer_timeout: Option<Duration>,
+        progress: &(impl Fn(&str) + Send + Sync),
+    ) -> Result<Image, Error> {
         let began = Instant::now();
+        let team = Readers::team(request.team.as_deref());
         let pull_secret = request.pull_secret.clone();
         let readers = pull_secret.as_ref().map_or(Readers::Everybody, |_| team);
         let task = Task {
             key,
             pull_secret,
             readers,
+            job: request.job_to_resolve(name).map(str::to_owned),
+            answer_timeout,
         };
-        let pull = self.pulls.join(task, &name, &self.puller, &self.counters);
-        let image = pull.wait(&progress).await.map_err(|source| Error::Pull {
+        let pull = self.pulls.join(task, name, &self.puller, &self.counters);
+        let image = pull.wait(progress).await.map_err(|source| Error::Pull {
             name: name.to_string(),
             source,
         })?;
@@ -207,7 +236,10 @@ impl Images {
     ) -> io::Result<Collected> {
         let store = Arc::clone(&self.puller.store);
         let keep: Vec<String> = keep.iter().map(|name| self.key(name)).collect();
-        let kept = move |name: &str| keep.iter().any(|kept| kept == name);
+        let kept = move |name: &str| {
+            let name = name.strip_suffix(latest::SUFFIX).unwrap_or(name);
+            keep.iter().any(|kept| kept == name)
+        };
         let work = move || {
             let collected = store.collect(in_use, unused_for, kept)?;
             // This also syncs layers that an interrupted pull has left unsynced.

@@ -17,7 +17,7 @@ const ALSO_DOCKER_HUB: [&str; 4] = [
     "registry.docker.io",
     "registry.hub.docker.com",
 ];
-const DEFAULT_TAG: &str = "latest";
+pub(crate) const DEFAULT_TAG: &str = "latest";
 const MAX_TAG: usize = 128;
 const MAX_REPOSITORY: usize = 255;
 

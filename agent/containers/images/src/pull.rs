@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use bytes::{Buf, Bytes};
-use caprock_process::source;
+use caprock_process::{pauses, source};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use oci_spec::image::{Descriptor, Digest};
 use parking_lot::Mutex;
@@ -23,6 +23,7 @@ use crate::progress::Progress;
 use crate::readers::Readers;
 use crate::registry::endpoint::Endpoint;
 use crate::registry::{Registry, Timeouts};
+use crate::shared::Task;
 use crate::source::{DefaultRegistry, Source};
 use crate::store::{Lease, Record, Store};
 use crate::{Settings, digest, tls};
@@ -96,14 +97,21 @@ impl Puller {
     /// Pulls an image. `begun` receives its origin and a handle to follow the progress.
     pub async fn pull(
         &self,
-        key: &str,
+        task: &Task,
         name: &Name,
-        pull_secret: Option<&[u8]>,
-        readers: &Readers,
         begun: impl FnOnce(&str, Arc<Progress>),
     ) -> Result<(Record, Vec<Lease>), PullError> {
+        let readers = &task.readers;
         let found = match &self.settings.registry {
-            Source::Registry(default) => self.find_in_registry(name, default, pull_secret).await?,
+            Source::Registry(default) => {
+                let found = self.find_in_registry(name, default, task.pull_secret.as_deref());
+                match task.answer_timeout {
+                    Some(limit) => pauses::timeout(limit, found)
+                        .await
+                        .map_err(|_| RegistryError::Stalled(limit))??,
+                    None => found.await?,
+                }
+            }
             Source::Path(root) => self.find_locally(root, name).await?,
         };
         let sizes = found.origin.sizes();
@@ -148,7 +156,7 @@ impl Puller {
             .try_collect()
             .await?;
         let record = Record {
-            name: key.to_owned(),
+            name: task.key.clone(),
             digest: found.digest,
             layers,
             config: config.config.unwrap_or_default(),

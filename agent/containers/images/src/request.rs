@@ -4,6 +4,7 @@ use caprock_proto::mesos::v1::image::Type;
 use caprock_proto::mesos::v1::{self, secret};
 
 use crate::error::RequestError;
+use crate::name::{DEFAULT_TAG, Name};
 
 /// An image that a container needs.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -17,6 +18,8 @@ pub struct Request {
     pub team: Option<String>,
     /// Checks the registry even if the image is stored, because its tag may have moved.
     pub force_pull: bool,
+    /// Identifies the batch job that needs the image. The tag `latest` is resolved once for each.
+    pub batch_job: Option<String>,
 }
 
 impl std::fmt::Debug for Request {
@@ -27,6 +30,7 @@ impl std::fmt::Debug for Request {
             .field("pull_secret", &secret)
             .field("team", &self.team)
             .field("force_pull", &self.force_pull)
+            .field("batch_job", &self.batch_job)
             .finish()
     }
 }
@@ -37,6 +41,12 @@ impl Request {
             name: name.into(),
             ..Self::default()
         }
+    }
+
+    /// Returns the batch job, if the image's tag is resolved once for it.
+    pub(crate) fn job_to_resolve(&self, name: &Name) -> Option<&str> {
+        let is_resolved_once = !self.force_pull && name.reference() == DEFAULT_TAG;
+        self.batch_job.as_deref().filter(|_| is_resolved_once)
     }
 }
 
@@ -61,6 +71,7 @@ impl TryFrom<&v1::Image> for Request {
             pull_secret,
             team: None,
             force_pull: !image.cached(),
+            batch_job: None,
         })
     }
 }
@@ -96,6 +107,7 @@ mod tests {
             pull_secret: Some(b"{}".to_vec()),
             team: None,
             force_pull: true,
+            batch_job: None,
         };
         assert_eq!(request(&json), Ok(expected));
     }

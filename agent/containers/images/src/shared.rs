@@ -24,13 +24,17 @@ const INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub struct Pulls(Arc<Mutex<HashMap<Task, Pull>>>);
 
-/// Requests share a pull if they have the same image key, login and readers.
+/// Requests share a pull if they agree in all of these fields.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Task {
     pub key: String,
     pub pull_secret: Option<Vec<u8>>,
     /// The teams for which the image is stored.
     pub readers: Readers,
+    /// The batch job that resolves a tag. A pull that began before that job may be outdated.
+    pub job: Option<String>,
+    /// Maximum time until the registry has named the image's layers.
+    pub answer_timeout: Option<Duration>,
 }
 
 /// A handle for waiting on a pull.
@@ -97,9 +101,8 @@ async fn run(
         steps.send_replace(Step::Line(format!("{} from {from}", its.line())));
         let _ = progress.set(its);
     };
-    let secret = task.pull_secret.as_deref();
     let pulled = tokio::select! {
-        pulled = puller.pull(&task.key, name, secret, &task.readers, begun) => pulled,
+        pulled = puller.pull(task, name, begun) => pulled,
         never = report(steps, &progress) => match never {},
     };
     let bytes = progress.get().map_or(0, |progress| progress.bytes());

@@ -222,14 +222,7 @@ impl Store {
     /// Looks up an image by name, if it and all its layers are stored for these readers.
     pub fn image(self: &Arc<Self>, name: &str, readers: &Readers) -> Option<(Record, Vec<Lease>)> {
         let record = self.state.lock().images.get(name)?.record.clone();
-        if !record.readers.includes(readers) {
-            return None;
-        }
-        let leases = record
-            .layers
-            .iter()
-            .map(|digest| self.layer(digest, readers));
-        let leases = leases.collect::<Option<Vec<_>>>()?;
+        let leases = self.leases(&record, readers)?;
         let now = SystemTime::now();
         if let Some(kept) = self.state.lock().images.get_mut(name) {
             kept.used = now;
@@ -240,6 +233,15 @@ impl Store {
             tracing::warn!(image = name, %error, "cannot record the last use of an image");
         }
         Some((record, leases))
+    }
+
+    /// Leases the layers of an image, if all are stored for these readers.
+    pub fn leases(self: &Arc<Self>, record: &Record, readers: &Readers) -> Option<Vec<Lease>> {
+        if !record.readers.includes(readers) {
+            return None;
+        }
+        let layers = record.layers.iter();
+        layers.map(|digest| self.layer(digest, readers)).collect()
     }
 
     /// Stores the record of an image. Its earlier readers stay, unless its name has moved.

@@ -3,6 +3,7 @@
 mod archives;
 mod faults;
 mod kept;
+mod latest;
 mod real_registry;
 mod registries;
 mod teams;
