@@ -33,8 +33,9 @@ A service is kept running. Submitting it again starts a rolling update:
   caprock job submit --service --name web --count 3 --ports 1 --health-http / \\
     --command 'python3 -m http.server $PORT0'
 
-Refer to a job by its ID or its name. A name means the newest job with that name in your team, and
-NAME@TEAM that of another team. The queue is replicated and survives the failure of a master.";
+Refer to a job by its ID or its name. A batch job's name means your own newest job with that name;
+a colleague's job needs its ID. NAME@TEAM is a name in another team. The queue is replicated and
+survives the failure of a master.";
 
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
@@ -83,7 +84,8 @@ pub enum JobCommand {
     /// With filters instead of IDs or names, it cancels the unfinished jobs that 'caprock job list'
     /// shows with the same filters, including services and schedules. Like the list, it covers all
     /// teams that you can see, unless you select one. --state selects a service only together with
-    /// --name, because a service is also queued while it restarts.
+    /// --name, because a service is also queued while it restarts. --name selects the batch jobs of
+    /// others only together with --submitter.
     Cancel {
         /// Job IDs or names; ID_INDEX, such as 17_2, is one task of an array
         #[arg(required_unless_present_any = FILTERS, conflicts_with_all = FILTERS)]

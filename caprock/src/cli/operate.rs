@@ -82,7 +82,7 @@ pub struct TaskFlags {
 
 #[derive(Debug, Args)]
 pub struct OneTask {
-    /// ID, name or unique ID prefix of the task
+    /// ID, name or unique ID prefix of the task, or the ID of its job
     pub task: String,
     /// ID or name of the framework, if several have a task with this name
     #[arg(long)]

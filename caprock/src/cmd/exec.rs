@@ -80,11 +80,13 @@ async fn find(flags: &ExecFlags) -> anyhow::Result<(Agent, ContainerId)> {
     let state = State::fetch(&operator).await?;
     let is_running = |task: &Task| task.state() == TaskState::TaskRunning;
     let framework = flags.framework.as_deref();
+    let known = (&state, &selection);
+    let word = super::job::task_names::resolve(&operator, known, &flags.task, framework).await?;
     let task = state.task(
         Intent::Change,
         &selection,
         "running task",
-        &flags.task,
+        &word,
         framework,
         is_running,
     )?;

@@ -53,7 +53,9 @@ async fn fetch(
     let selection = Selection::fetch(operator).await?;
     let as_given = path(kind, &flags.name, flags.framework.as_deref());
     let is_owned = matches!(kind, Kind::Framework | Kind::Task) && selection.sees_teams();
-    if !is_owned {
+    // In the default team too, a batch job's name means the caller's own job.
+    let may_name_job = matches!(kind, Kind::Task) && !flags.name.contains('.');
+    if !is_owned && !may_name_job {
         match operator.get_path(&as_given).await {
             Err(ClientError::Status { status: 404, .. }) if !matches!(kind, Kind::Role) => {}
             answer => return Ok(answer?),
@@ -67,16 +69,12 @@ async fn fetch(
         Kind::Agent => {
             lookup::find(Intent::Read, "agent", word, &cluster.agents).map(|it| of_id(it.id()))
         }
-        Kind::Task => cluster
-            .task(
-                Intent::Read,
-                &selection,
-                "task",
-                word,
-                flags.framework.as_deref(),
-                |_| true,
-            )
-            .map(|it| path(kind, it.id(), Some(&it.framework_id.value))),
+        Kind::Task => {
+            let (known, framework) = ((&cluster, &selection), flags.framework.as_deref());
+            let id = super::job::task_names::resolve(operator, known, word, framework).await?;
+            let found = cluster.task(Intent::Read, &selection, "task", &id, framework, |_| true);
+            found.map(|it| path(kind, it.id(), Some(&it.framework_id.value)))
+        }
         Kind::Role => Ok(of_id(word)),
     };
     match found {

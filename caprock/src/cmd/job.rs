@@ -18,6 +18,7 @@ mod schema;
 pub mod script;
 mod status;
 mod submit;
+pub mod task_names;
 mod timeline;
 mod wait;
 

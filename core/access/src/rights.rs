@@ -14,20 +14,38 @@ use super::{Action, Common, Denial, Owner};
 pub struct Rights {
     rules: Common,
     principal: Option<Arc<str>>,
+    job: Option<u64>,
 }
 
 impl Rights {
     /// `None` is the anonymous principal.
     pub fn new(rules: Common, principal: Option<&str>) -> Self {
-        let principal = principal.map(Arc::from);
-        Self { rules, principal }
+        Self {
+            rules,
+            principal: principal.map(Arc::from),
+            job: None,
+        }
+    }
+
+    /// Adds the ID of the job whose token has proved the principal.
+    #[must_use]
+    pub fn with_job(self, job: Option<u64>) -> Self {
+        Self { job, ..self }
+    }
+
+    /// Returns the ID of the job whose token has proved the principal.
+    pub fn job(&self) -> Option<u64> {
+        self.job
     }
 
     /// Returns the rights of the same principal under other rules.
     #[must_use]
     pub fn under(&self, rules: Common) -> Self {
-        let principal = self.principal.clone();
-        Self { rules, principal }
+        Self {
+            rules,
+            principal: self.principal.clone(),
+            job: self.job,
+        }
     }
 
     pub fn principal(&self) -> Option<&str> {

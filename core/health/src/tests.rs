@@ -158,6 +158,7 @@ fn job(kind: &str, state: State, waiting: usize, age_ms: i64) -> Summary {
         reason: String::new(),
         on_hold: false,
         position: None,
+        on_behalf_of: None,
         expected_start: None,
         obstacle: None,
         next_start: None,

@@ -72,6 +72,7 @@ pub use queue::outlook::{Obstacle, Outlook};
 pub use recovery::load::RestoreError;
 pub use recovery::standby::Standby;
 pub use requests::actions::Action;
+pub(crate) use requests::names::OwnJobs;
 pub use requests::submit::{Refusal, Submission};
 pub(crate) use services::{FormerVolumes, VolumeBinding};
 pub(crate) use table::JobTable;

@@ -66,6 +66,9 @@ pub struct Summary {
     /// Who has submitted its current definition. It is absent without authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
+    /// If `principal` is a job, who has submitted that job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<String>,
     /// Absent for the default team.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,

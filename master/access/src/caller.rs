@@ -6,6 +6,7 @@ use std::sync::Arc;
 use caprock_auth::acl::{Action, Rights};
 use caprock_auth::policy::{Denied, Rule};
 use caprock_http::query;
+use caprock_master_state::audit::Run;
 use http::request::Parts;
 
 use crate::Acls;
@@ -27,8 +28,9 @@ impl Acls {
             .uri
             .query()
             .and_then(|it| query::parse(it).remove("team"));
+        let job = parts.extensions.get::<Run>().and_then(|run| run.job);
         Caller {
-            rights: self.rights(principal),
+            rights: self.rights(principal).with_job(job),
             named_team: named.filter(|it| !it.is_empty()).map(Arc::from),
             acls: Arc::clone(self),
         }

@@ -330,6 +330,8 @@ interface Job extends Owned {
   kind: string;
   state: string;
   user: string;
+  principal?: string;
+  on_behalf_of?: string;
   submitted_at: number;
   ended_at?: number;
   /** Whether it was cancelled because the failure that it has waited for did not happen. */
@@ -364,7 +366,6 @@ interface JobDetail extends Job {
   hostnames?: Record<string, string>;
   cancelled_by?: string;
   framework_id: string;
-  principal?: string;
   after?: number[];
   version: number;
   volumes?: {

@@ -1,6 +1,7 @@
 //! `caprock job cancel`: cancels each of several jobs, even if another one fails.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::ensure;
@@ -17,6 +18,7 @@ use super::retry::name_tasks;
 use super::{Client, encoded, list, name_of, path_of};
 use crate::cli::QueryFlags;
 use crate::cli::job::{Condition, ListFilter};
+use crate::older_master::Rejection;
 use crate::output::{self, Format};
 use crate::{block_on, connection};
 
@@ -48,8 +50,12 @@ pub fn run(
         true => {
             // An older master would ignore the filters, and select every job.
             block_on(crate::older_master::refuse(&client.masters))??;
-            let mut jobs = block_on(list::select(&client, false, submitter, filter))??;
+            let mut jobs = block_on(list::select(&client, None, submitter, filter))??;
             jobs.retain(|job| !job.state.is_finished());
+            if filter.name.is_some() && submitter.is_none() {
+                let own = block_on(select_own(&client, filter))??;
+                spare_colleagues(&mut jobs, &own);
+            }
             if !filter.states.is_empty() && filter.name.is_none() {
                 spare_services(&mut jobs);
             }
@@ -109,6 +115,31 @@ fn spare_services(jobs: &mut Vec<Summary>) {
         eprintln!(
             "note: --state does not select services; to cancel them, run 'caprock job cancel {}'",
             ids.join(" ")
+        );
+    }
+}
+
+/// Returns the unfinished jobs that the user's names refer to.
+async fn select_own(client: &Client, filter: &ListFilter) -> anyhow::Result<Vec<Summary>> {
+    match list::select(client, Some("own"), None, filter).await {
+        // A master of the previous release rejects the parameter, and shares all names in a team.
+        Err(error) if matches!(error.downcast_ref(), Some(Rejection { status: 400, .. })) => {
+            list::select(client, None, None, filter).await
+        }
+        other => other,
+    }
+}
+
+/// Removes the batch jobs of others from jobs that were selected by their name.
+fn spare_colleagues(jobs: &mut Vec<Summary>, own: &[Summary]) {
+    let own = BTreeSet::from_iter(own.iter().map(|job| job.id));
+    let others = Vec::from_iter(jobs.extract_if(.., |job| !own.contains(&job.id)));
+    if let Some(other) = others.first() {
+        eprintln!(
+            "note: --name does not select the batch jobs of others: {}, such as job {}. Cancel \
+             them by ID, or add --submitter",
+            others.len(),
+            other.id
         );
     }
 }
@@ -197,7 +228,7 @@ async fn cancel_job(
     Ok(answer)
 }
 
-/// A name means only the newest job, so the user must learn about older ones that continue.
+/// A name means only the user's newest job, so the user must learn about older ones that continue.
 async fn report_namesakes(client: &Client, jobs: &[String]) -> anyhow::Result<()> {
     let names: Vec<_> = jobs
         .iter()
@@ -206,7 +237,7 @@ async fn report_namesakes(client: &Client, jobs: &[String]) -> anyhow::Result<()
     if names.is_empty() {
         return Ok(());
     }
-    let unfinished: Vec<Summary> = client.get("/jobs").await?;
+    let unfinished: Vec<Summary> = select_own(client, &ListFilter::default()).await?;
     for name in names {
         let name = team::resolve(name, client.team().await?);
         let continues = |it: &&Summary| name_of(it) == name && it.state != State::Cancelling;

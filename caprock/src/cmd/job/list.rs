@@ -49,6 +49,39 @@ impl Row for JobRow {
     }
 }
 
+/// A row of a cluster with authentication, in which colleagues may share a user.
+#[derive(Serialize)]
+#[serde(transparent)]
+struct RowWithSubmitter(JobRow);
+
+impl Row for RowWithSubmitter {
+    const TITLES: &'static [&'static str] = &[
+        "ID",
+        "NAME",
+        "KIND",
+        "STATE",
+        "TASKS",
+        "USER",
+        "SUBMITTER",
+        "AGE",
+        "REASON",
+    ];
+    const TEAM_COLUMN: usize = JobRow::TEAM_COLUMN;
+
+    fn team(&self) -> Option<&str> {
+        self.0.team()
+    }
+
+    fn cells(&self) -> Vec<String> {
+        const POSITION: usize = 6;
+        let Self(row @ JobRow(job)) = self;
+        let submitter = job.on_behalf_of.as_deref().or(job.principal.as_deref());
+        let mut cells = row.cells();
+        cells.insert(POSITION, submitter.unwrap_or("-").to_owned());
+        cells
+    }
+}
+
 /// Says when a job starts and why it waits. The obstacle suffices if the start is known.
 fn reason(job: &Summary) -> String {
     let next = job
@@ -113,16 +146,23 @@ pub fn run(
         (false, true) => "unfinished jobs; --all also shows finished ones",
         (false, false) => "matching unfinished jobs; --all also shows finished ones",
     };
-    let jobs = block_on(select(&Client::new(&flags.target), all, submitter, filter))??;
-    let rows: Vec<JobRow> = jobs.into_iter().map(JobRow).collect();
-    output::print(flags.output, &rows, what)?;
+    let (client, scope) = (Client::new(&flags.target), all.then_some("all"));
+    let jobs = block_on(select(&client, scope, submitter, filter))??;
+    let has_submitters = jobs.iter().any(|job| job.principal.is_some());
+    let rows = jobs.into_iter().map(JobRow);
+    if has_submitters {
+        let rows = Vec::from_iter(rows.map(RowWithSubmitter));
+        output::print(flags.output, &rows, what)?;
+    } else {
+        output::print(flags.output, &Vec::from_iter(rows), what)?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the jobs that meet all conditions.
+/// Returns the jobs that meet all conditions. `scope` is the parameter `all` or `own`.
 pub async fn select(
     client: &Client,
-    all: bool,
+    scope: Option<&str>,
     submitter: Option<&str>,
     ListFilter { states, user, name }: &ListFilter,
 ) -> anyhow::Result<Vec<Summary>> {
@@ -138,7 +178,7 @@ pub async fn select(
     let conditions = conditions.into_iter();
     let conditions = conditions.filter_map(|(name, it)| Some(format!("{name}={}", encoded(it?))));
     let conditions = conditions.chain(states.iter().map(|it| format!("state={it}")));
-    let query = Vec::from_iter(conditions.chain(all.then(|| "all".to_owned())));
+    let query = Vec::from_iter(conditions.chain(scope.map(str::to_owned)));
     let path = format!("/jobs?{}", query.join("&"));
     client.get(path.trim_end_matches('?')).await
 }

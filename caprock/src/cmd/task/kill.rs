@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::{is_among, live_tasks};
 use crate::cli::operate::KillFlags;
 use crate::cmd::interaction::{confirm, report};
+use crate::cmd::job::task_names;
 use crate::cmd::lookup::{self, Intent, Named, State};
 use crate::connection;
 use crate::output::{self, Format, visible};
@@ -44,8 +45,9 @@ pub async fn run(flags: &KillFlags) -> anyhow::Result<ExitCode> {
     let mut victims = Vec::new();
     for word in &flags.tasks {
         let framework = flags.framework.as_deref();
-        let found = cluster.task(Intent::Change, &selection, "task", word, framework, |_| {
-            true
+        let found = task_names::resolve(&operator, (&cluster, &selection), word, framework).await;
+        let found = found.and_then(|id| {
+            Ok(cluster.task(Intent::Change, &selection, "task", &id, framework, |_| true)?)
         });
         outcomes.push(match found {
             Ok(task) if is_terminal(task.state()) => (task.id(), Outcome::AlreadyTerminal),
@@ -54,7 +56,7 @@ pub async fn run(flags: &KillFlags) -> anyhow::Result<ExitCode> {
                 victims.push(format!("task {} on {host}", task.id()));
                 (task.id(), Outcome::Live(task))
             }
-            Err(error) => (word.as_str(), Outcome::Failed(error.into())),
+            Err(error) => (word.as_str(), Outcome::Failed(error)),
         });
     }
     if !victims.is_empty() {

@@ -18,7 +18,7 @@ use caprock_proto::caprock::session::missing_feature::Kind;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::outbox::Outbox;
-use super::{Explainer, Jobs, Refusal, Submission, runs_of};
+use super::{Explainer, Jobs, OwnJobs, Refusal, Submission, runs_of};
 use crate::cluster::Host;
 use crate::job::{Phase, Run};
 use crate::runner::view::reason::Reader;
@@ -97,7 +97,8 @@ impl Simulation {
             principal: rights.principal().map(str::to_owned),
             ..Submission::default()
         };
-        let ids = self.runner.submit(now, submission)?;
+        let own = OwnJobs::of(rights, &self.runner.jobs);
+        let ids = self.runner.submit_by(now, submission, &own)?;
         for (id, dry_run) in ids.iter().zip(&mut dry_runs) {
             dry_run.notes.extend(self.skip_waiting(now, *id));
         }

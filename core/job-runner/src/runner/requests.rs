@@ -4,7 +4,7 @@ pub(super) mod actions;
 mod after;
 mod arrays;
 pub(super) mod assignments;
-mod names;
+pub(super) mod names;
 mod overlap;
 mod private_locks;
 pub(super) mod submit;

@@ -26,6 +26,7 @@ mod lifecycle;
 mod limits;
 mod long_queues;
 mod losses;
+mod names;
 mod outcomes;
 mod overlap;
 mod owners;

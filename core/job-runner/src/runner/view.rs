@@ -234,6 +234,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         state,
         user: job.spec.user.clone(),
         principal: job.principal.clone(),
+        on_behalf_of: job.on_behalf_of.clone(),
         team: job.spec.team().map(str::to_owned),
         priority: job.spec.priority,
         submitted_at: job.submitted_at,

@@ -17,6 +17,8 @@ pub struct Filter {
     pub user: Option<String>,
     /// This principal has submitted the job's current definition, itself or through its jobs.
     pub submitter: Option<String>,
+    /// Whether the batch jobs of other submitters are omitted.
+    pub own: bool,
     /// The job has each of these labels, given as `KEY=VALUE`, or as `KEY` for any value.
     pub labels: Vec<String>,
     /// The page starts after this ID. IDs only grow, so this cursor stays valid when jobs are added

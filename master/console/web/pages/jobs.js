@@ -61,6 +61,12 @@ export const JOB_COLUMNS = [
   { title: "Kind", sort: "kind", cell: (job) => job.kind },
   { title: "Tasks", cell: progress },
   { title: "User", sort: "user", kind: "label", cell: (job) => job.user },
+  {
+    title: "Submitter",
+    kind: "label",
+    cell: (job) => job.on_behalf_of ?? job.principal ?? muted("–"),
+    isShown: (jobs) => jobs.some((job) => job.principal),
+  },
   { title: "Submitted", sort: "-submitted", cell: (job) => ago(job.submitted_at) },
   { title: "Reason", kind: "fill", cell: (job) => muted(clipped(reasonOf(job))) },
 ];
@@ -69,7 +75,8 @@ export const JOB_COLUMNS = [
 export function runList(schedule) {
   /** @type {import("../lib/live.js").Live<Page<Job>>} */
   const source = liveJson("console/jobs", { ...listQuery(), schedule }, { name: "runs" });
-  const layout = JOB_COLUMNS.filter(({ title }) => !["Team", "Kind", "User"].includes(title));
+  const shared = ["Team", "Kind", "User", "Submitter"];
+  const layout = JOB_COLUMNS.filter(({ title }) => !shared.includes(title));
   return list(source, { noun: "runs", advice: "None has started recently.", layout });
 }
 

@@ -251,7 +251,12 @@ impl Row for JobRow<'_> {
         let labels = job.labels.iter();
         let labels: String = labels.map(|(name, it)| format!(" {name}={it}")).collect();
         let name = team::qualify(&job.name, job.team.as_deref());
-        format!("{} {name} {} {}{labels}", job.id, job.kind, job.user)
+        let submitter = job.on_behalf_of.as_ref().or(job.principal.as_ref());
+        let submitter = submitter.map(|it| format!(" {it}")).unwrap_or_default();
+        format!(
+            "{} {name} {} {}{submitter}{labels}",
+            job.id, job.kind, job.user
+        )
     }
 
     fn key(&self, column: &str) -> Key<'_> {

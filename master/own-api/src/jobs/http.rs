@@ -21,7 +21,7 @@ use caprock_jobs::view::Queue;
 use caprock_jobs::{JobId, Rules};
 use caprock_master_access::{Caller, Selection};
 use caprock_master_driver::jobs::{LastKnown, Trace};
-use caprock_master_state::audit::{Requester, Run};
+use caprock_master_state::audit::Requester;
 use caprock_master_state::idempotency::Claim;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::AuditRecord;
@@ -72,7 +72,8 @@ where
 
 #[derive(Deserialize, JsonSchema)]
 pub(crate) struct JobName {
-    /// The ID or the name of a job. `NAME@TEAM` names a job of another team.
+    /// The ID or the name of a job. A batch job's name means the caller's own newest one.
+    /// `NAME@TEAM` names a job of another team.
     job: String,
 }
 
@@ -175,12 +176,9 @@ impl Request {
     fn edit(&self, precondition: Precondition) -> Edit {
         // A job's record has this key, which recognises a retry after its receipt has expired.
         let key = Requester::current().claim().map(Claim::lasting_key);
-        let run = self.parts.extensions.get::<Run>();
-        let sender = run.and_then(|run| run.job).map(JobId);
         Edit {
             precondition,
             key: key.unwrap_or_default(),
-            sender,
             ..Edit::default()
         }
     }
@@ -214,7 +212,9 @@ fn rejected(rejection: &Rejection) -> Box<Reply> {
 
 fn refused(refusal: &Refusal) -> Box<Reply> {
     let (status, code) = match refusal {
-        Refusal::Unknown(_) => (StatusCode::NOT_FOUND, ErrorCode::JobNotFound),
+        Refusal::Unknown(_) | Refusal::NotOwn { .. } => {
+            (StatusCode::NOT_FOUND, ErrorCode::JobNotFound)
+        }
         Refusal::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Conflict),
         Refusal::Full { .. } => (StatusCode::CONFLICT, ErrorCode::QueueFull),
         Refusal::Invalid { .. } | Refusal::UnknownAwaited { .. } => {

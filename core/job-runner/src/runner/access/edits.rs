@@ -22,8 +22,6 @@ pub struct Edit {
     pub precondition: Precondition,
     /// The idempotency key. If it is empty, every attempt counts as a new request.
     pub key: String,
-    /// The job whose token the request has.
-    pub sender: Option<JobId>,
     /// Whether the updates of a submission stop instances before their successors have room.
     pub is_forced: bool,
 }
@@ -38,6 +36,7 @@ impl Guarded<'_> {
         edit: &Edit,
     ) -> Result<Submitted, Rejection> {
         let principal = self.judge().rights.principal().map(str::to_owned);
+        let own = self.own_jobs();
         let mut jobs = self.permit(Request::Submit(&specs))?;
         // The receipt of a late retry has expired. Others may have changed its jobs since.
         let is_retry = jobs.preconditions().has_submitted(&edit.key)
@@ -52,20 +51,15 @@ impl Guarded<'_> {
             .collect();
         let (key, warning) = (edit.key.clone(), jobs.jobs.warning(&specs, &jobs.teams));
         let submitter = principal.clone();
-        let sender = edit.sender.and_then(|id| jobs.jobs.get(&id));
-        let on_behalf_of =
-            sender.and_then(|it| it.on_behalf_of.as_ref().or(it.principal.as_ref()).cloned());
-        let ids = jobs.submit(
-            now,
-            Submission {
-                specs,
-                principal,
-                key,
-            },
-        )?;
+        let submission = Submission {
+            specs,
+            principal,
+            key,
+        };
+        let ids = jobs.submit_by(now, submission, &own)?;
         for id in ids.iter().filter(|_| !is_retry) {
             let job = &mut jobs.jobs[id];
-            job.on_behalf_of.clone_from(&on_behalf_of);
+            job.on_behalf_of.clone_from(&own.on_behalf_of);
             job.is_forced = edit.is_forced && job.is_service();
         }
         for change in count_changes.iter().filter(|_| !is_retry) {

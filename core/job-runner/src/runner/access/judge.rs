@@ -11,8 +11,8 @@ use caprock_registry::Registry;
 use super::change::{Change, Request};
 use super::growth::can_hold_more;
 use super::{Forbidden, Rejection, owns_environment};
-use crate::runner::Jobs;
 use crate::runner::requests::submit::invalid;
+use crate::runner::{Jobs, OwnJobs};
 
 /// The caller of a request, and the facts outside the runner that decide about it.
 #[derive(Clone, Copy, Debug)]
@@ -78,6 +78,11 @@ impl Judge<'_> {
 
     pub(super) fn may_change(&self, spec: &Spec) -> bool {
         self.rights.may_change_job(spec.owner())
+    }
+
+    /// Returns whether the caller may learn that a job exists.
+    pub(super) fn knows(&self, spec: &Spec) -> bool {
+        self.sees(spec) || self.may_change(spec)
     }
 
     /// Lists the caller's teams for a message.
@@ -305,6 +310,7 @@ impl Judge<'_> {
 
     /// Checks that the caller may see the jobs in `after`. Waiting would reveal their results.
     fn check_dependencies(&self, jobs: &Jobs, specs: &[Spec]) -> Result<(), Forbidden> {
+        let own = OwnJobs::of(self.rights, &jobs.jobs);
         let mut submitted: BTreeMap<String, usize> = BTreeMap::new();
         for spec in specs {
             *submitted.entry(spec.qualified_name()).or_default() += 1;
@@ -326,12 +332,11 @@ impl Judge<'_> {
                 if team.is_some() && !self.rights.sees_job(Owner { team, user: "" }) {
                     return Err(Forbidden::Awaited(name.to_owned()));
                 }
-                let awaited = jobs
-                    .jobs
-                    .find_awaited(spec, name)
-                    .and_then(|id| jobs.spec(id));
-                let is_hidden = |it: &Spec| !self.sees(it) && !self.may_change(it);
-                if awaited.is_some_and(is_hidden) {
+                // Without a job of the caller, the refusal names a colleague's.
+                let awaited = [&own, &OwnJobs::default()]
+                    .into_iter()
+                    .find_map(|whose| jobs.jobs.find_awaited(spec, name, whose));
+                if awaited.is_some_and(|it| !self.knows(&it.spec)) {
                     return Err(Forbidden::Awaited(name.to_owned()));
                 }
             }

@@ -18,31 +18,39 @@ use caprock_registry::Registry;
 
 use super::change::Request;
 use super::{Forbidden, Guarded, Judge, Rejection};
+use crate::job::Job;
 use crate::runner::dry_run::Simulation;
 use crate::runner::registry::AgentTracker;
 use crate::runner::view::reason::Reader;
 use crate::runner::view::{Census, summary_with_outlook};
-use crate::runner::{Displaced, Explainer, Jobs, Refusal};
+use crate::runner::{Displaced, Explainer, Jobs, OwnJobs, Refusal};
 
 impl Guarded<'_> {
     fn reader(&self) -> Reader<'_> {
         Reader::Caller(self.judge().rights)
     }
 
+    pub(super) fn own_jobs(&self) -> OwnJobs {
+        OwnJobs::of(self.judge().rights, &self.jobs().jobs)
+    }
+
     /// Finds a job by its ID or its qualified name. Users of the default team share its names, so
-    /// the caller's own jobs come first, and then those that it may see.
+    /// the jobs that the caller may change come first, and then those that it may see.
     ///
     /// # Errors
-    /// There is no such job, or the caller may not see it.
+    /// There is no such job, the name is only a colleague's, or the caller may not see the job.
     pub fn find(&self, name: &str) -> Result<Visible<'_>, Rejection> {
-        let (jobs, judge) = (self.jobs(), self.judge());
+        let (jobs, judge, own) = (self.jobs(), self.judge(), self.own_jobs());
         self.check_team_of_name(name, Action::ViewTasks)?;
-        let own = jobs
-            .jobs
-            .find_where(name, |spec| judge.may_change(spec) && judge.sees(spec));
-        if let Some(id) = own.or_else(|| jobs.jobs.find_where(name, |spec| judge.sees(spec))) {
-            let rights = judge.rights;
+        let sees = |job: &Job| judge.sees(&job.spec);
+        let changeable = |job: &Job| judge.may_change(&job.spec) && sees(job);
+        let found = jobs.jobs.find_where(name, &own, changeable);
+        if let Some(job) = found.or_else(|| jobs.jobs.find_where(name, &own, sees)) {
+            let (rights, id) = (judge.rights, job.id);
             return Ok(Visible { jobs, rights, id });
+        }
+        if let Some(other) = jobs.jobs.named(name).rfind(|job| sees(job)) {
+            return Err(other.not_own().into());
         }
         let id = jobs.find(name)?;
         self.check_team_is_known(id)?;
@@ -57,10 +65,16 @@ impl Guarded<'_> {
     pub fn find_to_change(&self, name: &str) -> Result<JobId, Rejection> {
         let (jobs, judge) = (self.jobs(), self.judge());
         self.check_team_of_name(name, Action::RunTasks)?;
-        let own = jobs
-            .jobs
-            .find_to_change_where(name, |spec| judge.may_change(spec));
-        let id = own.map_or_else(|| jobs.find_to_cancel(name), Ok)?;
+        let own = self.own_jobs();
+        let found = (jobs.jobs)
+            .find_to_change_where(name, &own, |job| judge.may_change(&job.spec))
+            .or_else(|| jobs.jobs.find_to_change_where(name, &own, |_| true));
+        if found.is_none()
+            && let Some(other) = jobs.jobs.named(name).rfind(|job| judge.knows(&job.spec))
+        {
+            return Err(other.not_own().into());
+        }
+        let id = found.map_or_else(|| jobs.find_to_cancel(name), |job| Ok(job.id))?;
         self.check_team_is_known(id)?;
         judge.authorize(jobs, Request::Cancel(id))?;
         Ok(id)
@@ -87,7 +101,10 @@ impl Guarded<'_> {
         let (found, jobs) = (self.find_to_change(name), &self.jobs().jobs);
         let is_missing = match &found {
             Ok(id) => jobs.get(id).is_some_and(|job| !job.is_updatable()),
-            Err(rejection) => matches!(rejection, Rejection::Refused(Refusal::Unknown(_))),
+            Err(rejection) => matches!(
+                rejection,
+                Rejection::Refused(Refusal::Unknown(_) | Refusal::NotOwn { .. })
+            ),
         };
         let (plain, _) = team::split(name);
         let moved = jobs.updatable_named(&team::qualify(plain, team::stored(team)));
@@ -135,7 +152,16 @@ impl Guarded<'_> {
         filter: &Filter,
         is_listed: impl Fn(Option<&str>) -> bool,
     ) -> Vec<Summary> {
-        let is_shown = |spec: &Spec| is_listed(spec.team()) && self.judge().sees(spec);
+        let own = if filter.own {
+            self.own_jobs()
+        } else {
+            OwnJobs::default()
+        };
+        let is_shown = |job: &Job| {
+            is_listed(job.spec.team())
+                && self.judge().sees(&job.spec)
+                && (own.includes(job) || job.principal.is_none())
+        };
         let mut jobs = self.jobs().select_for(self.reader(), filter, is_shown);
         self.jobs().add_outlooks(self.reader(), &mut jobs);
         jobs

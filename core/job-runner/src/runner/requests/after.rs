@@ -9,7 +9,7 @@ use caprock_model::team;
 use super::overlap::predecessors;
 use super::submit::invalid;
 use crate::job::{Dependency, Phase, Readiness};
-use crate::runner::{JobTable, Refusal};
+use crate::runner::{JobTable, OwnJobs, Refusal};
 
 /// The jobs of a submission, which can wait for each other.
 pub(crate) struct Siblings<'a> {
@@ -18,6 +18,7 @@ pub(crate) struct Siblings<'a> {
     /// The positions of the jobs, by qualified name.
     pub positions: &'a BTreeMap<String, Vec<usize>>,
     pub principal: Option<&'a str>,
+    pub own: &'a OwnJobs,
 }
 
 impl Siblings<'_> {
@@ -51,7 +52,7 @@ impl JobTable {
     }
 
     /// Resolves the `after` field of one job. A name means a job of the same submission, or else
-    /// the newest job that already exists.
+    /// the caller's newest job that already exists.
     fn resolve(&self, at: usize, siblings: &Siblings<'_>) -> Result<Vec<Dependency>, Refusal> {
         let Siblings { specs, ids, .. } = *siblings;
         let spec = &specs[at];
@@ -63,7 +64,7 @@ impl JobTable {
         for (name, awaited) in spec.awaited() {
             let any = matches!(awaited, Awaited::Any | Awaited::Failure);
             let unless_succeeded = awaited == Awaited::Failure;
-            let existing = self.find_awaited(spec, name).and_then(|id| self.get(&id));
+            let existing = self.find_awaited(spec, name, siblings.own);
             let (job, other, phase, readiness) = match (siblings.find(at, name), existing) {
                 (Some(sibling), _) => {
                     let readiness = Readiness::Deployment(self.next_deployment(ids[sibling]));
@@ -78,6 +79,9 @@ impl JobTable {
                     return Err(invalid(spec, "after", text));
                 }
                 (None, None) => {
+                    if let Some(other) = self.find_awaited(spec, name, &OwnJobs::default()) {
+                        return Err(invalid(spec, "after", other.not_own().to_string()));
+                    }
                     return Err(Refusal::UnknownAwaited {
                         name: spec.name.clone(),
                         awaited: name.to_owned(),

@@ -17,7 +17,7 @@ use crate::job::{Job, Phase, Run};
 use crate::runner::limits::time_limits::admit_time_limit;
 use crate::runner::services::successors::{Misfit, SuccessorCheck};
 use crate::runner::services::{Origin, Versions};
-use crate::runner::{JobTable, Jobs};
+use crate::runner::{JobTable, Jobs, OwnJobs};
 
 /// Jobs that are accepted or rejected together.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +35,15 @@ pub enum Refusal {
     Invalid { name: String, problem: Problem },
     #[error("there is no job '{0}': run 'caprock job list --all' to see all jobs")]
     Unknown(String),
+    #[error(
+        "you have no job named '{name}'. The job of that name from '{submitter}' needs its ID: \
+         write {id}"
+    )]
+    NotOwn {
+        name: String,
+        id: JobId,
+        submitter: String,
+    },
     #[error(
         "job '{name}': after: there is no job '{awaited}' to wait for; submit it first, or in the \
          same command"
@@ -68,6 +77,17 @@ impl Jobs {
     /// # Errors
     /// See [`Refusal`].
     pub fn submit(&mut self, now: Millis, submission: Submission) -> Result<Vec<JobId>, Refusal> {
+        let own = OwnJobs::of_principal(submission.principal.as_deref());
+        self.submit_by(now, submission, &own)
+    }
+
+    /// Works like [`Jobs::submit`] for a caller that may be a job.
+    pub(crate) fn submit_by(
+        &mut self,
+        now: Millis,
+        submission: Submission,
+        own: &OwnJobs,
+    ) -> Result<Vec<JobId>, Refusal> {
         self.mode.require_enabled()?;
         if let Some(ids) = self.jobs.repeated(&submission.specs, &submission.key) {
             return Ok(ids);
@@ -101,6 +121,7 @@ impl Jobs {
             ids: &ids,
             positions: &positions,
             principal: principal.as_deref(),
+            own,
         })?;
         let mut jobs = Vec::new();
         for ((spec, id), after) in specs.into_iter().zip(&ids).zip(dependencies) {

@@ -7,7 +7,7 @@ use caprock_jobs::{Problem, check};
 use caprock_model::team::{self, Teams};
 
 use super::private_locks;
-use crate::runner::JobTable;
+use crate::runner::{JobTable, OwnJobs};
 
 /// The jobs of a sweep repeat one mistake, so a response names only the first ones.
 const WARNINGS_MAX: usize = 10;
@@ -54,7 +54,7 @@ impl JobTable {
 
     fn wait_for_cancellation(&self, spec: &Spec, services: &BTreeSet<String>) -> Option<Problem> {
         let is_service = |name: &str| {
-            let existing = self.find_awaited(spec, name).and_then(|id| self.get(&id));
+            let existing = self.find_awaited(spec, name, &OwnJobs::default());
             services.contains(&team::resolve(name, spec.team()))
                 || existing.is_some_and(|job| job.is_service() && job.is_updatable())
         };

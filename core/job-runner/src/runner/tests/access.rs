@@ -18,7 +18,7 @@ use super::world::{World, spec};
 use crate::runner::access::{Edit, Forbidden, Guarded, Judge, Rejection};
 use crate::{Action, Submission};
 
-/// `ann` is a submitter in `shop`, and `ben` in `blog`.
+/// `ann` is a submitter in `shop`, `ben` in `blog`, and `cat` in both.
 fn teams() -> Arc<Teams> {
     let mut teams = Teams::default();
     for (name, member) in [("shop", "ann"), ("blog", "ben")] {
@@ -26,7 +26,9 @@ fn teams() -> Arc<Teams> {
             name: name.to_owned(),
             roles: vec![name.to_owned()],
             users: vec!["me".to_owned()],
-            members: [(member.to_owned(), Permissions::Submitter)].into(),
+            members: [member, "cat"]
+                .map(|it| (it.to_owned(), Permissions::Submitter))
+                .into(),
             ..Team::default()
         };
         teams.insert(&team.to_record());
@@ -34,16 +36,27 @@ fn teams() -> Arc<Teams> {
     Arc::new(teams)
 }
 
-/// Sends a request as a principal. `ops` is the administrator.
+/// Sends a request as a principal. `ops` and `robot` are administrators.
 pub(super) fn by<T>(
     world: &mut World,
     principal: &str,
     request: impl FnOnce(&mut Guarded<'_>, Millis) -> T,
 ) -> T {
-    let file = r#"{"role_bindings": [{"role": "admin", "principals": ["ops"]}]}"#;
+    by_job(world, principal, None, request)
+}
+
+/// Works like [`by`], with the token of a job if there is one.
+pub(super) fn by_job<T>(
+    world: &mut World,
+    principal: &str,
+    job: Option<JobId>,
+    request: impl FnOnce(&mut Guarded<'_>, Millis) -> T,
+) -> T {
+    let file = r#"{"role_bindings": [{"role": "admin", "principals": ["ops", "robot"]}]}"#;
     let file: Common = serde_json::from_str(file).unwrap();
     let judge = Judge {
-        rights: &Rights::new(file.with_teams(teams()), Some(principal)),
+        rights: &Rights::new(file.with_teams(teams()), Some(principal))
+            .with_job(job.map(|it| it.0)),
         registry: &Registry::new(Limits::default()),
         root_submissions: true,
     };
@@ -143,12 +156,8 @@ fn jobs_that_jobs_submit_stay_those_of_the_person_until_another_replaces_them() 
     };
     let mut sender = submit(&mut world, "ann", named("notebook")).ok();
     for name in ["driver", "workers"] {
-        let edit = Edit {
-            sender,
-            ..Edit::default()
-        };
-        let submitted = by(&mut world, "ops", |jobs, now| {
-            jobs.submit(now, vec![named(name)], &edit)
+        let submitted = by_job(&mut world, "ops", sender, |jobs, now| {
+            jobs.submit(now, vec![named(name)], &Edit::default())
         });
         sender = submitted.unwrap().ids.pop();
         world.elect();

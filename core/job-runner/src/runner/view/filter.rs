@@ -46,21 +46,21 @@ impl Jobs {
     /// Returns a page of jobs, ordered by ID. Hidden jobs do not count towards the limit, so only
     /// the last page is shorter.
     pub fn select(&self, filter: &Filter, is_visible: impl Fn(&Spec) -> bool) -> Vec<Summary> {
-        self.select_for(Reader::Cluster, filter, is_visible)
+        self.select_for(Reader::Cluster, filter, |job| is_visible(&job.spec))
     }
 
     pub(crate) fn select_for(
         &self,
         reader: Reader<'_>,
         filter: &Filter,
-        is_visible: impl Fn(&Spec) -> bool,
+        is_visible: impl Fn(&Job) -> bool,
     ) -> Vec<Summary> {
         let start = filter.after.map_or(Bound::Unbounded, Bound::Excluded);
         let jobs = self
             .jobs
             .range((start, Bound::Unbounded))
             .map(|(_, job)| job);
-        let jobs = jobs.filter(|job| matches(filter, job) && is_visible(&job.spec));
+        let jobs = jobs.filter(|job| matches(filter, job) && is_visible(job));
         let jobs = jobs.take(filter.limit.map_or(usize::MAX, NonZeroUsize::get));
         summaries(jobs, &Explainer::new(self).for_reader(reader))
     }

@@ -27,6 +27,8 @@ pub(crate) struct ListQuery {
     user: Option<String>,
     /// This principal has submitted the job's current definition, itself or through its jobs.
     submitter: Option<String>,
+    /// Omits the batch jobs of other submitters.
+    own: bool,
     /// The job has each of these labels: `KEY=VALUE` or `KEY`.
     label: Vec<String>,
     /// The size of a page. Only the last page is shorter.
@@ -52,6 +54,7 @@ impl Request {
             name: query.name,
             user: query.user,
             submitter: query.submitter,
+            own: query.own,
             labels: query.label,
             after: query.after,
             limit: query.limit,
