@@ -12,6 +12,7 @@ use caprock_registry::{Agent, Framework, Map, Registry};
 use crate::holders::{self, Holder};
 use crate::instance::Entry;
 use crate::name::{self, Key};
+use crate::ordinals::{Kind, Ordinals};
 use crate::unlisted::Unlisted;
 use crate::view::State;
 
@@ -31,6 +32,7 @@ pub struct Catalog {
     schedulers: Map<(Key, FrameworkId), String>,
     instances: InstancesVersion,
     pub(crate) unlisted: Unlisted,
+    pub(crate) ordinals: Ordinals,
 }
 
 /// Catalogs with equal versions have equal entries for the services of jobs.
@@ -49,6 +51,7 @@ impl Catalog {
         let mut catalog = Self {
             silent: silent_agents(&registry),
             unlisted: Unlisted::new(&registry),
+            ordinals: Ordinals::new(),
             registry,
             holders: Arc::default(),
             tasks: Map::new_sync(),
@@ -146,16 +149,18 @@ impl Catalog {
         entries.map(|(_, entry)| entry.as_ref())
     }
 
-    /// Returns the tasks that a DNS name stands for. If services of different users in the default
-    /// team have the same label, as earlier releases allowed, the oldest one keeps the name.
+    /// Returns the tasks that a DNS name stands for.
     pub(crate) fn in_dns(&self, key: Key) -> impl Iterator<Item = &Entry> {
-        let services = self
-            .at(key.clone())
-            .take_while(|it| it.job.is_some() && it.team.is_none());
-        let oldest = services.min_by_key(|entry| entry.job);
-        self.at(key).filter(move |entry| {
-            oldest.is_none_or(|it| it.service == entry.service || it.user == entry.user)
-        })
+        let has_name = self.has_dns_name(&key);
+        self.at(key).filter(move |entry| has_name(entry))
+    }
+
+    /// Returns a test whether a task with this key has its DNS name. If services of different users
+    /// in the default team have the same label, as earlier releases allowed, the oldest keeps it.
+    pub(crate) fn has_dns_name(&self, key: &Key) -> impl Fn(&Entry) -> bool + use<'_> {
+        let oldest = self.ordinals.named(key, Kind::Instance).next();
+        let oldest = oldest.filter(|it| it.team.is_none());
+        move |entry| oldest.is_none_or(|it| it.service == entry.service || it.user == entry.user)
     }
 
     pub(crate) fn schedulers_at(&self, key: Key) -> impl Iterator<Item = &str> {
@@ -250,6 +255,7 @@ impl Catalog {
         for (place, entry) in changed {
             self.instances = InstancesVersion::default();
             self.tasks.insert_mut(place.1.clone(), Arc::clone(&entry));
+            self.ordinals.set(&place.1, Some(&entry));
             self.by_name.insert_mut(place, entry);
         }
     }
@@ -274,16 +280,18 @@ impl Catalog {
                 self.silent.contains(&task.agent_id),
             )
         });
+        let entry = entry.map(Arc::new);
+        self.ordinals.set(&id, entry.as_ref());
         let (entry, unlisted) = match entry {
             Some(entry) if entry.is_batch || !entry.is_reachable => (None, Some(entry)),
             listed => (listed, None),
         };
         self.unlisted.set(&id, unlisted);
         let is_of_job = |it: &&Entry| it.framework_user.is_none();
-        if old.as_deref().filter(is_of_job) != entry.as_ref().filter(is_of_job) {
+        if old.as_deref().filter(is_of_job) != entry.as_deref().filter(is_of_job) {
             self.instances = InstancesVersion::default();
         }
-        if let Some(entry) = entry.map(Arc::new) {
+        if let Some(entry) = entry {
             let key = (entry.key.clone(), id.clone());
             self.by_name.insert_mut(key, Arc::clone(&entry));
             self.tasks.insert_mut(id, entry);

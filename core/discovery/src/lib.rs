@@ -9,14 +9,15 @@
 //! ```
 //!
 //! Reading order: `name` (how tasks are named), `holders` (which framework has which name),
-//! `instance` (what a task contributes), `catalog` and `unlisted` (the indexes), [`view`] (HTTP
-//! responses), `zone` (DNS names), [`dns`] (DNS messages).
+//! `instance` (what a task contributes), `catalog`, `unlisted` and `ordinals` (the indexes),
+//! [`view`] (HTTP responses), `zone` (DNS names), [`dns`] (DNS messages).
 
 mod catalog;
 pub mod dns;
 mod holders;
 mod instance;
 mod name;
+mod ordinals;
 mod unlisted;
 pub mod view;
 mod zone;

@@ -52,7 +52,7 @@ impl Unlisted {
         }
     }
 
-    pub fn set(&mut self, id: &TaskKey, entry: Option<Entry>) {
+    pub fn set(&mut self, id: &TaskKey, entry: Option<Arc<Entry>>) {
         if let Some(key) = self.names.get(id).cloned() {
             self.by_name.remove_mut(&(key, id.clone()));
             self.names.remove_mut(id);
@@ -60,7 +60,7 @@ impl Unlisted {
         if let Some(entry) = entry {
             self.names.insert_mut(id.clone(), entry.key.clone());
             self.by_name
-                .insert_mut((entry.key.clone(), id.clone()), Arc::new(entry));
+                .insert_mut((entry.key.clone(), id.clone()), entry);
         }
     }
 

@@ -7,6 +7,7 @@ use caprock_model::job_task::JobTaskId;
 
 use crate::holders::BY_PRINCIPAL;
 use crate::name::{self, Key};
+use crate::ordinals::Kind;
 use crate::view::{Port, State};
 use crate::{Catalog, Entry};
 
@@ -104,42 +105,36 @@ impl Cluster<'_> {
     /// not. Of two tasks, the successor has the name, because it may need it to become ready.
     fn instance(&self, labels: &[&str]) -> Option<Node> {
         let (index, service) = labels.split_first()?;
-        let key = key_of(service);
-        let unreachable = self.unlisted(&key).filter(|it| !it.is_batch);
-        self.latest_task(self.catalog.in_dns(key.clone()).chain(unreachable), index)
+        let (key, index, catalog) = (key_of(service), index.parse().ok()?, self.catalog);
+        let has_name = catalog.has_dns_name(&key);
+        let mut tasks = catalog.ordinals.at(&key, Kind::Instance, index);
+        tasks.retain(|it| has_name(it));
+        tasks.extend(catalog.ordinals.at(&key, Kind::UnreachableInstance, index));
+        self.latest_task(tasks.into_iter())
     }
 
     /// Looks up the same names for batch jobs. The oldest one has them, unless a service does.
     fn batch_task(&self, labels: &[&str]) -> Option<Node> {
         let (index, name) = labels.split_first()?;
-        let key = key_of(name);
-        let tasks = || self.unlisted(&key).filter(|it| it.is_batch);
-        let running = tasks().filter(|it| it.may_run(self.catalog.registry()));
-        let oldest = running.map(|it| it.job).min()?;
-        let has_instances = self.catalog.at(key.clone()).any(|it| it.job.is_some());
+        let (key, index, ordinals) = (key_of(name), index.parse().ok()?, &self.catalog.ordinals);
+        let mut tasks = ordinals.named(&key, Kind::Batch);
+        let oldest = tasks.find(|it| it.may_run(self.catalog.registry()))?.job?;
+        let has_instances = ordinals.named(&key, Kind::Instance).next().is_some();
         if has_instances || self.catalog.unlisted.is_service(&key) {
             return None;
         }
-        self.latest_task(tasks().filter(|it| it.job == oldest), index)
+        self.latest_task(ordinals.of_job((&key, Kind::Batch), oldest, index))
     }
 
-    fn unlisted<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = &'a Entry> {
-        let entries = self.catalog.unlisted.starting_with(key);
-        entries.take_while(move |it| it.key == *key)
-    }
-
-    /// Returns the addresses of the task that has the name of an index.
-    fn latest_task<'a>(
-        &self,
-        tasks: impl Iterator<Item = &'a Entry>,
-        wanted: &str,
-    ) -> Option<Node> {
-        let wanted: u32 = wanted.parse().ok()?;
+    /// Returns the addresses of the task that has the name of an index, among those with the index.
+    fn latest_task<'a>(&self, tasks: impl Iterator<Item = &'a Entry>) -> Option<Node> {
         let tasks = tasks.filter_map(|entry| {
-            let JobTaskId { index, attempt, .. } = JobTaskId::parse(&entry.instance.task_id)?;
+            let JobTaskId { attempt, .. } = JobTaskId::parse(&entry.instance.task_id)?;
             let stays = entry.instance.state != State::Stopping;
             let rank = (stays, entry.is_reachable, entry.job?, attempt);
-            (index == wanted && entry.may_run(self.catalog.registry())).then_some((rank, entry))
+            entry
+                .may_run(self.catalog.registry())
+                .then_some((rank, entry))
         });
         let (_, entry) = tasks.max_by_key(|(rank, _)| *rank)?;
         let addresses = entry.addresses.iter().filter(|_| !entry.awaits_address);

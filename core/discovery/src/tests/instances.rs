@@ -56,3 +56,21 @@ fn instance_in_a_routed_network_never_has_the_address_of_its_agent() {
     world.update((JOBS, "db.1.0.1"), &status);
     assert_eq!(address(&world, "0.db"), "192.168.0.5");
 }
+
+#[test]
+fn lookup_of_an_instance_considers_only_the_tasks_of_its_index() {
+    let mut world = World::new();
+    world.is_checked = false;
+    for index in 0..100 {
+        let (id, port) = (format!("web.7.{index}.1"), index + 1);
+        let agent = if index == 10 { "b" } else { "a" };
+        world.run((JOBS, &id), agent, port, &service("web", port));
+    }
+    world.run((JOBS, "web.5.10.1"), "a", 200, &service("web", 200));
+    let key = crate::name::job_key("web", None);
+    let kind = crate::ordinals::Kind::Instance;
+    let considered = world.catalog.ordinals.at(&key, kind, 10);
+    let considered = Vec::from_iter(considered.iter().map(|it| it.instance.task_id.as_str()));
+    assert_eq!(considered, ["web.5.10.1", "web.7.10.1"]);
+    assert_eq!(address(&world, "10.web"), "10.0.0.2");
+}
