@@ -157,10 +157,10 @@ pub struct Jobs {
 impl Jobs {
     /// Returns whether there is work that needs a subscription.
     pub fn is_busy(&self) -> bool {
-        let is_idle = |job: &Job| {
-            job.phase.is_finished() || (job.is_scheduled() && job.phase == Phase::Active)
-        };
-        !self.live.is_empty() || !self.queue.ready.is_empty() || !self.jobs.values().all(is_idle)
+        let is_idle = |job: &Job| job.is_scheduled() && job.phase == Phase::Active;
+        !self.live.is_empty()
+            || !self.queue.ready.is_empty()
+            || !self.jobs.unfinished().all(is_idle)
     }
 
     /// Returns the numbers of waiting and of running tasks.
@@ -207,9 +207,15 @@ impl Jobs {
     pub fn framework_removed(&mut self, now: Millis) {
         self.common.removed_frameworks += 1;
         self.changed.insert(Key::Common);
-        let runs = self.jobs.values_mut().flat_map(|job| &mut job.runs);
-        for task in runs.flat_map(|run| run.tasks_mut()) {
-            task.stop.get_or_insert(Box::new(EndReason::Kill.into()));
+        for id in Vec::from_iter(self.jobs.values().map(|job| job.id)) {
+            for task in self.jobs[&id]
+                .runs
+                .iter_mut()
+                .flat_map(|run| run.tasks_mut())
+            {
+                task.stop.get_or_insert(Box::new(EndReason::Kill.into()));
+            }
+            self.jobs.settle(id);
         }
         self.reconcile(now, Vec::new());
     }
@@ -282,6 +288,11 @@ impl Jobs {
             self.common.led_at = recovery::downtime::Downtime::stamp(self.clock.now(), &self.mode);
         }
         let records = std::mem::take(&mut self.changed);
+        for key in &records {
+            if let Key::Job(id) = key {
+                self.jobs.settle(*id);
+            }
+        }
         let records = records.into_iter().map(|key| self.record(&key)).collect();
         self.outbox.take(&self.framework_id(), records, changes)
     }

@@ -78,7 +78,7 @@ impl Simulation {
     /// # Errors
     /// The submission would be rejected.
     pub(crate) fn dry_run(
-        mut self,
+        &mut self,
         now: Millis,
         rights: &Rights,
         specs: Vec<Spec>,
@@ -103,9 +103,13 @@ impl Simulation {
             dry_run.notes.extend(self.skip_waiting(now, *id));
         }
         // Only the evictions of this simulation belong in the dry run.
-        let runs = self.runner.jobs.values_mut().flat_map(|job| &mut job.runs);
-        for eviction in runs.filter_map(|run| run.eviction.as_mut()) {
-            eviction.for_job = None;
+        let evicted = self.runner.jobs.unfinished();
+        let evicted = evicted.filter(|job| job.runs.iter().any(|run| run.eviction.is_some()));
+        for id in Vec::from_iter(evicted.map(|job| job.id)) {
+            let runs = self.runner.jobs[&id].runs.iter_mut();
+            for eviction in runs.filter_map(|run| run.eviction.as_mut()) {
+                eviction.for_job = None;
+            }
         }
         let (mut starts, mut stops) = (Tally::new(), Tally::new());
         let size = self.runner.hosts.supply.agents.size() + self.runner.occupancy.runs() + 1;
@@ -185,7 +189,7 @@ impl Simulation {
     /// Counts the runs that were evicted for each job.
     fn evicted_by_job(&self) -> BTreeMap<JobId, Vec<JobTasks>> {
         let mut evicted: BTreeMap<JobId, Vec<JobTasks>> = BTreeMap::new();
-        for job in self.runner.jobs.values() {
+        for job in self.runner.jobs.unfinished() {
             for for_job in job
                 .runs
                 .iter()

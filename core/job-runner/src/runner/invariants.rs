@@ -52,6 +52,10 @@ impl Jobs {
                 .map(|job| job.id)
                 .collect()
         };
+        let open = BTreeSet::from_iter(self.jobs.unfinished().map(|job| job.id));
+        expect(open == ids(&|_| true), &|| {
+            format!("the index of unfinished jobs has only {open:?}")
+        });
         let batch = ids(&|job| !job.is_service() && queue.has_ready(job.id));
         let lanes = queue.batch.values().flat_map(|it| it.lanes.all());
         let classes = queue

@@ -62,10 +62,6 @@ impl<V: Clone> Paged<V> {
         self.pages.values().flat_map(|page| page.values())
     }
 
-    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        (self.pages.values_mut()).flat_map(|page| Arc::make_mut(page).values_mut())
-    }
-
     pub fn range(
         &self,
         ids: impl RangeBounds<JobId>,

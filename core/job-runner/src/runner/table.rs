@@ -11,10 +11,12 @@ use std::fmt;
 use std::ops::{self, RangeBounds};
 use std::sync::Arc;
 
+use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
 use caprock_model::job_task::JobTaskId;
 use rpds::RedBlackTreeSetSync;
 
+use super::Changed;
 use super::paged::Paged;
 use crate::job::{Job, Run};
 use crate::task::Place;
@@ -26,6 +28,11 @@ pub(crate) struct JobTable {
     names: RedBlackTreeSetSync<(String, JobId)>,
     /// Pairs of the idempotency key of a job's last submission and the job.
     keys: RedBlackTreeSetSync<(String, JobId)>,
+    /// Pairs of the idempotency key of a job's last action and the job, if it has had one.
+    action_keys: RedBlackTreeSetSync<(String, JobId)>,
+    /// The jobs that may be unfinished. A finished job that is borrowed mutably may be revived, so
+    /// it is here until [`Self::settle`].
+    open: Paged<()>,
     /// The last service or schedule of each name.
     updatable: BTreeMap<String, JobId>,
     /// The tasks of lost services whose name another service has taken, each with that service.
@@ -37,6 +44,12 @@ impl JobTable {
         let (id, name) = (job.id, job.spec.qualified_name());
         self.keys.insert_mut((job.key.clone(), id));
         self.names.insert_mut((name.clone(), id));
+        if !job.action_key.is_empty() {
+            self.action_keys.insert_mut((job.action_key.clone(), id));
+        }
+        if !job.phase.is_finished() {
+            self.open.insert(id, ());
+        }
         if job.is_updatable() {
             self.updatable.insert(name, id);
         }
@@ -50,6 +63,8 @@ impl JobTable {
             missing_job(id)
         };
         self.keys.remove_mut(&(job.key.clone(), id));
+        self.action_keys.remove_mut(&(job.action_key.clone(), id));
+        self.open.remove(id);
         let name = job.spec.qualified_name();
         if self.updatable.get(&name) == Some(&id) {
             self.updatable.remove(&name);
@@ -83,11 +98,45 @@ impl JobTable {
     }
 
     pub fn get_mut(&mut self, id: &JobId) -> Option<&mut Job> {
-        self.all.get_mut(*id).map(Arc::make_mut)
+        let job = Arc::make_mut(self.all.get_mut(*id)?);
+        if job.phase.is_finished() {
+            self.open.insert(*id, ());
+        }
+        Some(job)
     }
 
-    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Job> {
-        self.all.values_mut().map(Arc::make_mut)
+    /// Lets [`Self::unfinished`] skip a job that has finished.
+    pub fn settle(&mut self, id: JobId) {
+        if self.get(&id).is_some_and(|job| job.phase.is_finished()) {
+            self.open.remove(id);
+        }
+    }
+
+    /// Returns the number of jobs that [`Self::unfinished`] visits.
+    #[cfg(test)]
+    pub fn open_len(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Records the idempotency key of an action.
+    pub fn note_action(&mut self, id: JobId, key: &str, changed: &mut Changed) {
+        changed.insert(Key::Job(id));
+        let job = &mut self[&id];
+        // The run of a schedule keeps the key that has started it, so that it starts once.
+        if job.started_by.is_some() && !job.action_key.is_empty() {
+            return;
+        }
+        let earlier = std::mem::replace(&mut job.action_key, key.to_owned());
+        self.action_keys.remove_mut(&(earlier, id));
+        if !key.is_empty() {
+            self.action_keys.insert_mut((key.to_owned(), id));
+        }
+    }
+
+    /// Returns the newest job whose last action had this idempotency key.
+    pub fn with_action_key(&self, key: &str) -> Option<JobId> {
+        let range = (key.to_owned(), JobId::MIN)..=(key.to_owned(), JobId::MAX);
+        self.action_keys.range(range).next_back().map(|(_, id)| *id)
     }
 
     /// Replaces the idempotency key of a job that is submitted again.
@@ -114,8 +163,14 @@ impl JobTable {
         Some(&self[self.updatable.get(name)?]).filter(|job| job.is_updatable())
     }
 
+    /// Returns the unfinished jobs, at a cost that does not grow with the history.
     pub fn unfinished(&self) -> impl Iterator<Item = &Job> {
-        self.values().filter(|job| !job.phase.is_finished())
+        self.unfinished_in(..)
+    }
+
+    pub fn unfinished_in(&self, ids: impl RangeBounds<JobId>) -> impl Iterator<Item = &Job> {
+        let open = self.open.range(ids).map(|(id, ())| &self[id]);
+        open.filter(|job| !job.phase.is_finished())
     }
 
     pub fn run(&self, id: JobId, index: Index) -> Option<&Run> {
@@ -174,9 +229,10 @@ impl fmt::Debug for JobTable {
             .field("all", &self.all)
             .field("names", &Vec::from_iter(&self.names))
             .field("keys", &Vec::from_iter(&self.keys))
+            .field("action_keys", &Vec::from_iter(&self.action_keys))
             .field("updatable", &self.updatable)
             .field("inherited", &self.inherited)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 

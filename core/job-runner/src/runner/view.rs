@@ -162,7 +162,7 @@ impl Jobs {
 
     /// Returns a summary of the queue.
     pub fn queue(&self) -> Queue {
-        let counts = self.jobs.values().map(counts);
+        let counts = self.jobs.unfinished().map(counts);
         let sum = |sum: Counts, next: Counts| Counts {
             waiting: sum.waiting + next.waiting,
             running: sum.running + next.running,

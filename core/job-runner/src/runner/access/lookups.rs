@@ -254,9 +254,11 @@ impl Guarded<'_> {
 
     /// Returns a copy of the runner, on which another thread can try a change.
     pub fn forecast(&self, now: Millis) -> Forecast {
-        let judge = self.judge();
+        let (judge, mut jobs) = (self.judge(), self.jobs().clone());
+        // While the copy shares the history, the runner's next step would have to duplicate it.
+        jobs.history = Arc::default();
         Forecast {
-            jobs: self.jobs().clone(),
+            jobs,
             now,
             rights: judge.rights.clone(),
             root_submissions: judge.root_submissions,

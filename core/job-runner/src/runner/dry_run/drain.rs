@@ -108,7 +108,7 @@ impl Simulation {
         let mut counts = BTreeMap::<(Fate, JobId), (usize, usize)>::new();
         let mut places: Vec<(JobId, Index, bool)> = Vec::new();
         let (mut kills, mut others) = (Vec::new(), Vec::new());
-        for job in self.runner.jobs.values() {
+        for job in self.runner.jobs.unfinished() {
             for (index, run) in job.used_runs() {
                 let mut tasks = run.tasks();
                 let task = tasks.find(|task| task.agent.id == agent && task.killed.is_none());

@@ -104,10 +104,8 @@ impl Jobs {
             let text = format!("is not an active {kind}: see 'caprock job status {id}'");
             return Err(job.conflict(&text));
         }
-        if !key.is_empty()
-            && let Some(done) = self.jobs.values().rfind(|other| other.action_key == key)
-        {
-            return Ok(done.id);
+        if let Some(done) = self.jobs.with_action_key(key) {
+            return Ok(done);
         }
         let (spec, before) = (Arc::clone(&job.spec), job.goals());
         let (mut affected, wall) = (id, self.clock.wall_time(now));
@@ -151,7 +149,7 @@ impl Jobs {
         if let Some(request) = action.deployment() {
             self.begin_deployment(id, &before, Origin::new(request, key));
         }
-        self.jobs[&affected].note_action(key, &mut self.changed);
+        self.jobs.note_action(affected, key, &mut self.changed);
         Ok(affected)
     }
 
@@ -161,7 +159,7 @@ impl Jobs {
             let mut names = spec.secret_names();
             names.any(|(_, used)| spec.qualified_secret(used) == name)
         };
-        let jobs = self.jobs.values().filter(|job| !job.phase.is_finished());
+        let jobs = self.jobs.unfinished();
         let jobs = jobs.filter(|job| job.specs().any(uses));
         jobs.map(|job| job.id).collect()
     }

@@ -55,7 +55,7 @@ impl Jobs {
         let cancelled = job.indexes_of(&runs);
         let is_whole = runs.len() == job.runs.iter().filter(|run| is_open(run)).count();
         let is_blocked = job.phase == Phase::Blocked;
-        self.jobs[&id].note_action(key, &mut self.changed);
+        self.jobs.note_action(id, key, &mut self.changed);
         for index in runs {
             self.jobs[(id, index)].is_cancelled = true;
             self.changed.insert(Key::Run(id, index));
@@ -134,7 +134,7 @@ impl Jobs {
             self.sizes.take_to_reopen(job)?;
             self.reopen(id, phase);
         }
-        self.jobs[&id].note_action(key, &mut self.changed);
+        self.jobs.note_action(id, key, &mut self.changed);
         self.jobs[&id].failed_launches.clear();
         for index in runs {
             let run = &mut self.jobs[(id, index)];
@@ -225,7 +225,7 @@ impl Jobs {
         self.insert(job);
         // Jobs that still wait for others wait for this one again, as they would after a failover.
         let names_it = |job: &&Job| job.id == id || job.after.iter().any(|it| it.job == id);
-        let waiting = self.jobs.values().filter(names_it).map(|job| job.id);
+        let waiting = self.jobs.unfinished().filter(names_it).map(|job| job.id);
         for id in waiting.collect::<Vec<_>>() {
             self.dependents.link(&mut self.jobs, id);
         }
@@ -317,13 +317,5 @@ impl Job {
         let runs = Index::all().zip(&self.runs);
         let runs = runs.filter(|(_, run)| has_failed(run) || (by_dependency && !run.is_cancelled));
         runs.map(|(index, _)| index).collect()
-    }
-
-    pub(crate) fn note_action(&mut self, key: &str, changed: &mut Changed) {
-        // The run of a schedule keeps the key that has started it, so that it starts once.
-        if self.started_by.is_none() || self.action_key.is_empty() {
-            key.clone_into(&mut self.action_key);
-        }
-        changed.insert(Key::Job(self.id));
     }
 }

@@ -77,7 +77,7 @@ impl Jobs {
 
     /// Returns a job that could no longer run if the teams were changed to these, and what it uses.
     pub fn displaced_by(&self, teams: &Teams) -> Option<(JobId, String, String)> {
-        let mut unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
+        let mut unfinished = self.jobs.unfinished();
         unfinished.find_map(|job| {
             let is_new = |spec: &&Arc<Spec>| foreign_use(&self.teams, spec).is_none();
             let mut specs = job.specs().filter(is_new);

@@ -101,3 +101,19 @@ fn submission_reports_a_changed_count_unless_it_keeps_the_count() {
     deploy(&mut world, keeping);
     assert_eq!(world.commands("web"), ["ok 9002"; 4]);
 }
+
+#[test]
+fn dry_run_neither_copies_nor_visits_finished_jobs() {
+    let mut world = World::new(&[8]);
+    let ids = ["a", "b", "c"].map(|name| world.submit(name, "ok 1", |_| {}));
+    world.run(10);
+    assert_eq!(world.jobs.jobs.open_len(), 0);
+    // A job that is copied gets another reference to its definition.
+    let definition = std::sync::Arc::clone(&world.jobs.jobs[&ids[0]].spec);
+    let before = std::sync::Arc::strong_count(&definition);
+    let mut simulation = crate::runner::dry_run::Simulation::new(world.jobs.clone(), world.now);
+    let rights = caprock_access::Rights::default();
+    let predicted = simulation.dry_run(world.now, &rights, vec![spec("d", "ok 1")]);
+    assert_eq!(predicted.unwrap()[0].starts.len(), 1);
+    assert_eq!(std::sync::Arc::strong_count(&definition), before);
+}

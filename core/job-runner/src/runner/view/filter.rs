@@ -56,10 +56,14 @@ impl Jobs {
         is_visible: impl Fn(&Job) -> bool,
     ) -> Vec<Summary> {
         let start = filter.after.map_or(Bound::Unbounded, Bound::Excluded);
-        let jobs = self
-            .jobs
-            .range((start, Bound::Unbounded))
-            .map(|(_, job)| job);
+        let ids = (start, Bound::Unbounded);
+        let lists_finished = (filter.all && filter.states.is_empty())
+            || filter.states.iter().any(|state| state.is_finished());
+        let jobs: Box<dyn Iterator<Item = &Job>> = if lists_finished {
+            Box::new(self.jobs.range(ids).map(|(_, job)| job))
+        } else {
+            Box::new(self.jobs.unfinished_in(ids))
+        };
         let jobs = jobs.filter(|job| matches(filter, job) && is_visible(job));
         let jobs = jobs.take(filter.limit.map_or(usize::MAX, NonZeroUsize::get));
         summaries(jobs, &Explainer::new(self).for_reader(reader))

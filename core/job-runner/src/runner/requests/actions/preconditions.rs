@@ -92,7 +92,7 @@ impl Preconditions<'_> {
 
     /// Returns whether the last action on a job had this idempotency key.
     pub fn has_acted(&self, key: &str) -> bool {
-        !key.is_empty() && self.jobs.values().any(|job| job.action_key == key)
+        self.jobs.with_action_key(key).is_some()
     }
 }
 
