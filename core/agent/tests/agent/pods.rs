@@ -311,3 +311,35 @@ fn main_task_and_sidecar_are_both_lost_in_a_reboot() {
     let lost = seen.iter().filter(|it| **it == TaskState::TaskLost);
     assert_eq!(lost.count(), 2, "{seen:?}");
 }
+
+#[test]
+fn sidecar_belongs_to_a_batch_job_unless_its_main_task_is_an_instance() {
+    use caprock_proto::caprock::session::LaunchGroup;
+    use caprock_proto::mesos::v1::TaskGroupInfo;
+
+    for (version, expected) in [(None, Some("app.7")), (Some(1), None)] {
+        let (mut rig, mut runner) = (AgentRig::attached(), framework());
+        runner.id = Some("caprock-jobs-1".into());
+        (runner.name, runner.principal) = ("jobs".to_owned(), None);
+        let facts = caprock_model::job_task::JobTask {
+            version,
+            ..Default::default()
+        };
+        let mut main = task("app.7.0.1");
+        main.labels = facts.encode(&std::collections::BTreeMap::new());
+        let mut executor = default_executor();
+        executor.framework_id.clone_from(&runner.id);
+        let tasks = vec![task("app.7.0.1.proxy"), main];
+        let effects = rig.order(Order::LaunchGroup(LaunchGroup {
+            framework: Some(runner),
+            executor: Some(executor),
+            group: Some(TaskGroupInfo { tasks }),
+            launch_index: 1_000,
+            new_executor: true,
+            confinement: None,
+        }));
+        let specs = launches(&effects);
+        let jobs = Vec::from_iter(specs.iter().map(|spec| spec.batch_job.as_deref()));
+        assert_eq!(jobs, [expected; 2]);
+    }
+}
