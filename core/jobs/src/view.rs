@@ -104,8 +104,8 @@ pub struct Summary {
     /// unless a task waits for resources.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<usize>,
-    /// When that task is expected to start, by the time limits of the work before it. It is absent
-    /// if that cannot be predicted.
+    /// By when that task is expected to start, if the work before it uses all of its time. It is
+    /// absent if that cannot be predicted, and while other tasks of a batch job run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_start: Option<Millis>,
     /// The job or the limit that keeps that task from starting now.

@@ -119,15 +119,17 @@ fn count_further_blockers(text: &str) -> String {
     }
 }
 
-/// Formats a time in the future, such as `in 1h 05m`.
+/// Formats an expected start, such as `within 1h 05m`. Tasks rarely use their whole time limits, so
+/// it is a bound and not an appointment.
 pub fn time_until(at: Millis) -> String {
-    let seconds = at.0.saturating_sub(output::now_ms()) / 1000;
-    let (minutes, hours) = (seconds / 60, seconds / 3600);
-    match seconds {
-        ..60 => "within a minute".to_owned(),
-        60..3600 => format!("in {minutes}m"),
-        3600..86400 => format!("in {hours}h {:02}m", minutes % 60),
-        _ => format!("in {}d {}h", hours / 24, hours % 24),
+    let wait_ms = u64::try_from(at.0.saturating_sub(output::now_ms())).unwrap_or(0);
+    let minutes = wait_ms.div_ceil(60_000);
+    let hours = minutes.div_ceil(60);
+    match minutes {
+        ..=1 => "within a minute".to_owned(),
+        2..60 => format!("within {minutes}m"),
+        60..1440 => format!("within {}h {:02}m", minutes / 60, minutes % 60),
+        _ => format!("within {}d {}h", hours / 24, hours % 24),
     }
 }
 

@@ -249,7 +249,7 @@ fn queue_facts(job: &Summary) -> Vec<Fact> {
         return Vec::new();
     };
     let start = match job.expected_start {
-        Some(at) => format!("{} ({})", output::utc(at.0), list::time_until(at)),
+        Some(at) => format!("by {} ({})", output::utc(at.0), list::time_until(at)),
         None => "unknown".to_owned(),
     };
     let mut facts = vec![

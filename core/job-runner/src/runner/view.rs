@@ -188,7 +188,9 @@ fn may_be_troubled(job: &Job) -> bool {
 fn add_outlook(summary: &mut Summary, job: &Job, explainer: &Explainer<'_>) {
     if let Some(outlook) = explainer.outlook(job) {
         summary.position = Some(outlook.position);
-        summary.expected_start = outlook.expected_start;
+        // An array that runs has started. Its next task follows whichever of its own ends first.
+        let has_started = job.spec.is_batch() && !job.spec.gang && job.live().next().is_some();
+        summary.expected_start = outlook.expected_start.filter(|_| !has_started);
         summary.obstacle = outlook.obstacle.map(|it| visible_obstacle(it, explainer));
     }
 }

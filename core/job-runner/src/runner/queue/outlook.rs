@@ -106,6 +106,9 @@ impl<'a> Outlooks<'a> {
             && let Some((start, obstacle)) = forecast.starts.get(&id)
         {
             (outlook.expected_start, outlook.obstacle) = (*start, obstacle.clone());
+            // The earlier tasks of an array are no obstacle that its user could remove.
+            let itself = [Obstacle::Running(id), Obstacle::Ahead(id)];
+            outlook.obstacle.take_if(|it| itself.contains(it));
             // Behind runs that wait for a limit, rounds may have put another job first.
             let senior = jobs.queue.backfill_memory.senior();
             outlook.is_first = forecast.senior == Some(id) && senior.is_none_or(|it| it == id);

@@ -319,3 +319,51 @@ fn warning_needs_a_time_limit() {
     let refusal = World::new(&[1]).submit_all(vec![job]).unwrap_err();
     assert!(refusal.to_string().contains("there is no 'time_limit'"));
 }
+
+/// Returns the summaries of a sweep and of a later job, beside a notebook that may take 8 hours.
+fn beside_a_notebook(limit: Option<Span>, cpus_of_next: f64) -> [caprock_jobs::view::Summary; 2] {
+    let mut world = World::new(&[3]);
+    world.submit("notebook", "ok 9000", |spec| {
+        spec.time_limit = Some(Span::secs(8 * 3600));
+    });
+    world.run(2);
+    let sweep = world.submit("sweep", "ok 20", |spec| {
+        spec.count = 18;
+        spec.time_limit = limit;
+    });
+    world.run(2);
+    let next = world.submit("next", "ok 20", |spec| {
+        spec.priority = 1;
+        spec.cpus = cpus_of_next;
+    });
+    world.run(2);
+    let mut summaries = [sweep, next].map(|id| world.detail(id).summary);
+    world.jobs.add_outlooks(Reader::Cluster, &mut summaries);
+    summaries
+}
+
+#[test]
+fn running_array_has_no_expected_start_and_does_not_wait_for_itself() {
+    for limit in [None, Some(Span::secs(3600))] {
+        let mut world = World::new(&[2]);
+        let id = world.submit("sweep", "ok 20", |spec| {
+            spec.count = 18;
+            spec.time_limit = limit;
+        });
+        world.run(2);
+        let mut summaries = [world.detail(id).summary];
+        world.jobs.add_outlooks(Reader::Cluster, &mut summaries);
+        let [sweep] = summaries;
+        assert_eq!(sweep.position, Some(1));
+        assert_eq!((sweep.expected_start, sweep.obstacle), (None, None));
+    }
+}
+
+#[test]
+fn time_limit_is_no_forecast_if_a_task_of_unknown_length_may_free_the_room() {
+    let [sweep, next] = beside_a_notebook(None, 1.0);
+    assert_eq!((sweep.expected_start, next.expected_start), (None, None));
+    assert_eq!(next.obstacle.unwrap().job, Some(sweep.id));
+    let [_, large] = beside_a_notebook(Some(Span::secs(60)), 3.0);
+    assert!(large.expected_start.is_some());
+}

@@ -22,8 +22,8 @@ export function obstacleOf({ obstacle }) {
   return texts[kind];
 }
 
-/** @param {number} timeMs */
-const soon = (timeMs) => (timeMs > now() + 1000 ? relative(timeMs) : "now");
+/** Tasks rarely use their whole time limits, so a start is a bound. @param {number} timeMs */
+const soon = (timeMs) => (timeMs > now() + 1000 ? `${relative(timeMs)} or sooner` : "now");
 
 /** @param {Job} job */
 export function expectedStart({ position, expected_start }) {

@@ -233,7 +233,14 @@ impl<'a> Round<'a> {
         let gathers = memo.gathers.then_some(Obstacle::Frameworks);
         let start = last.from.filter(|_| !room.is_contested);
         let start = start.filter(|at| !self.may_be_overtaken(search, room, *at));
-        self.foretell(search, start, room.cause.clone().or(gathers));
+        let cause = room.cause.clone().or(gathers);
+        match start.and_then(|at| self.may_start_earlier(need, room, at)) {
+            Some(job) if matches!(cause, Some(Obstacle::Running(_))) => {
+                self.foretell(search, None, Some(Obstacle::Running(job)));
+            }
+            Some(_) => self.foretell(search, None, cause),
+            None => self.foretell(search, start, cause),
+        }
         if room.has_agents {
             // Seniority would extend that precedence to all of its role.
             if !search.party.goes_first {
@@ -249,6 +256,45 @@ impl<'a> Round<'a> {
         }
         let memos = &mut self.decisions.backfill_update.memos;
         memos.insert((need.job.id, need.index), memo);
+    }
+
+    /// Returns a job with a task of unknown length whose end could start a run before its booking.
+    /// The booking is then only an upper bound, which a forecast withholds.
+    ///
+    /// For example, a run books the CPU of a notebook with a limit of 8 hours, although the tasks
+    /// on the other CPUs take seconds.
+    fn may_start_earlier(&self, need: &Need<'a>, room: &Room<'a>, at: Millis) -> Option<JobId> {
+        let is_asked =
+            (self.forecast.as_ref()).is_some_and(|it| !it.starts.contains_key(&need.job.id));
+        let waits_for_tasks = matches!(
+            room.cause,
+            Some(Obstacle::Running(_) | Obstacle::Ahead(_) | Obstacle::Limit(_))
+        );
+        if !is_asked || !waits_for_tasks {
+            return None;
+        }
+        let demand = Amounts::of(&need.demand);
+        let most = if need.is_exclusive() { 1 } else { need.tasks };
+        let slots_before = |host: Host<'_>| {
+            let staying = self
+                .ends
+                .on(host)
+                .filter(|it| (at..UNKNOWN).contains(&it.end));
+            let staying = Amounts::sum(staying.flat_map(|it| it.resources.iter()));
+            let free = (self.attainable_beside_services(need, host) - staying).positive();
+            free.slots(demand).min(most)
+        };
+        let agents = self.ends.open_ended().iter();
+        let mut hosts = agents.filter_map(|id| self.jobs.hosts.get(id));
+        let host = hosts.find(|host| need.suits(*host) && slots_before(*host) > 0)?;
+        if need.tasks > 1 {
+            let suitable = self.jobs.hosts.iter().filter(|host| need.suits(*host));
+            if suitable.map(slots_before).sum::<usize>() < need.tasks {
+                return None;
+            }
+        }
+        let mut tasks = self.ends.on(host);
+        tasks.find(|it| it.is_open_ended()).map(|it| it.job.id)
     }
 
     /// Returns whether a forecast has to withhold the start of a run, because another role keeps

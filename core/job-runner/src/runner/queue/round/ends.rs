@@ -34,6 +34,13 @@ pub(super) struct Occupant<'a> {
     pub is_new: bool,
 }
 
+impl Occupant<'_> {
+    /// Returns whether it is a batch task that may end at any time.
+    pub fn is_open_ended(&self) -> bool {
+        (UNKNOWN..NEVER).contains(&self.end)
+    }
+}
+
 /// Returns a time that stands for an unknown end. Such times only rank the agents that a run could
 /// wait for: a task that has run, or been overdue, for long is likely to take long.
 pub(super) fn guess(age: DurationMs) -> Millis {
@@ -47,6 +54,8 @@ pub(super) struct Ends<'a> {
     /// The running tasks. They are sorted by agent when a run first books room.
     running: OnceCell<BTreeMap<&'a str, Vec<Occupant<'a>>>>,
     new: BTreeMap<&'a str, Vec<Occupant<'a>>>,
+    /// The agents that run a batch task whose end is unknown.
+    open_ended: OnceCell<Vec<&'a str>>,
     /// For each role, the ends of its running tasks, each with all that is free by then.
     released: OnceCell<BTreeMap<&'a str, Vec<(Millis, Amounts)>>>,
 }
@@ -58,6 +67,7 @@ impl<'a> Ends<'a> {
             now,
             running: OnceCell::new(),
             new: BTreeMap::new(),
+            open_ended: OnceCell::new(),
             released: OnceCell::new(),
         }
     }
@@ -69,6 +79,15 @@ impl<'a> Ends<'a> {
 
     pub fn all(&self) -> impl Iterator<Item = &Occupant<'a>> {
         self.running().values().chain(self.new.values()).flatten()
+    }
+
+    /// Returns the agents that run a batch task whose end is unknown.
+    pub fn open_ended(&self) -> &[&'a str] {
+        self.open_ended.get_or_init(|| {
+            let agents = self.running().iter();
+            let agents = agents.filter(|(_, tasks)| tasks.iter().any(Occupant::is_open_ended));
+            agents.map(|(id, _)| *id).collect()
+        })
     }
 
     /// Returns what the running tasks of a role have given back by a time.
