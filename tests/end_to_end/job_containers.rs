@@ -79,6 +79,29 @@ async fn plain_task_gets_files_checksums_a_role_and_its_stop_signal() -> Result<
 }
 
 #[tokio::test]
+async fn steady_download_outlasts_the_registration_timeout() -> Result<()> {
+    const BYTES: usize = 50;
+    let mut cluster = Cluster::start(1, 0).await?;
+    cluster.start_agent(&["--executor-registration-timeout=5secs"])?;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let uri = format!("http://{}/model.bin?sig=1", listener.local_addr()?);
+    let server = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept()?;
+        let mut lines = std::io::BufRead::lines(std::io::BufReader::new(&stream));
+        while lines.next().transpose()?.is_some_and(|it| !it.is_empty()) {}
+        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {BYTES}\r\n\r\n")?;
+        (0..BYTES).try_for_each(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(150));
+            stream.write_all(b"x")
+        })
+    });
+    let command = format!("test $(cat model* | wc -c) = {BYTES}");
+    let spec = json!({"name": "score", "command": command, "fetch": [uri]});
+    assert_eq!(submit(&cluster, &spec)?, Ok(()));
+    Ok(server.join().expect("the server does not panic")?)
+}
+
+#[tokio::test]
 async fn main_program_saves_its_state_before_its_helpers_are_stopped() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let helper = "trap 'echo helper >> host/$1; exit' TERM; : > host/$1; sleep 900 & wait";

@@ -189,6 +189,43 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
 }
 
 #[tokio::test]
+async fn name_of_a_batch_job_means_the_own_one_in_every_command() -> Result<()> {
+    let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;
+    let script = r#"set -e
+        caprock team create shop --users $ME && caprock team add shop ann
+        run() { caprock job submit --team shop --cpus 0.1 "$@"; }
+        run $ANN --name train --command 'echo first > loss' --wait
+        run $ANN --name train --command 'echo second > loss' --wait
+        run --name train --command 'echo admin > loss; exec sleep 999'
+        run --name solo --command 'echo alone; exec sleep 999'"#;
+    cluster.output(script).await?;
+    cluster
+        .until("caprock task cp train@shop loss -", "admin")
+        .await;
+    cluster.until("caprock task logs 4 $ANN", "alone").await;
+    #[rustfmt::skip]
+    let steps = [
+        ("caprock job list $ANN | tr -s ' '", "USER SUBMITTER"),
+        ("caprock task cp $ANN train loss -", "second"),
+        ("caprock task cp $ANN 1 loss -", "first"),
+        ("caprock task kill train --yes $ANN", "train.2.0.1"),
+        ("caprock job cancel train $ANN", "job 2 has already finished"),
+        ("caprock job cancel --name train $ANN", "such as job 3"),
+        ("! caprock job cancel solo $ANN", "from 'admin' needs its ID: write 4"),
+        ("! caprock task kill solo --yes $ANN", "needs its ID"),
+        ("! caprock task exec $ANN solo true", "needs its ID"),
+        ("caprock job list --state running $ANN | awk '{ printf $1 }'", "ID34"),
+        ("caprock job cancel --name train --submitter admin $ANN", "cancelled: 3"),
+        ("caprock job cancel 4 $ANN", "cancelled: 4"),
+    ];
+    for (script, expected) in steps {
+        let script = format!("({script}) 2>&1");
+        cluster.prints(&script, expected).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn only_an_administrator_decides_the_confinement() -> Result<()> {
     let cluster = cluster_with_admins(&["admin"], &["node-a"]).await?;
     let script = "caprock team create shop --users $ME && caprock team add shop ann --as admin";

@@ -280,8 +280,10 @@ async fn dependency_is_resolved_in_the_team() -> Result<()> {
         ben.submit(name, json!({"command": "true"})).await?;
         ben.wait_for(name, "/state", "succeeded").await;
     }
-    amy.submit("report", json!({"after": ["prepare"]})).await?;
-    let report = amy.get("/jobs/report").await?;
+    let of_colleague = amy.send("POST /jobs", job("report", json!({"after": ["prepare"]})));
+    assert_refused(&of_colleague.await?, 400, "needs its ID");
+    ann.submit("report", json!({"after": ["prepare"]})).await?;
+    let report = ann.get("/jobs/report").await?;
     assert_eq!(
         (&report["after"], &report["state"]),
         (&json!([own]), &json!("blocked"))

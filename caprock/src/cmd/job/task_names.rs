@@ -57,7 +57,9 @@ pub async fn resolve(
     }
     let main = only_task(&detail, word)?;
     let id = sidecar.map_or_else(|| main.to_owned(), |it| JobTaskId::of_sidecar(main, it));
-    Ok(id + suffix)
+    // The team matters only for a search among the tasks that the masters remember.
+    let is_remembered = of_jobs.iter().any(|it| it.id() == id);
+    Ok(if is_remembered { id + suffix } else { id })
 }
 
 fn is_number(text: &str) -> bool {

@@ -207,7 +207,11 @@ impl Planned<Request> {
         match &self.what {
             Request::Submit(specs) => Ok(jobs.submit(now, specs.clone(), edit)?.ids),
             Request::Cancel(name) => {
-                let id = jobs.find_to_change(name)?;
+                let id = match jobs.find_to_change(name) {
+                    // An administrator has submitted the urgent jobs that a member cancels.
+                    Err(Rejection::Refused(Refusal::NotOwn { id, .. })) => id,
+                    found => found?,
+                };
                 jobs.cancel(now, id, true, &edit.precondition)
                     .map(|_| vec![id])
             }

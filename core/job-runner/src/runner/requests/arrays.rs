@@ -9,7 +9,7 @@ use caprock_model::Millis;
 
 use crate::job::{Job, Killed, Outcome, Phase, Readiness, Run};
 use crate::runner::limits::time_limits::check_team_maximum;
-use crate::runner::{Changed, JobTable, Jobs, Refusal};
+use crate::runner::{JobTable, Jobs, Refusal};
 
 impl JobTable {
     /// Returns a batch job that still has its tasks.
