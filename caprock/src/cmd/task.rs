@@ -17,6 +17,7 @@ use caprock_proto::mesos::v1::{Task, TaskState, TaskStatus};
 use serde::Serialize;
 
 use super::agents::summary;
+use super::job::task_names;
 use super::lookup::{self, Intent, Named, NoMatch, Owners, State, container_of};
 use super::run::output::{Output, is_not_found};
 use crate::block_on;
@@ -64,6 +65,7 @@ impl Found {
         let operator = lookup::operator(target);
         let selection = Selection::fetch(&operator).await?;
         let cluster = State::fetch(&operator).await?;
+        let named = &with_task_of_job(&operator, (&cluster, &selection), named).await?;
         let task = remembered(&cluster, &selection, named)?;
         Ok(Self::of(cluster, sandbox_of(&task), task, target))
     }
@@ -91,6 +93,7 @@ impl Found {
     ) -> anyhow::Result<Box<Self>> {
         let selection = Selection::fetch(operator).await?;
         let cluster = State::fetch(operator).await?;
+        let named = &with_task_of_job(operator, (&cluster, &selection), named).await?;
         let is_remembered = cluster.tasks.iter().any(|it| it.id() == named.task);
         let is_missing = forgotten::is_missing(&cluster, &named.task);
         let known = (!is_missing).then(|| remembered(&cluster, &selection, named));
@@ -137,6 +140,17 @@ impl Found {
         (is_terminal(task.state()) && !has_run)
             .then(|| Output::describe_never_started(id, last.message()))
     }
+}
+
+/// Replaces the name or the ID of a job with the ID of its task.
+async fn with_task_of_job(
+    operator: &Operator,
+    known: (&State, &Selection),
+    named: &OneTask,
+) -> anyhow::Result<OneTask> {
+    let framework = named.framework.clone();
+    let task = task_names::resolve(operator, known, &named.task, framework.as_deref()).await?;
+    Ok(OneTask { task, framework })
 }
 
 /// Returns the task that a command names, among those that the masters remember.

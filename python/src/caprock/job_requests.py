@@ -47,7 +47,7 @@ KEY_HEADER = "Caprock-Idempotency-Key"
 # The media type in which a master may send a long piece of a log, instead of JSON.
 RAW_LOG = "application/vnd.caprock.log"
 
-# An ID, or a name, which means the newest job with that name.
+# An ID, or a name, which for a batch job means the caller's own newest one.
 type JobRef = int | str
 # The `revision` from a job's status, or those of the several services in one submission.
 type Revision = str | Sequence[str] | None
