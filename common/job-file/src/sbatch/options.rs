@@ -48,7 +48,7 @@ const LETTERS: [(char, &str); 34] = [
 
 /// The variables that override directives, with their options.
 #[rustfmt::skip]
-pub const VARIABLES: [(&str, &str); 22] = [
+pub const VARIABLES: [(&str, &str); 24] = [
     ("SBATCH_ACCOUNT", "account"), ("SBATCH_ARRAY_INX", "array"),
     ("SBATCH_CONSTRAINT", "constraint"), ("SBATCH_CPUS_PER_GPU", "cpus-per-gpu"),
     ("SBATCH_ERROR", "error"), ("SBATCH_EXCLUSIVE", "exclusive"), ("SBATCH_EXPORT", "export"),
@@ -58,7 +58,8 @@ pub const VARIABLES: [(&str, &str); 22] = [
     ("SBATCH_MEM_PER_GPU", "mem-per-gpu"), ("SBATCH_MEM_PER_NODE", "mem"),
     ("SBATCH_OPEN_MODE", "open-mode"), ("SBATCH_OUTPUT", "output"),
     ("SBATCH_PARTITION", "partition"), ("SBATCH_QOS", "qos"), ("SBATCH_SIGNAL", "signal"),
-    ("SBATCH_TIMELIMIT", "time"),
+    ("SBATCH_TIMELIMIT", "time"), ("SBATCH_REQUEUE", "requeue"),
+    ("SBATCH_NO_REQUEUE", "no-requeue"),
 ];
 
 fn all() -> impl Iterator<Item = (&'static str, Takes)> {

@@ -62,6 +62,15 @@ fn script_from_windows_runs_with_its_interpreter_and_arguments() {
 }
 
 #[test]
+fn last_directive_about_requeueing_applies() {
+    let (job, warnings) = with_header("#SBATCH --no-requeue").unwrap();
+    assert_eq!(job["slurm"]["no_requeue"], true);
+    assert!(!warnings.contains("requeue"), "{warnings}");
+    let (job, _) = with_header("#SBATCH --no-requeue --requeue").unwrap();
+    assert!(job["slurm"]["no_requeue"].is_null());
+}
+
+#[test]
 fn job_files_are_not_mistaken_for_scripts() {
     let flags = FieldFlags::default();
     for (name, text) in [
