@@ -20,7 +20,7 @@ ACCEPTED = [
     "name: a\ncommand: true\nuser: 1000\nafter: 17\n---\n",
     JOB + "cpus: 500m\nmem: 1.5 GiB\ndisk: '512'\ncount: '3'\npriority: -2\nretries: 2.0",
     JOB + "time_limit: 1-12:00:00\nbackoff: 1h 30m\nduration: 2 hours\nlost_after: 0.5s",
-    JOB + "env: {A: 1, B: true, C: ~, D: }\nlabels: [a=b]\nsecrets: [S=name]",
+    JOB + "env: {A: 1, B: true, C: '~', D: }\nlabels: [a=b]\nsecrets: [S=name]",
     JOB + "env:\nafter:\nlabels:\nimage:\nservice:\ntime_limit:",
     JOB + "one_per_agent: yes\nservice: True\nconstraints: rack == a",
     JOB + "fetch: [/a.tgz, {uri: /b, executable: on}]\nfiles: {a: text, b: {secret: s}}",

@@ -1,7 +1,5 @@
-//! Finds YAML that is valid, but that a job would get with another meaning: tags, `null` in the
+//! Rejects YAML that is valid, but that a job would get with another meaning: tags, `null` in the
 //! place of text, and keys that differ only in their type.
-//!
-//! These are warnings, because a file that an earlier release has accepted must give the same job.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -19,11 +17,9 @@ const TAGS: [&str; 9] = [
     "str", "int", "float", "bool", "null", "map", "seq", "binary", "merge",
 ];
 const MERGE: &str = "<<";
-/// A generated file can have the same mistake in thousands of jobs.
-const DOUBTS_MAX: usize = 20;
 
-/// Searches a text that the parser has accepted. `specs` are its jobs.
-pub(super) fn find(text: &str, specs: &[Spec]) -> Vec<Mistake> {
+/// Checks a text that the parser has accepted. `specs` are its jobs.
+pub(super) fn check(text: &str, specs: &[Spec]) -> Result<(), Mistake> {
     let null_texts = LazyCell::new(|| {
         let mut paths = BTreeSet::new();
         for spec in specs {
@@ -31,18 +27,15 @@ pub(super) fn find(text: &str, specs: &[Spec]) -> Vec<Mistake> {
         }
         paths
     });
-    let (mut found, mut position) = (Vec::new(), Position::default());
+    let mut position = Position::default();
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
         let is_written = span.slice(text).is_some_and(|it| !it.is_empty());
         if let Some(text) = position.read(&event, is_written, &|path| null_texts.contains(path)) {
             let line = span.start.line();
-            found.push(Mistake { line, text });
-        }
-        if found.len() == DOUBTS_MAX {
-            break;
+            return Err(Mistake { line, text });
         }
     }
-    found
+    Ok(())
 }
 
 /// Collects the fields whose text spells null. Elsewhere, a null has selected the default.
@@ -94,9 +87,9 @@ impl Position {
             } => {
                 let is_plain = matches!(style, ScalarStyle::Plain { .. });
                 let is_omitted = is_plain && (value.is_empty() || !is_written);
-                let doubt = match self.ignored_tag(tag.as_deref()) {
+                let doubt = match self.unknown_tag(tag.as_deref()) {
                     // The tag or the anchor is not shown, because it is probably a password.
-                    ignored if is_omitted && (ignored.is_some() || *anchor_id != 0) => {
+                    unknown if is_omitted && (unknown.is_some() || *anchor_id != 0) => {
                         Some(self.about(
                             "the value is empty: write one that starts with '!' or '&' in quotes",
                         ))
@@ -104,18 +97,18 @@ impl Position {
                     None if is_plain && !is_omitted && tag.is_none() => {
                         self.null_as_text(value, has_null_text)
                     }
-                    ignored => ignored,
+                    unknown => unknown,
                 };
                 doubt.or(self.advance(Some(value)))
             }
             Event::SequenceStart { tag, .. } => {
                 self.0.push(Level::List);
-                self.ignored_tag(tag.as_deref())
+                self.unknown_tag(tag.as_deref())
             }
             Event::MappingStart { tag, .. } => {
                 let (keys, current) = (BTreeSet::new(), None);
                 self.0.push(Level::Map { keys, current });
-                self.ignored_tag(tag.as_deref())
+                self.unknown_tag(tag.as_deref())
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 self.0.pop();
@@ -136,7 +129,7 @@ impl Position {
         }
         *current = Some(scalar.unwrap_or("*").to_owned());
         let is_repeated = scalar.is_some_and(|key| key != MERGE && !keys.insert(key.to_owned()));
-        is_repeated.then(|| self.about("it is set twice, and only the last counts: remove one"))
+        is_repeated.then(|| self.about("it is set twice: remove one"))
     }
 
     fn null_as_text(&self, value: &str, has_null_text: &dyn Fn(&str) -> bool) -> Option<String> {
@@ -152,18 +145,18 @@ impl Position {
             _ => has_null_text(&path.join(".")),
         };
         let remedy = "set a value, remove it, or write it in quotes if you mean that text";
-        is_text.then(|| self.about(&format!("{value} becomes the text '{value}': {remedy}")))
+        is_text.then(|| self.about(&format!("{value} is not text in YAML: {remedy}")))
     }
 
-    fn ignored_tag(&self, tag: Option<&Tag>) -> Option<String> {
+    fn unknown_tag(&self, tag: Option<&Tag>) -> Option<String> {
         let is_applied = |tag: &Tag| {
             let name = tag.suffix_in_namespace("tag:yaml.org,2002:");
             name.is_some_and(|name| TAGS.contains(&&*name))
         };
         let name = tag.filter(|it| !is_applied(it))?.original();
         Some(self.about(&format!(
-            "the YAML tag '{name:.60}' is ignored, and only what follows it is used: remove it, or \
-             write a value that starts with '!' in quotes"
+            "the YAML tag '{name:.60}' is not supported: remove it, write a value that starts with \
+             '!' in quotes, or pass a secret with 'secrets'"
         )))
     }
 
@@ -185,16 +178,17 @@ impl Position {
 
 #[cfg(test)]
 mod tests {
-    fn warnings(fields: &str) -> Vec<String> {
+    fn parse(fields: &str) -> Result<Vec<String>, String> {
         let text = format!("name: a\nimage: i\n{fields}\n");
-        crate::parse_text(&text, "me").unwrap().warnings
+        let parsed = crate::parse_text(&text, "me");
+        parsed.map(|it| it.warnings).map_err(|it| it.to_string())
     }
 
     #[test]
-    fn value_that_changes_its_meaning_is_named_with_its_line() {
+    fn value_that_would_change_its_meaning_is_rejected_with_its_line() {
         for (fields, expected) in [
-            ("env: {A: null}", ":3: env.A: null becomes"),
-            ("env:\n  <<: {A: b}\n  B: ~", ":5: env.B: ~ becomes"),
+            ("env: {A: null}", ":3: env.A: null is not text"),
+            ("env:\n  <<: {A: b}\n  B: ~", ":5: env.B: ~ is not text"),
             ("env: {A: {template: null}}", ":3: env.A.template: null"),
             ("secrets: {A: null}", ":3: secrets.A: null"),
             ("command: [rm, -r, null]", ":3: command: null"),
@@ -206,21 +200,21 @@ mod tests {
             ("env: {A: &hunter2 }", ":3: env.A: the value is empty"),
             ("env: {1: a, '1': b}", ":3: env.1: it is set twice"),
         ] {
-            let found = warnings(fields);
-            assert_eq!(found.len(), 1, "{fields}: {found:?}");
-            assert!(found[0].starts_with(expected), "{found:?}");
+            let error = parse(fields).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
         }
     }
 
     #[test]
-    fn null_for_a_default_and_quoted_text_cause_no_warning() {
+    fn null_for_a_default_and_quoted_text_are_accepted() {
         for fields in [
             "user: null\nrole: ~\nenv: null\nservice: null",
             "env: {A: 'null', B: !!str null, C: , D: '!a', null: b}",
             "env: &env {A: &a b, B: *a}\nlabels: {<<: *env, A: c}",
             "files:\n  a: |\n    b: !Ref null",
         ] {
-            assert_eq!(warnings(fields), [""; 0], "{fields}");
+            assert_eq!(parse(fields), Ok(Vec::new()), "{fields}");
         }
     }
 }

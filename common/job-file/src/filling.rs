@@ -3,8 +3,7 @@
 //! It sees only scalars that the parser has already delimited, and passes each one on as one
 //! scalar. A value therefore cannot add a field or a list element, and maps keep their order.
 //!
-//! A file without variables passes through it unchanged. A way around it would compile the YAML
-//! parser a second time for every field of a job.
+//! A file without variables passes through it too, so that the use of one is rejected.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -18,7 +17,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::Found;
 use crate::values::{Site, Values};
-use crate::variables::{FIELD, OPENING};
+use crate::variables::{FIELD, OPENING, without_variables};
 use crate::yaml::{self, Mistake};
 
 /// The maps whose keys are names that users choose.
@@ -216,7 +215,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Filling<'_, V> {
 
     fn visit_str<E: Error>(self, text: &str) -> Result<V::Value, E> {
         if !self.state.has_variables {
-            return self.inner.visit_str(text);
+            let text = without_variables(text).map_err(E::custom)?;
+            return self.inner.visit_string(text);
         }
         let (state, is_element) = (self.state, matches!(self.target, Target::Element));
         let fill = || state.fill(text, is_element).map_err(E::custom);

@@ -4,8 +4,9 @@
 //! `caprock-jobs`, which cannot read files.
 //!
 //! Reading order: this file; `yaml` and `literals` (the syntax); `variables`, `values` and
-//! `filling` (variables); `doubts` and `ports` (warnings); `foreign` (files of other systems);
-//! `schema`. [`sbatch`] reads the options in a Slurm script, the other way to define a job.
+//! `filling` (variables); `doubts` (misleading YAML); `ports` (a warning); `foreign` (files of
+//! other systems); `schema`. [`sbatch`] reads the options in a Slurm script, the other way to
+//! define a job.
 
 mod doubts;
 mod filling;
@@ -56,7 +57,7 @@ impl<'de> Deserialize<'de> for Found {
 #[derive(Debug, Default)]
 pub struct Parsed {
     pub specs: Vec<Spec>,
-    /// What is probably a mistake in their YAML, or in the use of their variables.
+    /// What is probably a mistake in their ports, or in the use of their variables.
     pub warnings: Vec<String>,
 }
 
@@ -116,9 +117,7 @@ fn parse_all(
         let values = values.transpose().map_err(|it| in_file(file, it.into()))?;
         let jobs = parse_jobs(&file.1, user, declared.as_ref().zip(values.as_ref()));
         let jobs = jobs.map_err(|it| in_file(file, it))?;
-        for doubt in doubts::find(&file.1, &jobs) {
-            parsed.warnings.push(format!("{}{doubt}", file.0));
-        }
+        doubts::check(&file.1, &jobs).map_err(|it| in_file(file, it.into()))?;
         // The jobs of a generated file repeat the mistake, so the first stands for all.
         let ports = jobs
             .iter()
@@ -309,15 +308,15 @@ mod tests {
 
     #[test]
     fn unquoted_values_stay_as_written() {
-        let spec = job("command: x\nenv:\n  A: 8080\n  B: true\n  C: 1.10\n  D:\n  E: ~\n  F: no");
+        let spec = job("command: x\nenv:\n  A: 8080\n  B: true\n  C: 1.10\n  D:\n  F: no");
         let values: Vec<&str> = spec
             .env
             .values()
             .map(caprock_jobs::spec::Variable::text)
             .collect();
-        assert_eq!(values, ["8080", "true", "1.10", "", "~", "no"]);
+        assert_eq!(values, ["8080", "true", "1.10", "", "no"]);
         let spec = job("command: x\ncount: &n 010\n\
-             env: &env {A: *n, B: null, C: 8e12345, D: {template: 1.10}}\n\
+             env: &env {A: *n, C: 8e12345, D: {template: 1.10}}\n\
              sidecars:\n- {name: b, command: z, env: {<<: *env, E: 0x1F, F: , G: -.5}}");
         let values = spec.sidecars[0]
             .env
@@ -325,7 +324,7 @@ mod tests {
             .map(caprock_jobs::spec::Variable::text);
         assert_eq!(
             Vec::from_iter(values),
-            ["010", "null", "8e12345", "1.10", "0x1F", "", "-.5"]
+            ["010", "8e12345", "1.10", "0x1F", "", "-.5"]
         );
         let shared = job(
             "command: x\nenv: {A: &port 80, B: &gang true}\ngang: *gang\nnetwork: bridge\n\
@@ -338,7 +337,7 @@ mod tests {
         assert_eq!(spec.user, "me");
         assert_eq!(job("command: x\nuser: null").user, "me");
         assert_eq!(job("# é\ncommand: yes # comment").command, "yes");
-        assert_eq!(job("command: [ls, ~, 010, no]").command, "ls '~' 010 no");
+        assert_eq!(job("command: [ls, 010, no]").command, "ls 010 no");
         assert_eq!(job("command: true\nafter: 17").after, ["17"]);
         let second = parse("name: a\ncommand: on\n---\nname: b\ncommand: yes\n", "me").unwrap();
         assert_eq!(second[1].command, "yes");
@@ -346,14 +345,14 @@ mod tests {
 
     #[test]
     fn arguments_and_modes_stay_as_written() {
-        let args = "[010, 1.10, ~, no, 80, -.5, {template: '{{ index }}'}]";
+        let args = "[010, 1.10, no, 80, -.5, {template: '{{ index }}'}]";
         let spec = job(&format!(
             "image: i\nargs: {args}\nsidecars: {{name: b, image: i, args: {args}}}\n\
              files: {{a: {{text: x, mode: 0755}}, b: {{secret: x, mode: 600}}}}"
         ));
         let json = serde_json::json!(spec);
         let template = serde_json::json!({"template": "{{ index }}"});
-        let expected = serde_json::json!(["010", "1.10", "~", "no", "80", "-.5", template]);
+        let expected = serde_json::json!(["010", "1.10", "no", "80", "-.5", template]);
         assert_eq!(
             [&json["args"], &json["sidecars"][0]["args"]],
             [&expected; 2]
@@ -475,7 +474,11 @@ mod tests {
                 "up to 65535",
             ),
             ("command: x\ncontainer_ports: {a: http}", 3, "up to 65535"),
-            ("command: x\ncount: ${{ var.n }}", 3, "invalid number"),
+            (
+                "command: x\ncount: ${{ var.n }}",
+                3,
+                "declares no variables",
+            ),
             ("command: x\nenv:\n  A: {{ port.http }}", 4, "in quotes"),
             ("command: x\ncpus: .inf", 3, "cpus: "),
             ("command: x\nmem: .nan", 3, "is not a size"),

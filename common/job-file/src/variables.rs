@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{anyhow, bail};
+use caprock_model::Invalid;
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
@@ -26,8 +27,6 @@ type Entries = BTreeMap<String, Spanned<Option<String>>>;
 #[derive(Debug, Default)]
 pub struct Settings {
     values: BTreeMap<String, Setting>,
-    /// The warnings about the YAML of variable files.
-    doubts: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -62,9 +61,7 @@ impl Settings {
         }
         let entries: Option<Entries> =
             yaml::parse_map(text).map_err(|it| anyhow!("{file}:{}: {}", it.line, it.text))?;
-        for doubt in crate::doubts::find(text, &[]) {
-            self.doubts.push(format!("{file}{doubt}"));
-        }
+        crate::doubts::check(text, &[]).map_err(|it| anyhow!("{file}{it}"))?;
         for (name, entry) in entries.unwrap_or_default() {
             let origin = format!("{file}:{}", yaml::line(&entry));
             let Some(value) = entry.value else {
@@ -95,13 +92,11 @@ impl Settings {
         }
     }
 
-    /// Warns of doubtful YAML, and of each `--var` that changes nothing. A variable file may serve
-    /// several job files.
+    /// Warns of each `--var` that changes nothing. A variable file may serve several job files.
     pub(super) fn warnings(&self, used: &BTreeSet<String>) -> impl Iterator<Item = String> {
         let flags = self.values.iter().filter(|(_, it)| it.origin == FLAG);
         let unused = flags.filter(move |(name, _)| !used.contains(*name));
-        let unused = unused.map(|(name, _)| format!("{FLAG}: no job uses the variable '{name}'"));
-        self.doubts.iter().cloned().chain(unused)
+        unused.map(|(name, _)| format!("{FLAG}: no job uses the variable '{name}'"))
     }
 }
 
@@ -112,6 +107,26 @@ pub(super) fn undeclared<'a>(name: &str, declared: impl Iterator<Item = &'a str>
         false => format!(", or use one of {}", declared.join(", ")),
     };
     format!("variable '{name}' is not declared: add it to '{FIELD}' in the job file{others}")
+}
+
+/// Reads a scalar of a file without `variables`. There, `${{` is ordinary text unless `var.`
+/// follows, because such a file may carry the templates of other programs.
+pub(super) fn without_variables(text: &str) -> Result<String, Invalid> {
+    let mut parts = text.split(OPENING);
+    let mut read = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        if let Some(rest) = part.trim_start().strip_prefix("var.")
+            && read.pop() != Some('$')
+        {
+            let name = rest.split(|c| !is_in_name(c)).next().unwrap_or_default();
+            return Err(Invalid(format!(
+                "variable '{name:.60}' is used, but the file declares no variables: add it to \
+                 '{FIELD}', or write ${OPENING} for the text {OPENING}"
+            )));
+        }
+        read.extend([OPENING, part]);
+    }
+    Ok(read)
 }
 
 /// The variables that a file declares. They apply to all of its jobs.
@@ -136,7 +151,7 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Entries>
 }
 
 impl Declarations {
-    /// Returns `None` for a file without `variables`, in which `${{` is ordinary text.
+    /// Returns `None` for a file without `variables`.
     pub(super) fn find(text: &str) -> Result<Option<Self>, Mistake> {
         if !text.contains(FIELD) {
             return Ok(None);
@@ -268,6 +283,9 @@ fn fill_defaults(
 }
 
 pub(super) fn is_name(text: &str) -> bool {
-    let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && text.chars().all(fits)
+    text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') && text.chars().all(is_in_name)
+}
+
+fn is_in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '-' | '_')
 }

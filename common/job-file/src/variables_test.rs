@@ -112,11 +112,8 @@ fn variables_apply_to_every_job_of_their_file() {
     assert!(parse(bare, "me").unwrap()[0].service.is_some());
     let files = [bare, "name: b\ncommand: ${{ var.v }}"].map(|it| (String::new(), it.to_owned()));
     let settings = Settings::read(&[], &["v=y".to_owned()]).unwrap();
-    let specs = parse_all(&files, "me", &settings).unwrap().specs;
-    assert_eq!(
-        [&specs[0].command, &specs[1].command],
-        ["y", "${{ var.v }}"]
-    );
+    let error = parse_all(&files, "me", &settings).unwrap_err().to_string();
+    assert!(error.contains("declares no variables"), "{error}");
 }
 
 #[test]
@@ -125,8 +122,27 @@ fn other_text_with_dollars_and_braces_is_unchanged() {
     let job = format!("name: a\ncommand: {text} $${{{{ var.v }}}} ${{{{ var.v }}}}\n");
     let with = parse(&format!("{job}variables: {{v: 1}}"), "me").unwrap();
     assert_eq!(with[0].command, format!("{text} ${{{{ var.v }}}} 1"));
-    let without = parse(&format!("{job}env: {{variables: a}}"), "me").unwrap();
-    assert!(job.contains(&without[0].command));
+}
+
+#[test]
+fn file_without_variables_cannot_use_one() {
+    for fields in [
+        "image: shop:${{ var.tag }}",
+        "env: {A: '$ ${{var.tag|url}}'}",
+        "env:\n  ${{ var.tag }}: a",
+        "files: {a: '$${{ var.a }}${{ var.tag }}'}",
+        "env: {variables: a, B: {template: '${{ var.tag }}'}}",
+    ] {
+        let error = jobs(&format!("name: a\ncommand: x\n{fields}"), &[]).unwrap_err();
+        let expected = "variable 'tag' is used, but the file declares no variables";
+        assert!(error.contains(expected), "{error}");
+    }
+    let others = "${{ github.sha }} $${{ vars.a }} {{ var.a }} $$";
+    let text = format!("name: a\ncommand: {others} $${{{{ var.a }}}} $$${{{{var.b}}}}");
+    assert_eq!(
+        jobs(&text, &[]).unwrap()[0].command,
+        format!("{others} ${{{{ var.a }}}} $${{{{var.b}}}}")
+    );
 }
 
 #[test]
@@ -189,6 +205,7 @@ fn errors_name_the_variable_and_its_line() {
         ("v: 1\nw: 2", "vars:2: ", "'w' is not declared"),
         ("\nv:\n", "vars:2: ", "'v' has no value"),
         ("v: 1\nv: 2", "vars:2: ", "set twice"),
+        ("v: !secret db", "vars:1: ", "the YAML tag '!secret'"),
         ("\n", "vars ", "is empty"),
         ("v:\u{a0}1", "vars:1: ", "no-break space"),
         ("```yaml\nv: 1\n```", "vars:1: ", "Markdown"),

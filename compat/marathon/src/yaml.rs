@@ -97,7 +97,21 @@ fn string(text: &str) -> String {
         true => format!("\\u{:04x}", u32::from(c)),
         false => c.to_string(),
     };
-    Value::from(text).to_string().chars().map(escape).collect()
+    let quoted = Value::from(escape_variables(text)).to_string();
+    quoted.chars().map(escape).collect()
+}
+
+/// Keeps the parser of job files from reading text as a variable.
+fn escape_variables(text: &str) -> String {
+    let mut parts = text.split("${{");
+    let mut escaped = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        if part.trim_start().starts_with("var.") {
+            escaped.push('$');
+        }
+        escaped.extend(["${{", part]);
+    }
+    escaped
 }
 
 /// Returns whether YAML forbids the character or reads it as a line break.

@@ -478,3 +478,10 @@ fn download_is_stored_and_extracted_as_in_marathon_or_has_a_note() {
         assert_eq!(!notes.is_empty(), has_note, "{artifact}");
     }
 }
+
+#[test]
+fn text_that_looks_like_a_variable_is_escaped() {
+    let app = json!({"id": "a", "cmd": "x", "env": {"A": "${{ var.a }} ${{ b }}"}});
+    let text = job_file(&convert(&app.to_string()).unwrap());
+    assert!(text.contains(r#"A: "$${{ var.a }} ${{ b }}""#), "{text}");
+}

@@ -7,7 +7,7 @@ import { withWrittenDurations, written } from "../web/lib/durations.js";
 import { parseJson, toJson } from "../web/lib/json.js";
 import { MergedLog } from "../web/lib/merged-log.js";
 import { taskName } from "../web/lib/task-names.js";
-import { toYaml } from "../web/lib/yaml.js";
+import { toYaml, withoutVariables } from "../web/lib/yaml.js";
 
 /** @param {Screen} screen */
 const textOf = ({ lines }) => lines.map((line) => line.map((it) => it.text).join("")).join("\n");
@@ -74,6 +74,13 @@ volumes:
 service: {}
 `;
   assert.equal(toYaml(job), expected);
+});
+
+test("text that looks like a variable is escaped in a job file", () => {
+  assert.equal(
+    withoutVariables("${{ var.a }} $${{var.b}} ${{ github.sha }}"),
+    "$${{ var.a }} $$${{var.b}} ${{ github.sha }}",
+  );
 });
 
 test("named ports keep their order, even if a name is a number", () => {

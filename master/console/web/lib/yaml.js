@@ -39,3 +39,7 @@ function lines(value, field) {
 
 /** @param {object} value */
 export const toYaml = (value) => `${lines(value).join("\n")}\n`;
+
+/** Keeps the parser of job files from reading text as a variable. @param {string} file */
+export const withoutVariables = (file) =>
+  file.replace(/\$\{\{(?=(?:\s|\\[nrt])*var\.)/g, (opening) => `$${opening}`);

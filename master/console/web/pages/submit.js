@@ -13,6 +13,7 @@ import { redraw } from "../lib/redraw.js";
 import { setQuery, withQuery } from "../lib/router.js";
 import { session } from "../lib/session.js";
 import { DEFAULT_TEAM, hasTeams, qualified, selectedTeam, targets, teamOf } from "../lib/teams.js";
+import { withoutVariables } from "../lib/yaml.js";
 import { isUpdatable } from "./job/actions.js";
 import { definitionOf, review } from "./job/review.js";
 
@@ -118,7 +119,8 @@ async function readFields(values) {
     // The first line also stands for the whole job.
     return Number(line) > 1 ? `${LABELS[fields[Number(line) - 1][0]]}: ${text}` : text;
   };
-  const { jobs, warnings } = await parse(`{${lines.join(",\n")}}`).catch((error) => {
+  const file = withoutVariables(`{${lines.join(",\n")}}`);
+  const { jobs, warnings } = await parse(file).catch((error) => {
     throw new ApiError(error.status, reword(error.message));
   });
   return { jobs, warnings: warnings?.map(reword) };

@@ -9,7 +9,7 @@ import { withWrittenDurations } from "../../lib/durations.js";
 import { plural } from "../../lib/format.js";
 import { href, withQuery } from "../../lib/router.js";
 import { qualified } from "../../lib/teams.js";
-import { toYaml } from "../../lib/yaml.js";
+import { toYaml, withoutVariables } from "../../lib/yaml.js";
 
 const ACTIONS = { create: "is created", update: "is updated", unchanged: "is unchanged" };
 /** @type {Record<string, string>} */
@@ -96,5 +96,5 @@ export async function review(submission, isRepeated = false) {
 
 /** The definition of a job as YAML, with its name first. @param {JobDetail} job */
 export function definitionOf({ spec: { name, ...rest } }) {
-  return toYaml(withWrittenDurations({ name, ...rest }));
+  return withoutVariables(toYaml(withWrittenDurations({ name, ...rest })));
 }
