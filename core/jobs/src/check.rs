@@ -14,6 +14,7 @@ mod sidecars;
 mod sizes;
 mod slurm;
 mod templates;
+mod unfilled;
 
 use std::collections::BTreeSet;
 
@@ -22,8 +23,10 @@ use caprock_model::task::STOP_DELAY_MAX;
 use jiff::tz::TimeZone;
 
 use crate::spec::constraint::Constraint;
-use crate::spec::cron::Timetable;
+use crate::spec::cron::{self, Timetable};
 use crate::spec::{COUNT_MAX, Health, Span, Spec, port_position, port_variable, signal_name};
+
+pub use paths::check_output_is_kept;
 
 const NAME_MAX: usize = 64;
 /// Maximum number of tasks of a gang. Each task's environment lists all of them.
@@ -71,6 +74,7 @@ fn check_fields(spec: &Spec) -> Result<(), Problem> {
     if spec.user.is_empty() {
         return problem("user", "it is missing: name the user that runs the tasks");
     }
+    unfilled::check(spec)?;
     check_resources(spec)?;
     check_named_ports(spec)?;
     check_placement(spec)?;
@@ -100,18 +104,15 @@ fn check_fields(spec: &Spec) -> Result<(), Problem> {
 
 /// Returns what a valid job says without meaning it.
 pub fn warnings(spec: &Spec) -> Vec<Problem> {
-    let step = spec
-        .schedule
-        .as_deref()
-        .and_then(crate::spec::cron::step_warning);
+    let timing = spec.schedule.as_deref().and_then(cron::warning);
     let field = "schedule";
-    let step = Vec::from_iter(step.map(|text| Problem { field, text }));
+    let timing = Vec::from_iter(timing.map(|text| Problem { field, text }));
     [
         effects::warnings(spec),
         deadlines::warnings(spec),
         placeholders::warnings(spec),
         gangs::warnings(spec),
-        step,
+        timing,
     ]
     .concat()
 }
@@ -327,6 +328,11 @@ fn check_environment(spec: &Spec) -> Result<(), Problem> {
 }
 
 fn check_schedule(spec: &Spec) -> Result<(), Problem> {
+    if spec.overlap.is_some() && spec.service.is_some() {
+        let text = "it does not apply to services: remove it, and set 'service.stop_first: true' \
+                    to keep instances from overlapping";
+        return problem("overlap", text);
+    }
     let Some(schedule) = &spec.schedule else {
         if spec.time_zone.is_some() {
             return problem(
@@ -352,10 +358,10 @@ fn check_schedule(spec: &Spec) -> Result<(), Problem> {
     {
         return problem("time_zone", error.to_string());
     }
-    match Timetable::parse(schedule, TimeZone::UTC) {
-        Ok(_) => Ok(()),
-        Err(error) => problem("schedule", error.to_string()),
+    if let Err(error) = Timetable::parse(schedule, TimeZone::UTC) {
+        return problem("schedule", error.to_string());
     }
+    cron::oversized_step(schedule).map_or(Ok(()), |text| problem("schedule", text))
 }
 
 fn check_service(spec: &Spec) -> Result<(), Problem> {

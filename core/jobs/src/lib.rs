@@ -24,7 +24,6 @@ pub use check::{Problem, check, warnings};
 pub use ids::{Index, JobId, job_of_task};
 pub use queue::{Order, QueueLimits, Rules};
 pub use record::Record;
-pub use spec::cron::schedule_warning;
 pub use spec::fields::Either;
 pub use spec::schema::json_schema;
 pub use spec::{Spec, read};

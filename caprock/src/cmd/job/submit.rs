@@ -7,7 +7,7 @@ use anyhow::bail;
 use caprock_jobs::api::Submitted;
 use caprock_jobs::spec::Awaited;
 use caprock_jobs::spec::slurm::PARTITION_VARIABLE;
-use caprock_jobs::{JobId, Spec, schedule_warning};
+use caprock_jobs::{JobId, Spec};
 use caprock_model::team;
 use http::Method;
 
@@ -19,15 +19,6 @@ use crate::output::{self, Format};
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let waiting = flags.wait.checked()?;
     let mut specs = definition::read(&flags.definition)?;
-    for spec in &specs {
-        if let Some(warning) = spec.schedule.as_deref().and_then(schedule_warning) {
-            eprintln!(
-                "warning: job '{}': {}",
-                spec.name,
-                output::visible_lines(&warning)
-            );
-        }
-    }
     if flags.dry_run {
         // A dry run needs no cluster, so it knows only a team that the user has selected.
         owner::fill_in_users(&mut specs, crate::teams::named());

@@ -39,6 +39,7 @@ mod programs;
 mod queued;
 mod rank_zero;
 mod records;
+mod refusals;
 mod returns;
 mod roles;
 mod rollouts;

@@ -1,7 +1,7 @@
 //! Fields that have no effect in the job that sets them.
 //!
-//! A new combination of that kind is rejected by [`crate::check`]. These only cause a warning,
-//! because job files that an earlier release has accepted have to keep working.
+//! These are harmless, and let a file that serves several purposes keep a field, so they only cause
+//! a warning. [`crate::check`] rejects a field whose missing effect could change a result.
 
 use super::Problem;
 use crate::spec::{Health, Spec};
@@ -19,11 +19,6 @@ pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
             "duration",
             spec.duration.is_some() && is_service,
             "on a service: remove it",
-        ),
-        (
-            "overlap",
-            spec.overlap.is_some() && is_service,
-            "on a service: set 'service.stop_first' to keep instances from overlapping",
         ),
         (
             "slurm.signal",

@@ -1,6 +1,7 @@
 //! Finds placeholders that stand where nothing fills them in, and would reach a task as text.
 //!
 //! They cause warnings, because the same text can be meant for another program's templates.
+//! [`super::unfilled`] rejects those that cannot be.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +53,6 @@ fn visit<'a>(spec: &Spec, path: &mut Vec<&'a str>, value: &'a Value, warn: &mut 
         }
         Value::String(text) => {
             let own = path.strip_prefix(&["sidecars"]).unwrap_or(&path[..]);
-            let is_file = matches!(own, ["files", ..]);
             let place = || match &path[1..] {
                 [] => String::new(),
                 inner => format!(" in '{}'", inner.join(".")),
@@ -67,8 +67,7 @@ fn visit<'a>(spec: &Spec, path: &mut Vec<&'a str>, value: &'a Value, warn: &mut 
                 }
                 return;
             }
-            let found = leftover(spec, text, is_file).map(|(text, it)| (text, remedy(own, it)));
-            if let Some((text, remedy)) = found.or_else(|| near_miss(own, text, is_file)) {
+            if let Some((text, remedy)) = stays_text(spec, own, text) {
                 let place = place();
                 warn(format!(
                     "the placeholder '{text}'{place} stays text: {remedy}"
@@ -77,6 +76,13 @@ fn visit<'a>(spec: &Spec, path: &mut Vec<&'a str>, value: &'a Value, warn: &mut 
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
+}
+
+/// Returns the first placeholder in a text that is no template, with a remedy.
+pub(super) fn stays_text(spec: &Spec, path: &[&str], text: &str) -> Option<(String, String)> {
+    let is_file = matches!(path, ["files", ..]);
+    let found = leftover(spec, text, is_file).map(|(text, it)| (text, remedy(path, it)));
+    found.or_else(|| near_miss(path, text, is_file))
 }
 
 /// Returns the first placeholder in a text as it is written, and its meaning unless it is a
@@ -118,19 +124,35 @@ fn after_dollars(text: &str) -> impl Iterator<Item = &str> {
     opened.filter_map(|rest| Some(rest.split_once("}}")?.0))
 }
 
+/// Returns the kind of a placeholder in the singular and in lower case, and its name.
+fn kind_and_name(inside: &str) -> Option<(String, &str)> {
+    let (kind, name) = inside.split('|').next()?.trim().split_once('.')?;
+    let kind = kind.to_ascii_lowercase().trim_end_matches('s').to_owned();
+    Some((kind, name))
+}
+
+/// Returns the placeholder that a spelling such as `secrets.db` stands for.
+pub(super) fn with_usual_spelling(inside: &str) -> Option<Placeholder<'_>> {
+    let (kind, name) = kind_and_name(inside)?;
+    match kind.as_str() {
+        "secret" => Some(Placeholder::Secret(name)),
+        "port" => Some(Placeholder::Port(name)),
+        "host_port" => Some(Placeholder::HostPort(name)),
+        _ => None,
+    }
+}
+
 /// Returns the first placeholder that is written as for another system, with a remedy.
 fn near_miss(path: &[&str], text: &str, is_file: bool) -> Option<(String, String)> {
     let correct = |inside: &str| {
-        let (kind, name) = inside.split('|').next()?.trim().split_once('.')?;
-        let meant = match kind.to_ascii_lowercase().trim_end_matches('s') {
-            // `leftover` has decided about the right spellings.
-            _ if kind == "var" || placeholder_in(inside).is_some() => return None,
-            "var" | "variable" => return Some(remedy(path, None)),
-            "secret" => Placeholder::Secret(name),
-            "port" => Placeholder::Port(name),
-            "host_port" => Placeholder::HostPort(name),
-            _ => return None,
-        };
+        // `leftover` has decided about the right spellings.
+        if inside.trim_start().starts_with("var.") || placeholder_in(inside).is_some() {
+            return None;
+        }
+        if matches!(kind_and_name(inside)?.0.as_str(), "var" | "variable") {
+            return Some(remedy(path, None));
+        }
+        let meant = with_usual_spelling(inside)?;
         let remedy = remedy(path, Some(meant));
         Some(format!("it is spelled {{{{ {meant} }}}}; {remedy}"))
     };
@@ -159,7 +181,7 @@ fn remedy(path: &[&str], placeholder: Option<Placeholder<'_>>) -> String {
         (["env", _] | ["files", _] | ["files", _, "text"], _) => {
             "to fill it in, write the entry as {template: TEXT}".to_owned()
         }
-        (["args"] | ["command"] | [.., "health", "command"], Placeholder::Secret(_)) => {
+        (["command"] | [.., "health", "command"], Placeholder::Secret(_)) => {
             "pass the secret as an environment variable with 'secrets'".to_owned()
         }
         (["args"], _) => "to fill it in, write the argument as {template: TEXT}".to_owned(),
@@ -173,6 +195,7 @@ fn remedy(path: &[&str], placeholder: Option<Placeholder<'_>>) -> String {
         (["command"] | [.., "health", "command"], _) => {
             "set a variable in 'env' to {template: TEXT}, and use that variable".to_owned()
         }
+        (["output"], Placeholder::Index) => "write %a for the task's index".to_owned(),
         _ => "only the entries of 'env', 'files' and 'args' can be templates".to_owned(),
     }
 }
@@ -304,7 +327,7 @@ mod tests {
             (json!({"command": "b {{ port.http }}"}), "write $PORT_HTTP"),
             (json!({"command": "b {{index}}"}), "set a variable in 'env'"),
             (json!({"args": ["{{ port.0 }}"]}), "argument as {template"),
-            (json!({"args": ["{{ secret.a }}"]}), "with 'secrets'"),
+            (json!({"command": "b {{ secret.a }}"}), "with 'secrets'"),
             (
                 json!({"env": {"template": "{{ address }}"}}),
                 "in 'template'",
@@ -318,7 +341,10 @@ mod tests {
                 "entry as",
             ),
             (json!({"files": {"{{ index }}.conf": ""}}), "in the name"),
-            (json!({"work_dir": "/a/{{ index }}"}), "only the entries of"),
+            (
+                json!({"labels": {"a": "{{ index }}"}}),
+                "only the entries of",
+            ),
             (
                 json!({"service": {"health": {"command": "c {{ port.http }}"}}}),
                 "$PORT_HTTP",
@@ -328,7 +354,7 @@ mod tests {
                 "in 'env.A'",
             ),
             (
-                json!({"image": "shop:${{ var.tag }}"}),
+                json!({"command": "b ${{ var.tag }}"}),
                 "declares it in 'variables'",
             ),
             (
@@ -358,8 +384,8 @@ mod tests {
                 "entry as {template",
             ),
             (
-                json!({"env": {"A": "${{ secrets.db }}"}}),
-                "spelled {{ secret.db }}",
+                json!({"env": {"A": "${{ ports.http }}"}}),
+                "spelled {{ port.http }}",
             ),
             (
                 json!({"files": {"a": "p={{ Secret.db }}"}}),
@@ -367,7 +393,10 @@ mod tests {
             ),
             (json!({"command": "b {{ ports.http }}"}), "write $PORT_HTTP"),
             (json!({"args": ["{{ vars.tag }}"]}), "${{ var.NAME }}"),
-            (json!({"image": "a:${{ github.sha }}"}), "${{ var.NAME }}"),
+            (
+                json!({"env": {"A": "${{ github.sha }}"}}),
+                "${{ var.NAME }}",
+            ),
             (
                 json!({"env": {"A": {"template": "${{ secret.db }}"}}}),
                 "the '$' before",

@@ -86,27 +86,27 @@ fn remedy(pattern: &str) -> &'static str {
 }
 
 /// Explains a valid schedule that probably does not mean what its author expects.
-pub fn schedule_warning(pattern: &str) -> Option<String> {
+pub(crate) fn warning(pattern: &str) -> Option<String> {
     let fields: Vec<&str> = pattern.split_whitespace().collect();
     if Timetable::parse(pattern, TimeZone::UTC)
         .ok()?
         .after(Millis(0))
         .is_none()
     {
-        return Some(format!("the schedule '{pattern}' never matches a date"));
+        return Some(format!("'{pattern}' never matches a date"));
     }
     (fields.len() == 6).then(|| {
         format!(
-            "the schedule '{pattern}' has six fields, so the first is the second of the minute. \
+            "'{pattern}' has six fields, so the first is the second of the minute. \
              If the last is a year, as in Nomad, write '{}'",
             fields[..5].join(" ")
         )
     })
 }
 
-/// Explains a step that exceeds its field, as in `*/90`. It is no error, because stored schedules
-/// are parsed again at each run.
-pub(crate) fn step_warning(pattern: &str) -> Option<String> {
+/// Explains a step that exceeds its field, as in `*/90`. [`Timetable::parse`] accepts one, because
+/// stored schedules are parsed again at each run.
+pub(crate) fn oversized_step(pattern: &str) -> Option<String> {
     const FIELDS: [(u32, &str, &str); 6] = [
         (60, "seconds", "minute"),
         (60, "minutes", "hour"),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn step_that_exceeds_its_field_gets_a_warning_and_still_runs() {
+    fn step_that_exceeds_its_field_is_found_and_still_runs() {
         for (pattern, expected) in [
             ("*/90 * * * *", "90 minutes"),
             ("0 3,0-23/48 * * *", "48 hours"),
@@ -245,10 +245,10 @@ mod tests {
             ("0 0 * * */14", "each week"),
             ("0/90 * * * * *", "90 seconds"),
         ] {
-            assert!(step_warning(pattern).unwrap().contains(expected));
+            assert!(oversized_step(pattern).unwrap().contains(expected));
         }
         for pattern in ["*/60 */24 * */12 *", "0 */30 * * * *", "@daily"] {
-            assert_eq!(step_warning(pattern), None);
+            assert_eq!(oversized_step(pattern), None);
         }
         let found = starts("*/90 * * * *", "UTC", "2026-01-01T00:00:00Z", 2);
         assert_eq!(found, "01:00 02:00");
@@ -256,9 +256,9 @@ mod tests {
 
     #[test]
     fn surprising_schedules_get_a_warning() {
-        let warning = schedule_warning("15 4 * * * *").unwrap();
-        assert!(warning.ends_with("write '15 4 * * *'"), "{warning}");
-        assert!(schedule_warning("0 0 30 2 *").unwrap().contains("never"));
-        assert_eq!(schedule_warning("15 4 * * *"), None);
+        let text = warning("15 4 * * * *").unwrap();
+        assert!(text.ends_with("write '15 4 * * *'"), "{text}");
+        assert!(warning("0 0 30 2 *").unwrap().contains("never"));
+        assert_eq!(warning("15 4 * * *"), None);
     }
 }

@@ -174,10 +174,10 @@ impl Jobs {
         let mut last_id = self.common.last_id;
         let mut ids = Vec::new();
         for (at, spec) in specs.iter().enumerate() {
-            check(spec).map_err(|problem| Refusal::Invalid {
-                name: spec.name.clone(),
-                problem,
-            })?;
+            let confinement = self.teams.confinement(spec.team());
+            check(spec)
+                .and_then(|()| check::check_output_is_kept(spec, confinement))
+                .map_err(|problem| invalid(spec, problem.field, problem.text))?;
             let (revision, feature) = revision::needed_by(spec);
             self.mode.require_revision(revision, &feature)?;
             let is_first = positions[&spec.qualified_name()].first() == Some(&at);
@@ -332,8 +332,8 @@ impl JobTable {
         if let Some(indexes) = spec.array.as_ref().filter(|_| spec.count == 1) {
             spec.count = indexes.count();
         }
-        if !spec.is_batch() {
-            // It is the default of a schedule, and must not replace the instances of a service.
+        if spec.schedule.is_some() {
+            // It is the default of a schedule, so it must not count as a change.
             spec.overlap.take_if(|overlap| !*overlap);
         }
         if let Some(job) = self.updatable_named(&spec.qualified_name()) {

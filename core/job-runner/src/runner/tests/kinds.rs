@@ -39,7 +39,7 @@ const JOB: Rows = &[
     ("schedule", "EEERRR", r#"{"schedule":"@hourly"}"#),
     ("time_zone", "RRERRR", r#"{"time_zone":"UTC"}"#),
     ("overlap", "RRERRR", r#"{"overlap":true}"#),
-    ("overlap", "EEEWWW", r#"{"overlap":false}"#),
+    ("overlap", "EEERRR", r#"{"overlap":false}"#),
     ("service", "ERREEE", r#"{"service":{}}"#),
     ("args", "RRRRRR", r#"{"args":"-v"}"#),
     ("args", "EEEEEE", r#"{"args":"-v","image":"i","command":""}"#),

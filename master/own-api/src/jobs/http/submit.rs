@@ -1,6 +1,5 @@
 //! Submissions and their dry runs.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,8 +14,7 @@ use caprock_jobs::view::dry_run::DryRun;
 use caprock_jobs::{Either, JobId, Spec};
 use caprock_master_access::check_exists;
 use caprock_master_keys::secrets::{SecretStore, environments};
-use caprock_model::Protection;
-use caprock_model::team::{self, Teams};
+use caprock_model::team;
 use caprock_process::json_keys;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -159,13 +157,10 @@ impl Request {
         let mut specs = self.admit(body.bytes()).await?;
         let unmatched = self.match_agents(&mut specs);
         let stored = environments::store(&secrets, self.caller.principal(), &mut specs).await?;
-        let teams = self.caller.teams();
-        let lost_output = specs.iter().find_map(|it| warning_about_output(teams, it));
-        let mut warnings = Vec::from_iter(stored.warning.iter().cloned().chain(lost_output));
+        let mut warnings = Vec::from_iter(stored.warning.clone());
         if let Some((spec, texts)) = specs.iter().zip(unmatched).find(|it| !it.1.is_empty()) {
             warnings.push(format!("job '{}': {}", spec.name, texts.join("; ")));
         }
-        warnings.extend(json_keys::repeated(&String::from_utf8_lossy(body.bytes())));
         let mut edit = self.edit(precondition);
         edit.is_forced = query.force;
         self.change(move |jobs, now| {
@@ -179,22 +174,6 @@ impl Request {
         })
         .await
     }
-}
-
-/// A confined task has temporary directories of its own, which are deleted when it ends.
-fn warning_about_output(teams: &Teams, spec: &Spec) -> Option<String> {
-    let work_dir = Path::new(spec.work_dir.as_deref().unwrap_or_default());
-    let output = work_dir.join(spec.output.as_ref()?);
-    let mut temporary = ["/tmp", "/var/tmp", "/dev/shm"].into_iter();
-    let directory = temporary.find(|it| output.starts_with(it))?;
-    let is_private = teams.confinement(spec.team()).has(Protection::Tmp);
-    is_private.then(|| {
-        format!(
-            "job '{}' writes its output below {directory}, which a confined task loses when it \
-             ends: choose another directory",
-            spec.name
-        )
-    })
 }
 
 pub(super) fn invalid(text: impl Into<String>) -> Box<Reply> {
@@ -227,6 +206,9 @@ fn specs(body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
     if jobs.is_empty() {
         return Err(invalid("Expecting a job in JSON: the list is empty"));
     }
+    if let Some(repeated) = json_keys::repeated(&String::from_utf8_lossy(body)).first() {
+        return Err(invalid(format!("Expecting a job in JSON: {repeated}")));
+    }
     let spec = |Found { spec, unknown }| match unknown.first() {
         Some(field) => Err(invalid(format!(
             "job '{}': {}",
@@ -245,40 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_in_a_private_temporary_directory_causes_a_warning() {
-        let mut teams = Teams::default();
-        for (name, relaxed) in [("shop", None), ("open", Some("all".to_owned()))] {
-            let mut team = team::Team {
-                name: name.to_owned(),
-                ..team::Team::default()
-            };
-            team.policy.relaxed.extend(relaxed);
-            teams.insert(&team.to_record());
-        }
-        for (team, work_dir, output, lost_in) in [
-            (Some("shop"), None, "/tmp/%j.out", Some("/tmp")),
-            (Some("shop"), Some("/var/tmp/a"), "out", Some("/var/tmp")),
-            (Some("shop"), Some("/tmp"), "/home/ann/out", None),
-            (Some("shop"), None, "/tmpfiles/out", None),
-            (Some("shop"), None, "tmp/out", None),
-            (Some("open"), None, "/tmp/out", None),
-            (None, None, "/tmp/out", None),
-        ] {
-            let spec = Spec {
-                team: team.map(str::to_owned),
-                work_dir: work_dir.map(str::to_owned),
-                output: Some(output.to_owned()),
-                ..Spec::new("report", "true")
-            };
-            let warning = warning_about_output(&teams, &spec);
-            let start = lost_in.map(|it| format!("job 'report' writes its output below {it}"));
-            let found = warning.as_deref().and_then(|it| it.split(',').next());
-            assert_eq!(found, start.as_deref(), "{team:?} {output}");
-        }
-    }
-
-    #[test]
-    fn body_is_one_job_or_a_list_without_unknown_fields() {
+    fn body_is_one_job_or_a_list_without_unknown_or_repeated_fields() {
         let job = r#"{"name":"a","command":"true"}"#;
         let count = |text: String| specs(&Bytes::from(text)).map(|specs| specs.len());
         assert_eq!(count(job.to_owned()).ok(), Some(1));
@@ -289,6 +238,7 @@ mod tests {
             "3",
             r#"{"name":"a"}"#,
             r#"{"name":"a","command":"b","cpu":1}"#,
+            r#"{"name":"a","command":"b","env":{"A":"1","A":"2"}}"#,
         ] {
             let refused = count(text.to_owned()).unwrap_err();
             assert_eq!(refused.status(), StatusCode::BAD_REQUEST, "{text}");
