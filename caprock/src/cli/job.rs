@@ -397,7 +397,7 @@ pub struct SubmitFlags {
     #[arg(long, conflicts_with_all = ["wait", "if_revision", "idempotency_key"])]
     pub dry_run: bool,
     /// Stop each old instance of a service first, without waiting until its successor has room; the
-    /// instance keeps its resources for a rollback
+    /// instance keeps its resources for a rollback. Also allow another persistent volume at a path
     #[arg(long, conflicts_with = "dry_run")]
     pub force: bool,
     /// Unique key for this submission; repeating it with the same key prints the same IDs and

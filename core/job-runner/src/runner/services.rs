@@ -8,6 +8,7 @@
 //! | `deployments` | the result of each request that has changed that definition |
 //! | `every_agent` | constraints that match no agent |
 //! | `volume_bindings` | the agents that hold the instances' volumes |
+//! | `renamed_volumes` | updates that would give a path another volume |
 //! | `successors` | why the next task of an instance cannot start |
 //! | `fixed_ports` | the fixed ports that an update gives up or takes over |
 //! | `drains` | why tasks are still on a draining agent |
@@ -21,6 +22,7 @@ mod drains;
 mod every_agent;
 mod fixed_ports;
 mod moving;
+mod renamed_volumes;
 mod rollbacks;
 mod rollout;
 mod routing;

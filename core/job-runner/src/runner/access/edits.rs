@@ -22,7 +22,8 @@ pub struct Edit {
     pub precondition: Precondition,
     /// The idempotency key. If it is empty, every attempt counts as a new request.
     pub key: String,
-    /// Whether the updates of a submission stop instances before their successors have room.
+    /// Whether the updates of a submission stop instances before their successors have room, and
+    /// may change the volume at a path.
     pub is_forced: bool,
 }
 
@@ -56,7 +57,7 @@ impl Guarded<'_> {
             principal,
             key,
         };
-        let ids = jobs.submit_by(now, submission, &own)?;
+        let ids = jobs.submit_by(now, submission, &own, edit.is_forced)?;
         for id in ids.iter().filter(|_| !is_retry) {
             let job = &mut jobs.jobs[id];
             job.on_behalf_of.clone_from(&own.on_behalf_of);

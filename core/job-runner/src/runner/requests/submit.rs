@@ -78,15 +78,17 @@ impl Jobs {
     /// See [`Refusal`].
     pub fn submit(&mut self, now: Millis, submission: Submission) -> Result<Vec<JobId>, Refusal> {
         let own = OwnJobs::of_principal(submission.principal.as_deref());
-        self.submit_by(now, submission, &own)
+        self.submit_by(now, submission, &own, false)
     }
 
-    /// Works like [`Jobs::submit`] for a caller that may be a job.
+    /// Works like [`Jobs::submit`] for a caller that may be a job. A forced update may change the
+    /// volume at a path.
     pub(crate) fn submit_by(
         &mut self,
         now: Millis,
         submission: Submission,
         own: &OwnJobs,
+        is_forced: bool,
     ) -> Result<Vec<JobId>, Refusal> {
         self.mode.require_enabled()?;
         if let Some(ids) = self.jobs.repeated(&submission.specs, &submission.key) {
@@ -139,7 +141,7 @@ impl Jobs {
                 ..Job::new(Arc::new(spec), now)
             });
         }
-        if let Err(refusal) = self.check_can_start(&jobs) {
+        if let Err(refusal) = self.check_can_start(&jobs, is_forced) {
             self.record_rejected_updates(&jobs, &refusal);
             return Err(refusal);
         }
@@ -209,8 +211,11 @@ impl Jobs {
     }
 
     /// Refuses a valid definition whose instances could never start on their agents or volumes.
-    fn check_can_start(&self, jobs: &[Job]) -> Result<(), Refusal> {
+    fn check_can_start(&self, jobs: &[Job], is_forced: bool) -> Result<(), Refusal> {
         for Job { id, spec, .. } in jobs {
+            if !is_forced {
+                self.check_volume_names(spec)?;
+            }
             (self.services.volumes).check(&self.hosts, spec, self.roles.role_of(spec))?;
             if let Some(present) = self.jobs.get(id)
                 && let Some(Misfit { field, text }) =

@@ -8,7 +8,9 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::view::State;
 use caprock_model::team::{Team, Teams};
 
+use super::forced_updates::force;
 use super::rollouts::{deploy, web};
+use super::volumes::stateful;
 use super::world::{World, spec};
 use crate::runner::Action;
 
@@ -106,4 +108,49 @@ fn stored_schedule_with_a_large_step_still_runs() {
     });
     world.run(130);
     assert!(world.starts("sync") >= 2);
+}
+
+fn database(name: &str, path: &str) -> Spec {
+    let mut spec = stateful("ok 90000", 1);
+    spec.volumes[0].name = Some(name.to_owned());
+    path.clone_into(&mut spec.volumes[0].path);
+    spec
+}
+
+#[test]
+fn renamed_volume_is_refused_unless_the_update_is_forced() {
+    let mut world = World::new(&[2]);
+    let id = deploy(&mut world, database("data", "/a"));
+    deploy(&mut world, database("data", "/db"));
+    for path in ["/db", "/db/"] {
+        let text = refusal(&mut world, database("pgdata", path));
+        assert!(text.contains("keep the name 'data'"), "{text}");
+    }
+    // `submit || rollback` must not undo the update before the refused one.
+    world.act(id, Action::Rollback(None)).unwrap_err();
+    force(&mut world, database("pgdata", "/db")).unwrap();
+    world.run(60);
+    assert_eq!(world.jobs.volumes_of_service(id).len(), 2);
+    world.submit_all(vec![database("pgdata", "/db")]).unwrap();
+    world.act(id, Action::Rollback(Some(2))).unwrap();
+}
+
+#[test]
+fn renamed_volume_is_refused_after_a_cancellation() {
+    let mut world = World::new(&[2]);
+    let id = deploy(&mut world, database("data", "/db"));
+    world.jobs.cancel_id(world.now, id, false);
+    world.apply_effects();
+    world.run_until_over(id);
+    let text = refusal(&mut world, database("pgdata", "/db"));
+    assert!(text.contains("--force"), "{text}");
+}
+
+#[test]
+fn volume_that_was_never_created_can_be_renamed() {
+    let mut world = World::new(&[]);
+    for name in ["data", "pgdata"] {
+        world.submit_all(vec![database(name, "/db")]).unwrap();
+        world.run(2);
+    }
 }

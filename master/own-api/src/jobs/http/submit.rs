@@ -34,7 +34,8 @@ type Definitions = Body<Either<Spec, Vec<Spec>>>;
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct SubmitQuery {
-    /// Updates stop each old instance first, without waiting until its successor has room.
+    /// Updates stop each old instance first, without waiting until its successor has room, and may
+    /// change the persistent volume at a path.
     force: bool,
 }
 
