@@ -24,7 +24,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         owner::fill_in_users(&mut specs, crate::teams::named());
         for spec in &specs {
             if spec.slurm.is_some() && spec.env.contains_key(PARTITION_VARIABLE) {
-                eprintln!("note: --partition applies only if an agent has that attribute");
+                eprintln!("note: --partition applies only if agents define partitions");
             }
             for problem in caprock_jobs::warnings(spec) {
                 let text = format!("job '{}': {problem}", spec.name);

@@ -56,10 +56,15 @@ impl Directives {
         if let Err(error) = this.allocation.apply(spec, flags) {
             this.refusals.push(format!("{file}: {error}"));
         }
-        let sizes = ["mem", "mem-per-cpu", "mem-per-gpu"].map(|it| this.places.contains_key(it));
-        if sizes.into_iter().filter(|it| *it).count() > 1 {
-            let text = "of --mem, --mem-per-cpu and --mem-per-gpu, only the last applies";
-            this.warnings.push(format!("{file}: {text}"));
+        // A variable may override the script's way to state its memory.
+        let is_in_script = |name: &&str| {
+            let place = this.places.get(*name);
+            place.is_some_and(|it| !it.starts_with("$SBATCH_"))
+        };
+        let sizes = ["mem", "mem-per-cpu", "mem-per-gpu"].into_iter();
+        if sizes.filter(is_in_script).count() > 1 {
+            let text = "--mem, --mem-per-cpu and --mem-per-gpu exclude each other: keep one";
+            this.refusals.push(format!("{file}: {text}"));
         }
         if this.places.contains_key("signal") && spec.time_limit.or(flags.time_limit).is_none() {
             this.ignore("signal (there is no --time)");
@@ -74,12 +79,14 @@ impl Directives {
 
     fn read(&mut self, text: &str, spec: &mut Spec) {
         let (mut is_header, mut late, mut indented, mut foreign) = (true, None, None, None);
+        let mut has_directives = false;
         for (number, line) in (1..).zip(text.lines()) {
             let has_option = |rest: &&str| rest.trim_start().starts_with('-');
             let old = || line.strip_prefix("#SLURM").filter(has_option);
             let trimmed = line.trim_start();
             match line.strip_prefix("#SBATCH").or_else(old) {
                 Some(rest) if is_header => {
+                    has_directives = true;
                     let place = format!("{}:{number}", self.file);
                     for option in options::parse(rest) {
                         self.take(&place, option, spec);
@@ -88,15 +95,20 @@ impl Directives {
                 Some(_) => late = late.or(Some(number)),
                 None if !is_header => {}
                 None if trimmed.starts_with("#SBATCH") => indented = indented.or(Some(number)),
-                None if line.starts_with("#PBS ") || line.starts_with("#BSUB ") => {
-                    foreign = foreign.or(Some(number));
-                }
+                None if is_foreign_directive(line) => foreign = foreign.or(Some(number)),
                 None => is_header = trimmed.is_empty() || trimmed.starts_with('#'),
             }
         }
+        // A script for several schedulers repeats its options for each of them.
+        if let Some(number) = foreign.take_if(|_| !has_directives) {
+            let text = "#PBS, #BSUB and #$ lines are not read: write their options as #SBATCH \
+                        lines, or remove them";
+            self.refusals
+                .push(format!("{}:{number}: {text}", self.file));
+        }
         for (number, text) in [
             (indented, "#SBATCH after spaces is ignored, as in Slurm"),
-            (foreign, "#PBS and #BSUB lines are ignored: write #SBATCH"),
+            (foreign, "only #SBATCH lines apply, not #PBS, #BSUB or #$"),
             (
                 late,
                 "#SBATCH after the first command is ignored, as in Slurm",
@@ -225,6 +237,7 @@ impl Directives {
             "ignore-pbs" => {}
             "kill-on-invalid-dep" if value == "yes" => {}
             "begin" if value.eq_ignore_ascii_case("now") => {}
+            "partition" if value.is_empty() => _ = spec.env.remove(PARTITION_VARIABLE),
             // The leader knows whether agents define the partition.
             "partition" => {
                 let variable = PARTITION_VARIABLE.to_owned();
@@ -238,6 +251,9 @@ impl Directives {
             "begin" | "hold" => {
                 let advice = "remove it; 'caprock job hold' holds a job that is queued";
                 bail!("a submission cannot be held back: {advice}")
+            }
+            "deadline" => {
+                bail!("a job cannot expire in the queue: remove it, and limit the run with --time")
             }
             "wait" => bail!("remove it, and pass --wait before the script"),
             "test-only" => bail!("remove it, and use 'caprock job plan'"),
@@ -255,7 +271,6 @@ impl Directives {
             | "contiguous"
             | "core-spec"
             | "cpu-freq"
-            | "deadline"
             | "delay-boot"
             | "distribution"
             | "extra"
@@ -306,6 +321,13 @@ impl Directives {
         }
         Ok(())
     }
+}
+
+/// Returns whether a line has an option for PBS, LSF or Grid Engine.
+fn is_foreign_directive(line: &str) -> bool {
+    let prefixes = ["#PBS", "#BSUB", "#$"].into_iter();
+    let mut options = prefixes.filter_map(|prefix| line.strip_prefix(prefix));
+    options.any(|it| it.trim_start().starts_with('-'))
 }
 
 fn not_expanded(path: &str) -> String {

@@ -137,6 +137,7 @@ fn directives_set_the_fields_of_the_job() {
         ("-t 10:30", "/time_limit", limit("10m30s")),
         ("-t 1:10:00", "/time_limit", limit("70m")),
         ("-t 1-12", "/time_limit", limit("36h")),
+        ("-p long --partition=", "/env/SLURM_JOB_PARTITION", Value::Null),
         ("-t 0", "/time_limit", Value::Null),
     ] {
         let (job, warnings) = with_header(&format!("#SBATCH {options}")).expect(options);
@@ -168,6 +169,7 @@ fn all_directives_that_would_change_the_result_are_refused_with_their_lines() {
     let cases = [
         ("-N 2", "a script runs on one node"),
         ("--hold", "cannot be held back"),
+        ("--deadline=2020-01-01", "limit the run with --time"),
         ("-d after:3", "write afterany"),
         ("-d afterok:$FIRST", "pass --after"),
         ("--time=soon", "'soon' is not"),
@@ -189,6 +191,30 @@ fn all_directives_that_would_change_the_result_are_refused_with_their_lines() {
         let is_named = |line: &str| line.contains(&place) && line.contains(cause);
         assert!(error.lines().any(is_named), "{cause}: {error}");
     }
+}
+
+#[test]
+fn directives_of_other_schedulers_are_refused_unless_the_script_also_has_slurms() {
+    for line in ["#PBS -J 1-3", "#BSUB\t-n 4", "#$ -t 1-3"] {
+        let error = with_header(line).unwrap_err().to_string();
+        assert!(error.contains(":2: #PBS, #BSUB and #$ lines"), "{error}");
+        let (job, warnings) = with_header(&format!("{line}\n#SBATCH -a 1-3")).unwrap();
+        assert_eq!(job["count"], 3);
+        assert!(warnings.contains("only #SBATCH lines apply"), "{warnings}");
+    }
+    assert_eq!(with_header("#PBS is not used\n#$Id: 7$").unwrap().1, "");
+}
+
+#[test]
+fn script_states_its_memory_in_one_way_which_a_variable_may_override() {
+    let error = with_header("#SBATCH --mem=1G --mem-per-cpu=2G").unwrap_err();
+    assert!(error.to_string().contains("keep one"), "{error}");
+    let variables = BTreeMap::from([("SBATCH_MEM_PER_NODE".to_owned(), "3G".to_owned())]);
+    let mut spec = Spec::new("a", "true");
+    let script = ("a.sh", "#SBATCH --mem-per-cpu=2G");
+    let found = Directives::apply(script, &variables, (&mut spec, &Overrides::default()));
+    assert_eq!([found.refusals, found.warnings].concat(), [""; 0]);
+    assert_eq!(json!(spec)["mem"], 3072.0);
 }
 
 #[test]

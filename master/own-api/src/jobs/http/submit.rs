@@ -62,10 +62,13 @@ impl Request {
     }
 
     /// Applies the partitions of scripts, and returns the warnings about each job.
-    fn match_agents(&self, specs: &mut [Spec]) -> Vec<Vec<String>> {
+    fn match_agents(&self, specs: &mut [Spec]) -> Result<Vec<Vec<String>>, Box<Reply>> {
         let registry = self.master.published.registry();
         let agents = || registry.agents().map(|it| (&*it.info, &it.total));
-        let of_job = |spec| scripts::match_agents(spec, agents);
+        let of_job = |spec: &mut Spec| {
+            let matched = scripts::match_agents(spec, agents);
+            matched.map_err(|problem| invalid(format!("job '{}': {problem}", spec.name)))
+        };
         specs.iter_mut().map(of_job).collect()
     }
 
@@ -123,7 +126,7 @@ impl Request {
         body: Definitions,
     ) -> Answer<Json<Vec<DryRun>>> {
         let mut specs = self.admit(body.bytes()).await?;
-        let notes = self.match_agents(&mut specs);
+        let notes = self.match_agents(&mut specs)?;
         specs.iter_mut().for_each(Spec::hide_environment);
         let forecast = self.ask(|jobs, now| Ok(jobs.forecast(now))).await?;
         let network = |spec: &Spec| spec.own_network().map(str::to_owned);
@@ -156,7 +159,7 @@ impl Request {
         body: Definitions,
     ) -> Answer<Json<Submitted>> {
         let mut specs = self.admit(body.bytes()).await?;
-        let unmatched = self.match_agents(&mut specs);
+        let unmatched = self.match_agents(&mut specs)?;
         let stored = environments::store(&secrets, self.caller.principal(), &mut specs).await?;
         let mut warnings = Vec::from_iter(stored.warning.clone());
         if let Some((spec, texts)) = specs.iter().zip(unmatched).find(|it| !it.1.is_empty()) {
