@@ -38,6 +38,9 @@ pub(crate) fn convert(
                     parameter.note("", "the group is not translated: a job sets only the user");
                 }
             }
+            ("volume" | "v" | "mount" | "volumes-from", _) => {
+                parameter.reject_volume("a job declares its mounts in 'volumes'");
+            }
             _ => parameter.reject(&format!(
                 "the converter has no rule for this use of '{key}'"
             )),
@@ -49,24 +52,27 @@ pub(crate) fn convert(
     volumes(&mut container, is_docker && !keeps_user, secrets, job);
 }
 
+pub(crate) const EXTERNAL: &str = "jobs have only host volumes and persistent volumes";
 pub(crate) const WRITABLE: &str =
     "not translated: only a directory of the host can be read-only, so this volume is writable";
 
 /// `created_paths` is set if Docker created missing host paths, and the job will not.
 fn volumes(container: &mut Source<'_>, created_paths: bool, secrets: &Secrets, job: &mut Job) {
-    let mut all = container.objects("volumes");
+    let mut all = container.volumes("volumes");
     // Handle persistent volumes first, because other entries refer to them.
     all.sort_by_key(|volume| !volume.has("persistent"));
     let mut volumes: Vec<Value> = Vec::new();
     for mut volume in all {
         let Some(path) = volume.text("containerPath") else {
-            volume.reject("it has no 'containerPath'");
+            volume.reject_volume("it has no 'containerPath'");
             continue;
         };
         let is_read_only = volume
             .text("mode")
             .is_some_and(|mode| !mode.eq_ignore_ascii_case("RW"));
-        if volume.has("persistent") {
+        if volume.has("external") {
+            volume.reject_volume(EXTERNAL);
+        } else if volume.has("persistent") {
             let mut persistent = volume.object("persistent");
             persistent.ignore_default("type", &[json!("root")]);
             let size = persistent.number("size");
@@ -80,6 +86,8 @@ fn volumes(container: &mut Source<'_>, created_paths: bool, secrets: &Secrets, j
         } else if volume.has("secret") {
             if let Some(secret) = secret(&mut volume, secrets) {
                 set_in(job, "files", &path, json!({ "secret": secret }));
+            } else {
+                volume.reject_volume("its secret is not declared");
             }
         } else if let Some(host_path) = volume.text("hostPath") {
             // A relative host path mounts a persistent volume at an absolute path in the image.
@@ -100,10 +108,11 @@ fn volumes(container: &mut Source<'_>, created_paths: bool, secrets: &Secrets, j
                     volume.note("mode", WRITABLE);
                 }
             } else {
-                volume.reject("a host path must be absolute; for a fetched file, use 'files'");
+                volume
+                    .reject_volume("a host path must be absolute; for a fetched file, use 'files'");
             }
         } else {
-            volume.reject("jobs have only host volumes and persistent volumes");
+            volume.reject_volume(EXTERNAL);
         }
     }
     set(job, "volumes", volumes);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use crate::source::{Notes, Source};
-use crate::{Converted, Error, Service, app, pod};
+use crate::{Converted, Error, Note, Service, app, pod};
 
 /// Leaves room for a suffix within a DNS label.
 const NAME_MAX: usize = 58;
@@ -93,7 +93,8 @@ impl Walk {
         if job.is_some() || !notes.is_empty() {
             self.results.push(Converted {
                 id: if id.is_empty() { "/" } else { id }.to_owned(),
-                problem: job.as_ref().and_then(problem),
+                problem: (job.as_ref())
+                    .and_then(|job| problem(job).or_else(|| lost_volume(&notes))),
                 job,
                 notes,
             });
@@ -130,6 +131,15 @@ fn absolute(parent: &str, id: &str) -> String {
         }
     }
     parts.concat()
+}
+
+fn lost_volume(notes: &[Note]) -> Option<String> {
+    let note = notes.iter().find(|it| it.drops_volume)?;
+    Some(format!(
+        "the job lacks the volume of {}, so it would lose what it writes there: add a persistent \
+         volume or a host path to 'volumes', or remove the volume from the definition",
+        note.field
+    ))
 }
 
 /// Applies the checks of `caprock job submit`.

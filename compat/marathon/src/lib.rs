@@ -80,7 +80,7 @@ pub struct Converted {
     pub id: String,
     pub job: Option<Service>,
     pub notes: Vec<Note>,
-    /// Why `caprock job submit` would reject the job.
+    /// Why the job cannot be submitted yet: it is invalid, or lacks a volume.
     pub problem: Option<String>,
 }
 
@@ -90,6 +90,9 @@ pub struct Note {
     /// The path of the field, such as `container.docker.privileged`.
     pub field: String,
     pub text: String,
+    /// Whether the field is a volume that the job lacks.
+    #[serde(skip)]
+    drops_volume: bool,
 }
 
 impl Note {

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::container::WRITABLE;
+use crate::container::{EXTERNAL, WRITABLE};
 use crate::source::Source;
 
 /// The converted volumes of a pod.
@@ -26,9 +26,9 @@ struct Mount<'a> {
 pub(crate) fn convert<'a>(pod: &mut Source<'a>, containers: &mut [Source<'a>]) -> Volumes {
     let mut unused = Vec::new();
     for (container, fields) in containers.iter_mut().enumerate() {
-        for mut source in fields.objects("volumeMounts") {
+        for mut source in fields.volumes("volumeMounts") {
             let (Some(name), Some(path)) = (source.text("name"), source.text("mountPath")) else {
-                source.reject("it needs 'name' and 'mountPath'");
+                source.reject_volume("it needs 'name' and 'mountPath'");
                 continue;
             };
             let is_read_only = source.flag("readOnly") == Some(true);
@@ -63,7 +63,9 @@ pub(crate) fn convert<'a>(pod: &mut Source<'a>, containers: &mut [Source<'a>]) -
         }
     }
     for (_, mount) in unused {
-        mount.source.reject("the pod has no volume with this name");
+        mount
+            .source
+            .reject_volume("the pod has no volume with this name");
     }
     volumes
 }
@@ -85,10 +87,13 @@ fn shared(
         persistent.ignore_default("type", &[json!("root")]);
         persistent.note("", "the new volume is empty: copy the data from Marathon's");
         json!({"name": name, "path": path, "size": persistent.number("size")})
+    } else if volume.has("external") {
+        volume.reject_volume(EXTERNAL);
+        return None;
     } else if containers > 1 {
         json!({ "path": path })
     } else {
-        volume.reject("a job without sidecars has no empty volumes; use the sandbox");
+        volume.reject_volume("a job without sidecars has no empty volumes; use the sandbox");
         return None;
     };
     let is_mounted = |container| mounts.iter().any(|it| it.container == container);

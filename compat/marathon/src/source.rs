@@ -30,8 +30,11 @@ impl<'a> Source<'a> {
 
     /// Adds a note on a field of this object, or on the object if `name` is empty.
     pub fn note(&self, name: &str, text: impl Into<String>) {
-        let (field, text) = (self.path_of(name), text.into());
-        self.notes.borrow_mut().push(Note { field, text });
+        self.notes.borrow_mut().push(Note {
+            field: self.path_of(name),
+            text: text.into(),
+            drops_volume: false,
+        });
     }
 
     pub fn names(&self) -> Vec<String> {
@@ -118,6 +121,26 @@ impl<'a> Source<'a> {
     pub fn reject(mut self, explanation: &str) {
         self.fields.clear();
         self.note("", format!("not translated: {explanation}"));
+    }
+
+    /// Rejects a volume. A job without it would lose what it writes there, so it is invalid.
+    pub fn reject_volume(mut self, explanation: &str) {
+        self.fields.clear();
+        self.notes.borrow_mut().push(Note {
+            field: self.path_of(""),
+            text: format!("not translated: {explanation}"),
+            drops_volume: true,
+        });
+    }
+
+    /// Takes a list of volumes or mounts, and rejects any other value like a volume.
+    pub fn volumes(&mut self, name: &str) -> Vec<Self> {
+        if self.has(name) && !self.fields[name].is_array() {
+            self.fields.remove(name);
+            let empty = self.child(name, Map::new().into());
+            empty.reject_volume("expected a list");
+        }
+        self.objects(name)
     }
 
     pub fn child(&self, name: &str, value: Value) -> Self {

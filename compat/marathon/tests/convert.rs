@@ -159,11 +159,11 @@ fn everything_that_is_not_translated_is_named_without_its_value() {
         "dependencies": ["/db"], "constraints": [["a", "LIKE", "\\d+"], ["a", "CLUSTER"]],
         "portDefinitions": [{"port": 10000, "protocol": "udp", "labels": {"VIP_0": "/a:1"}}],
         "healthChecks": [{"portIndex": 9}, {"protocol": "HTTPS"}, {"protocol": "TCP"}],
-        "container": {"volumes": [{"containerPath": "/d", "external": {"name": "e"}}],
+        "container": {
             "docker": {"image": "i", "privileged": true, "credential": {"secret": "hunter2"},
                 "parameters": [{"key": "log-opt", "value": "token=hunter2"}]}}});
     let expected = "colour constraints[0] constraints[1] container.docker.credential \
-        container.docker.parameters[0] container.docker.privileged container.volumes[0] \
+        container.docker.parameters[0] container.docker.privileged \
         dependencies healthChecks[0] healthChecks[2] mem \
         portDefinitions[0].labels portDefinitions[0].port portDefinitions[0].protocol";
     assert_eq!(one(&app).1.join(" "), expected);
@@ -421,11 +421,7 @@ fn differences_between_the_containers_of_a_pod_have_notes() {
     let mount = |name: &str, ro: bool| json!({"name": name, "mountPath": name, "readOnly": ro});
     let mut web = container("web", "www", &json!([mount("a", false), mount("b", true)]));
     web["endpoints"] = json!([{"name": "dns", "containerPort": 53, "protocol": ["tcp", "udp"]}]);
-    let mut side = container(
-        "side",
-        "nobody",
-        &json!([mount("a", true), mount("c", false)]),
-    );
+    let mut side = container("side", "nobody", &json!([mount("a", true)]));
     side["resources"]["gpus"] = 1.into();
     let (job, notes) = one(&json!({"id": "pod", "containers": [web, side],
         "networks": [{"mode": "container/bridge"}], "scheduling": {"killSelection": "OLDEST_FIRST"},
@@ -435,7 +431,7 @@ fn differences_between_the_containers_of_a_pod_have_notes() {
     let expected = "containers containers containers[0].endpoints[0] \
         containers[0].endpoints[0].protocol containers[0].volumeMounts[0] \
         containers[0].volumeMounts[1].readOnly containers[1].resources.gpus containers[1].user \
-        containers[1].volumeMounts[1] scheduling.killSelection volumes[1]";
+        scheduling.killSelection volumes[1]";
     assert_eq!(notes.join(" "), expected);
 }
 
@@ -484,4 +480,56 @@ fn text_that_looks_like_a_variable_is_escaped() {
     let app = json!({"id": "a", "cmd": "x", "env": {"A": "${{ var.a }} ${{ b }}"}});
     let text = job_file(&convert(&app.to_string()).unwrap());
     assert!(text.contains(r#"A: "$${{ var.a }} ${{ b }}""#), "{text}");
+}
+
+#[test]
+fn job_that_lacks_a_volume_is_invalid() {
+    let app = |container: Value| json!({"id": "a", "cmd": "x", "container": container});
+    let with = |volume: Value| app(json!({ "volumes": [volume] }));
+    let pod = |containers: &[&str], volume: Value| {
+        let mounts = json!([{"name": "d", "mountPath": "/d"}]);
+        let containers = containers.iter().map(|it| container(it, "www", &mounts));
+        json!({"id": "pod", "containers": Vec::from_iter(containers), "volumes": [volume]})
+    };
+    let (external, mount) = (
+        json!({"name": "e"}),
+        json!({"key": "volume", "value": "e:/d"}),
+    );
+    for (definition, field) in [
+        (
+            with(json!({"containerPath": "/d", "external": external})),
+            "container.volumes[0]",
+        ),
+        (
+            with(json!({"containerPath": "/d", "hostPath": "e"})),
+            "container.volumes[0]",
+        ),
+        (
+            with(json!({"containerPath": "d", "secret": "s"})),
+            "container.volumes[0]",
+        ),
+        (with(json!({"hostPath": "/e"})), "container.volumes[0]"),
+        (
+            app(json!({"volumes": {"containerPath": "/d"}})),
+            "container.volumes",
+        ),
+        (
+            app(json!({"docker": {"image": "i", "parameters": [mount]}})),
+            "container.docker.parameters[0]",
+        ),
+        (
+            pod(&["a", "b"], json!({"name": "d", "external": external})),
+            "volumes[0]",
+        ),
+        (pod(&["a"], json!({"name": "d"})), "volumes[0]"),
+        (
+            pod(&["a"], json!({"name": "e"})),
+            "containers[0].volumeMounts[0]",
+        ),
+    ] {
+        let result = convert(&definition.to_string()).unwrap().remove(0);
+        let problem = result.problem.unwrap_or_default();
+        let expected = format!("lacks the volume of {field},");
+        assert!(problem.contains(&expected), "{definition}: {problem}");
+    }
 }
