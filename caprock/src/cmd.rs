@@ -14,6 +14,7 @@ pub mod debug;
 pub mod dev;
 pub mod doctor;
 pub mod drill;
+mod env_flag;
 pub mod events;
 pub mod exec;
 pub mod explain;

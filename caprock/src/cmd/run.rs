@@ -31,9 +31,8 @@ fn act_in_team(flags: &mut RunFlags, selection: &Selection) -> anyhow::Result<()
 }
 
 pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
-    for pair in &flags.environment {
-        anyhow::ensure!(pair.contains('='), "--env '{pair}' is not NAME=VALUE");
-    }
+    let variables = super::env_flag::parse(&flags.environment)?.into_iter();
+    flags.environment = Vec::from_iter(variables.map(|(name, value)| format!("{name}={value}")));
     // Each instance needs a few connections. A low limit still allows some instances, so only warn.
     if let Err(error) = open_files::raise() {
         eprintln!("caprock: {error}");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{anyhow, bail};
+use caprock_jobs::spec::dotenv;
 use caprock_model::Invalid;
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
@@ -27,6 +28,8 @@ type Entries = BTreeMap<String, Spanned<Option<String>>>;
 #[derive(Debug, Default)]
 pub struct Settings {
     values: BTreeMap<String, Setting>,
+    /// The warnings about variable files.
+    warnings: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -58,6 +61,15 @@ impl Settings {
         // A failed export must not deploy the defaults, which may be those of another environment.
         if text.trim().is_empty() {
             bail!("{file} is empty: write lines such as 'name: value', or {{}} to set no variable");
+        }
+        if dotenv::is_dotenv(text) {
+            let parsed = dotenv::parse(text).map_err(|it| anyhow!("{file}{it}"))?;
+            for (name, value) in &parsed.values {
+                self.set(name, value, file.to_owned());
+            }
+            let warnings = parsed.warnings.iter().map(|it| format!("{file}: {it}"));
+            self.warnings.extend(warnings);
+            return Ok(());
         }
         let entries: Option<Entries> =
             yaml::parse_map(text).map_err(|it| anyhow!("{file}:{}: {}", it.line, it.text))?;
@@ -92,11 +104,13 @@ impl Settings {
         }
     }
 
-    /// Warns of each `--var` that changes nothing. A variable file may serve several job files.
+    /// Returns the warnings about variable files, and one for each `--var` that changes nothing. A
+    /// variable file may serve several job files.
     pub(super) fn warnings(&self, used: &BTreeSet<String>) -> impl Iterator<Item = String> {
         let flags = self.values.iter().filter(|(_, it)| it.origin == FLAG);
         let unused = flags.filter(move |(name, _)| !used.contains(*name));
-        unused.map(|(name, _)| format!("{FLAG}: no job uses the variable '{name}'"))
+        let unused = unused.map(|(name, _)| format!("{FLAG}: no job uses the variable '{name}'"));
+        self.warnings.iter().cloned().chain(unused)
     }
 }
 

@@ -88,6 +88,11 @@ fn defaults_and_variable_files_stay_as_written() {
         settings.add_file("c", "# empty\n").unwrap();
         let set = jobs_with(&format!("{job} other"), &settings);
         assert_eq!(set.unwrap(), by_default);
+        settings.add_file("d", "v: earlier").unwrap();
+        let dotenv = format!("# shop\nexport v={written}");
+        settings.add_file("e", &dotenv).unwrap();
+        let set = jobs_with(&format!("{job} other"), &settings);
+        assert_eq!(set.unwrap(), by_default);
     }
 }
 
@@ -209,7 +214,8 @@ fn errors_name_the_variable_and_its_line() {
         ("\n", "vars ", "is empty"),
         ("v:\u{a0}1", "vars:1: ", "no-break space"),
         ("```yaml\nv: 1\n```", "vars:1: ", "Markdown"),
-        ("v=1\nw=2", "vars:1: ", "'name: value'"),
+        ("v=1\nw=2", "vars: ", "'w' is not declared"),
+        ("v=1\nw: 2", "vars:2: ", "NAME=value"),
         ("v: 1\n---\nv: 2", "vars:", "'---'"),
     ] {
         let mut settings = Settings::default();

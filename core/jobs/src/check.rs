@@ -292,12 +292,15 @@ fn check_gang(spec: &Spec) -> Result<(), Problem> {
 }
 
 fn check_environment(spec: &Spec) -> Result<(), Problem> {
-    let bad = |name: &&String| name.is_empty() || name.contains(['=', '\0']);
+    // A shell drops a variable with a space in its name, such as `export A`.
+    let is_wrong = |c: char| c.is_whitespace() || matches!(c, '=' | '\0');
+    let bad = |name: &&String| name.is_empty() || name.contains(is_wrong);
+    let invalid = |name: &str| format!("invalid variable name '{name}': use no spaces and no '='");
     if let Some(name) = spec.env.keys().find(bad) {
-        return problem("env", format!("invalid variable name '{name}'"));
+        return problem("env", invalid(name));
     }
     if let Some(name) = spec.secrets.keys().find(bad) {
-        return problem("secrets", format!("invalid variable name '{name}'"));
+        return problem("secrets", invalid(name));
     }
     if let Some(name) = spec.secrets.keys().find(|it| spec.env.contains_key(*it)) {
         return problem(
@@ -307,7 +310,7 @@ fn check_environment(spec: &Spec) -> Result<(), Problem> {
     }
     for (name, port) in &spec.port_variables {
         let text = if bad(&name) {
-            format!("invalid variable name '{name}'")
+            invalid(name)
         } else if spec.env.contains_key(name) || spec.secrets.contains_key(name) {
             format!("'{name}' is also in 'env' or 'secrets': remove one of the two")
         } else if port_position(spec, port).is_none() {
@@ -457,7 +460,7 @@ mod tests {
 
     #[test]
     fn problems_name_the_field_and_the_remedy() {
-        let cases: [(Change, &str); 13] = [
+        let cases: [(Change, &str); 14] = [
             (
                 |spec| spec.name = "a b".to_owned(),
                 "name: invalid name 'a b': use 1 to 64",
@@ -469,6 +472,10 @@ mod tests {
             (
                 |spec| spec.command = " ".to_owned(),
                 "command: it is empty: write",
+            ),
+            (
+                |spec| spec.env = [("export A".to_owned(), String::new().into())].into(),
+                "env: invalid variable name 'export A': use no spaces",
             ),
             (|spec| spec.user.clear(), "user: it is missing"),
             (|spec| spec.cpus = f64::NAN, "cpus: NaN is out of range"),

@@ -7,6 +7,7 @@ pub mod constraint;
 mod count;
 pub mod cron;
 mod default_name;
+pub mod dotenv;
 pub(crate) mod fields;
 mod file;
 pub mod identity;

@@ -145,6 +145,7 @@ test("the console does not mislead", async (context) => {
     await page.getByLabel("Memory per task").fill("0.0625Gi");
     for (const [label, value, message] of [
       ["Environment", "DEBUG", "Environment: 'DEBUG' has no value: write DEBUG=value"],
+      ["Environment", "export A='{{ secret.db }}'", /^Environment: 'A': the secret 'db' is filled/],
       ["Schedule", "daily", /^Schedule: invalid cron expression 'daily'/],
     ]) {
       await page.getByLabel(label).last().fill(String(value));

@@ -20,7 +20,8 @@ pub struct DefinitionFlags {
     /// Value for a variable of the files; repeatable
     #[arg(long = "var", value_name = "NAME=VALUE", conflicts_with = "command")]
     pub variables: Vec<String>,
-    /// YAML or JSON file with values for variables; repeatable. Later files and --var override it
+    /// YAML, JSON or .env file with values for variables; repeatable. Later files and --var
+    /// override it
     #[arg(long = "var-file", value_name = "FILE", conflicts_with = "command")]
     pub variable_files: Vec<PathBuf>,
     /// Shell command to run [default: the entrypoint of --image]
@@ -110,6 +111,10 @@ pub struct FieldFlags {
     /// Environment variable; repeatable
     #[arg(long = "env", value_name = "NAME=VALUE")]
     pub environment: Vec<String>,
+    /// File with environment variables in lines such as NAME=value; repeatable. Later files and
+    /// --env override it
+    #[arg(long = "env-file", value_name = "FILE")]
+    pub environment_files: Vec<PathBuf>,
     /// Your variables that a script gets: ALL, NONE, or a list such as ALL,SEED=7 [default: ALL]
     #[arg(long, value_name = "VARIABLES")]
     pub export: Option<String>,

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use caprock_jobs::Spec;
-use caprock_jobs::spec::{Health, Omitted};
+use caprock_jobs::spec::{Health, Omitted, dotenv};
+use caprock_process::source;
 
 use super::file::{self, Parsed, Settings};
 use super::script::{self, Script, Submitter};
@@ -38,6 +39,7 @@ pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
         return Ok(vec![spec]);
     }
     let paths = flags.files.iter().chain(&flags.variable_files);
+    let paths = paths.chain(&flags.fields.typed.environment_files);
     ensure!(
         paths.filter(|path| path.as_os_str() == "-").count() < 2,
         "standard input can be read only once: pass the other file by its name"
@@ -132,7 +134,7 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     spec.constraints.extend_from_slice(&flags.constraints);
     spec.fetch
         .extend(flags.fetch.iter().cloned().map(Into::into));
-    add_pairs("--env", &flags.environment, &mut spec.env)?;
+    add_environment(flags, spec)?;
     add_pairs("--secret-env", &flags.secret_variables, &mut spec.secrets)?;
     add_pairs("--label", &flags.labels, &mut spec.labels)?;
     apply_to_service(flags, spec)?;
@@ -179,16 +181,38 @@ fn put<T>(field: &mut T, value: Option<T>) {
     }
 }
 
-fn add_pairs<V: From<String>>(
+fn add_environment(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
+    let mut values = BTreeMap::new();
+    for path in &flags.environment_files {
+        let (name, text) = source::read_argument(path)?;
+        // A failed export must not start the job without its settings.
+        ensure!(
+            !text.trim().is_empty(),
+            "{name} is empty: write lines such as NAME=value, or a comment to set no variable"
+        );
+        let file = dotenv::parse(&text).map_err(|mistake| anyhow!("{name}{mistake}"))?;
+        for warning in &file.warnings {
+            let text = format!("{name}: {warning}");
+            eprintln!("warning: {}", crate::output::visible(&text));
+        }
+        values.extend(file.values);
+    }
+    values.extend(crate::cmd::env_flag::parse(&flags.environment)?);
+    let variables = values.into_iter().map(|(name, value)| (name, value.into()));
+    spec.env.extend(variables);
+    Ok(())
+}
+
+fn add_pairs(
     flag: &str,
     texts: &[String],
-    map: &mut BTreeMap<String, V>,
+    map: &mut BTreeMap<String, String>,
 ) -> anyhow::Result<()> {
     for text in texts {
         let Some((name, value)) = text.split_once('=') else {
             bail!("{flag} '{text}' is not NAME=VALUE");
         };
-        map.insert(name.to_owned(), value.to_owned().into());
+        map.insert(name.to_owned(), value.to_owned());
     }
     Ok(())
 }

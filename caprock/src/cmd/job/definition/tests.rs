@@ -23,6 +23,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("health-command", "up", "--service"), ("warn-before", "10s", ""),
     ("chdir", "/srv", ""), ("output-file", "%j.out", ""), ("ends-with-rank-0", "", "--gang"),
     ("array", "3-5", ""), ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
+    ("env-file", "dotenv", ""),
 ];
 
 const BATCH: &str = "name: a\ncommand: x\n";
@@ -37,6 +38,8 @@ service: {parallel: 2, keep_count: true, health: {http: /, interval: 3s}}"),
     ("variables", "variables: {v: 1}\nname: a\ncommand: echo ${{ var.v }}"),
     ("two", "[{name: a, command: x}, {name: c, command: x}]"),
     ("values", "v: 3"),
+    ("dotenv", "export A='a b'\nB=$PATH\nD=file"),
+    ("empty", "\n"),
 ];
 
 struct Files {
@@ -148,6 +151,13 @@ fn service_is_sent_with_a_count_only_if_the_user_has_given_one() {
 }
 
 #[test]
+fn env_file_overrides_the_job_file_and_is_overridden_by_env() {
+    let jobs = Files::new().jobs("submit full --env D=flag --env-file dotenv");
+    let expected = json!({"A": "a b", "B": "$PATH", "C": "1", "D": "flag"});
+    assert_eq!(json!(jobs.unwrap()[0])["env"], expected);
+}
+
+#[test]
 fn ambiguous_flags_are_refused_with_a_remedy() {
     let files = Files::new();
     for (line, remedy) in [
@@ -164,6 +174,9 @@ fn ambiguous_flags_are_refused_with_a_remedy() {
         ("submit batch --command x", "cannot be used with"),
         ("submit --image a --var v=1", "only to job files"),
         ("submit - --var-file -", "only once"),
+        ("submit - --env-file -", "only once"),
+        ("submit batch --env-file empty", "is empty"),
+        ("submit batch --env-file values", ":1: expected `=`"),
     ] {
         let error = files.jobs(line).unwrap_err().to_string();
         assert!(error.contains(remedy), "{line}: {error}");

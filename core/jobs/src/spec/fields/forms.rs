@@ -124,7 +124,7 @@ pub(crate) type ShortList<T> = List<T, Either<String, T>>;
 /// A map, or a list of `NAME=value`.
 pub(crate) struct Pairs<T>(PhantomData<T>);
 parser!(
-    Pairs<T> [T: DeserializeOwned + Serialize + From<String>],
+    Pairs<T> [T: DeserializeOwned + Serialize + shapes::PairValue],
     BTreeMap<String, T>,
     shapes::environment
 );

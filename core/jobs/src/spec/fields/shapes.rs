@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 
-use caprock_model::shell;
+use caprock_model::{Invalid, shell};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+
+use crate::spec::{Variable, dotenv};
 
 /// Deserializes a string, and treats a missing value as the empty string.
 pub(crate) fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
@@ -111,14 +113,34 @@ where
     deserializer.deserialize_any(List(PhantomData))
 }
 
+/// The value of a map that may also be written as a list.
+pub(crate) trait PairValue: From<String> {
+    /// Returns what an element of the list sets.
+    fn pairs_in(element: &str) -> Result<BTreeMap<String, String>, Invalid>;
+}
+
+impl PairValue for String {
+    fn pairs_in(element: &str) -> Result<BTreeMap<String, String>, Invalid> {
+        let missing = || Invalid(format!("'{element}' has no value: write {element}=value"));
+        let (name, value) = element.split_once('=').ok_or_else(missing)?;
+        Ok([(name.to_owned(), value.to_owned())].into())
+    }
+}
+
+impl PairValue for Variable {
+    fn pairs_in(element: &str) -> Result<BTreeMap<String, String>, Invalid> {
+        dotenv::parse_entry(element)
+    }
+}
+
 /// Deserializes a map of strings, or a list of `NAME=value` as in compose files.
 pub(crate) fn environment<'de, D, T>(deserializer: D) -> Result<BTreeMap<String, T>, D::Error>
 where
     D: Deserializer<'de>,
-    T: Deserialize<'de> + From<String>,
+    T: Deserialize<'de> + PairValue,
 {
     struct Pairs<T>(PhantomData<T>);
-    impl<'de, T: Deserialize<'de> + From<String>> Visitor<'de> for Pairs<T> {
+    impl<'de, T: Deserialize<'de> + PairValue> Visitor<'de> for Pairs<T> {
         type Value = BTreeMap<String, T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -135,10 +157,12 @@ where
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
             let mut pairs = BTreeMap::new();
-            while let Some(Pair(name, value)) = list.next_element()? {
-                if pairs.insert(name.clone(), value.into()).is_some() {
-                    let text = format!("'{name}' is set twice: remove one of the two");
-                    return Err(A::Error::custom(text));
+            while let Some(Element::<T>(entries, _)) = list.next_element()? {
+                for (name, value) in entries {
+                    if pairs.insert(name.clone(), value.into()).is_some() {
+                        let text = format!("'{name}' is set twice: remove one of the two");
+                        return Err(A::Error::custom(text));
+                    }
                 }
             }
             Ok(pairs)
@@ -148,25 +172,23 @@ where
 }
 
 /// One `NAME=value` of a list.
-struct Pair(String, String);
+struct Element<T>(BTreeMap<String, String>, PhantomData<T>);
 
-impl<'de> Deserialize<'de> for Pair {
+impl<'de, T: PairValue> Deserialize<'de> for Element<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Assignment;
-        impl Visitor<'_> for Assignment {
-            type Value = Pair;
+        struct Assignment<T>(PhantomData<T>);
+        impl<T: PairValue> Visitor<'_> for Assignment<T> {
+            type Value = Element<T>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an element such as NAME=value")
             }
 
-            fn visit_str<E: Error>(self, text: &str) -> Result<Pair, E> {
-                let missing = || E::custom(format!("'{text}' has no value: write {text}=value"));
-                let (name, value) = text.split_once('=').ok_or_else(missing)?;
-                Ok(Pair(name.to_owned(), value.to_owned()))
+            fn visit_str<E: Error>(self, text: &str) -> Result<Element<T>, E> {
+                Ok(Element(T::pairs_in(text).map_err(E::custom)?, PhantomData))
             }
         }
-        deserializer.deserialize_any(Assignment)
+        deserializer.deserialize_any(Assignment(PhantomData))
     }
 }
 
@@ -229,5 +251,14 @@ mod tests {
         assert_eq!(json!(pairs), json!({"URL": "a?b=c", "EMPTY": ""}));
         assert!(environment::<_, String>(json!(["A=1", "A=2"])).is_err());
         assert!(environment::<_, String>(json!(["A"])).is_err());
+    }
+
+    #[test]
+    fn only_variables_take_the_lines_of_a_dotenv_file() {
+        let lines = json!(["# shop", "export A='1'", "B = 2"]);
+        let variables = environment::<_, Variable>(lines).unwrap();
+        assert_eq!(json!(variables), json!({"A": "1", "B": "2"}));
+        let labels = environment::<_, String>(json!(["cost center=7"])).unwrap();
+        assert_eq!(json!(labels), json!({"cost center": "7"}));
     }
 }
