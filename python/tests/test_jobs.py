@@ -200,6 +200,23 @@ def test_update_keeps_the_user_of_a_schedule(cluster: Cluster) -> None:
         jobs.cancel("theirs")
 
 
+def test_renamed_volume_is_refused_unless_forced(cluster: Cluster) -> None:
+    def store(volume: str) -> Job:
+        return {
+            "name": "store",
+            "command": "exec sleep 900",
+            "volumes": [{"name": volume, "path": "data", "size": 1}],
+            "service": {"min_healthy_time": "1s"},
+        }
+
+    with Jobs(cluster.masters) as jobs:
+        jobs.deploy(store("data"), timeout_seconds=60)
+        with pytest.raises(Refused, match="keep the name 'data'"):
+            jobs.submit(store("other"))
+        jobs.deploy(store("other"), timeout_seconds=60, force=True)
+        jobs.cancel("store")
+
+
 def test_schedule_is_paused_and_run(cluster: Cluster) -> None:
     with Jobs(cluster.masters) as jobs:
         (schedule,) = jobs.submit({"name": "yearly", "command": "true", "schedule": "@yearly"})

@@ -90,9 +90,13 @@ class JobRequests:
         self._deployments: dict[int, int] = {}
 
     def submit(
-        self, jobs: Iterable[Job], if_revision: Revision = None, key: str | None = None
+        self,
+        jobs: Iterable[Job],
+        if_revision: Revision = None,
+        key: str | None = None,
+        force: bool = False,
     ) -> Steps[list[int]]:
-        ids, deployments = yield from self._submit(list(jobs), if_revision, key)
+        ids, deployments = yield from self._submit(list(jobs), if_revision, key, force)
         self._deployments.update(deployments)
         return ids
 
@@ -102,9 +106,10 @@ class JobRequests:
         timeout_seconds: float | None,
         if_revision: Revision = None,
         key: str | None = None,
+        force: bool = False,
     ) -> Steps[list[JobStatus]]:
         begun = self._clock()
-        ids, deployments = yield from self._submit(list(jobs), if_revision, key)
+        ids, deployments = yield from self._submit(list(jobs), if_revision, key, force)
         definitions = dict(zip(ids, jobs, strict=False))
         after = yield from self._dependencies_behind_canaries(definitions)
         statuses, failures = {}, []
@@ -145,10 +150,11 @@ class JobRequests:
         return after
 
     def _submit(
-        self, jobs: list[Job], if_revision: Revision, key: str | None
+        self, jobs: list[Job], if_revision: Revision, key: str | None, force: bool
     ) -> Steps[tuple[list[int], dict[int, int]]]:
         body = yield from self._encode(jobs)
-        response = yield from self._send("POST", "/jobs", body, if_revision, key)
+        path = "/jobs?force=true" if force else "/jobs"
+        response = yield from self._send("POST", path, body, if_revision, key)
         if "warning" in response:
             warnings.warn(response["warning"], stacklevel=1)
         deployments = {each["job"]: each["number"] for each in response.get("deployments", [])}

@@ -66,13 +66,18 @@ class Jobs(_Blocking):
     """
 
     def submit(
-        self, *jobs: Job, if_revision: Revision = None, idempotency_key: str | None = None
+        self,
+        *jobs: Job,
+        if_revision: Revision = None,
+        idempotency_key: str | None = None,
+        force: bool = False,
     ) -> list[int]:
         """Submits all jobs or none, and returns their IDs. A known service is updated.
 
         If any process repeats the call with the same `idempotency_key`, it gets the same IDs.
+        `force` works like `caprock job submit --force`.
         """
-        return self._caller.run(self._requests.submit(jobs, if_revision, idempotency_key))
+        return self._caller.run(self._requests.submit(jobs, if_revision, idempotency_key, force))
 
     def deploy(
         self,
@@ -80,13 +85,14 @@ class Jobs(_Blocking):
         timeout_seconds: float | None = None,
         if_revision: Revision = None,
         idempotency_key: str | None = None,
+        force: bool = False,
     ) -> list[JobStatus]:
         """Submits jobs and waits for exactly that submission, like `caprock job submit --wait`.
 
         Raises `WaitTimeout`, or `JobFailed` with a text that says what is now at which version.
         """
         return self._caller.run(
-            self._requests.deploy(jobs, timeout_seconds, if_revision, idempotency_key)
+            self._requests.deploy(jobs, timeout_seconds, if_revision, idempotency_key, force)
         )
 
     def plan(self, *jobs: Job) -> list[Plan]:
@@ -234,9 +240,15 @@ class AsyncJobs(_Async):
     """Like `Jobs`, in an event loop."""
 
     async def submit(
-        self, *jobs: Job, if_revision: Revision = None, idempotency_key: str | None = None
+        self,
+        *jobs: Job,
+        if_revision: Revision = None,
+        idempotency_key: str | None = None,
+        force: bool = False,
     ) -> list[int]:
-        return await self._caller.run(self._requests.submit(jobs, if_revision, idempotency_key))
+        return await self._caller.run(
+            self._requests.submit(jobs, if_revision, idempotency_key, force)
+        )
 
     async def deploy(
         self,
@@ -244,9 +256,10 @@ class AsyncJobs(_Async):
         timeout_seconds: float | None = None,
         if_revision: Revision = None,
         idempotency_key: str | None = None,
+        force: bool = False,
     ) -> list[JobStatus]:
         return await self._caller.run(
-            self._requests.deploy(jobs, timeout_seconds, if_revision, idempotency_key)
+            self._requests.deploy(jobs, timeout_seconds, if_revision, idempotency_key, force)
         )
 
     async def plan(self, *jobs: Job) -> list[Plan]:
