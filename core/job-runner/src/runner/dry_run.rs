@@ -98,7 +98,7 @@ impl Simulation {
             ..Submission::default()
         };
         let own = OwnJobs::of(rights, &self.runner.jobs);
-        let ids = self.runner.submit_by(now, submission, &own)?;
+        let ids = self.runner.submit_by(now, submission, &own, false)?;
         for (id, dry_run) in ids.iter().zip(&mut dry_runs) {
             dry_run.notes.extend(self.skip_waiting(now, *id));
         }
