@@ -39,6 +39,12 @@ async fn only_trusted_web_pages_can_change_anything() -> Result<()> {
             assert_eq!(post(foreign, "/api/v1", CHANGE).await?, 403, "{address}");
             assert_eq!(post(foreign, "/logging/toggle", b"").await?, 403);
             assert_eq!(post(foreign, "/api/v1", READ).await?, foreign_read);
+            for (headers, status) in [(&[("Sec-Fetch-Site", "cross-site")][..], 403), (&[], 200)] {
+                let script = wire::get_with(&address, "/state?jsonp=f", headers).await?;
+                assert_eq!(script.status, status, "{address}");
+                let policy = script.header("cross-origin-resource-policy");
+                assert_eq!(policy, Some("same-origin"), "{address}");
+            }
         }
         let job = br#"{"name":"j","user":"nobody","command":"true","cpus":1000}"#;
         let form = ("Content-Type", "application/x-www-form-urlencoded");

@@ -1,6 +1,7 @@
 //! Requests from web pages of other origins. Browsers hide the responses from such pages unless the
 //! server agrees (Fetch standard, "CORS protocol"), but they still send forms and simple requests,
-//! with any saved password. So the server has to reject changes itself.
+//! with any saved password. So the server has to reject changes itself. It also rejects JSONP,
+//! because any page may run a script from another origin.
 
 use std::str::FromStr;
 
@@ -10,9 +11,9 @@ use http::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
     ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HOST, HeaderValue, ORIGIN, VARY,
 };
-use http::{HeaderMap, Method, Request, StatusCode, Uri};
+use http::{HeaderMap, HeaderName, Method, Request, StatusCode, Uri};
 
-use crate::{Reply, reply};
+use crate::{Reply, query, reply};
 
 /// How long a browser may cache a preflight response.
 const MAX_AGE_SECONDS: &str = "600";
@@ -23,6 +24,7 @@ const EXPOSED: &str = "Mesos-Stream-Id, Message-Content-Type, Location, Allow, R
                        Caprock-Applied-Index, Caprock-Age-Ms";
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
+const RESOURCE_POLICY: HeaderName = HeaderName::from_static("cross-origin-resource-policy");
 
 /// Marks a request from a page whose origin is allowed only by the wildcard `*`. Such a request may
 /// use only the routes that the access table declares as reads.
@@ -34,6 +36,18 @@ pub fn foreign_origin() -> Reply {
     let text = "Cross-origin request rejected: a web page of another origin may not change \
                 anything. To trust the page, name its origin in --cors-allow-origin";
     reply::text(StatusCode::FORBIDDEN, text)
+}
+
+/// Returns whether a request asks for its response as a script.
+pub(crate) fn is_jsonp<B>(request: &Request<B>) -> bool {
+    let parameters = request.uri().query().unwrap_or_default();
+    query::pairs(parameters).any(|(name, _)| name == "jsonp")
+}
+
+/// Makes browsers withhold a script from the pages of other origins. Over plain HTTP, their
+/// requests for it have no header by which [`Cors::admit`] could recognize them.
+pub(crate) fn protect_script(answer: &mut HeaderMap) {
+    answer.insert(RESOURCE_POLICY, HeaderValue::from_static("same-origin"));
 }
 
 /// Returns whether a browser sends the request for a page of another origin. Other clients send
@@ -97,17 +111,25 @@ impl Cors {
         self.origins.is_empty()
     }
 
-    /// Rejects a request with an unsafe method from a page of an untrusted origin.
+    /// Rejects a request with an unsafe method, or for JSONP, from a page of an untrusted origin.
     ///
     /// # Errors
     /// Returns a 403 response if the request is rejected.
     pub fn admit<B>(&self, request: &mut Request<B>) -> Result<(), Box<Reply>> {
-        if request.method().is_safe() {
+        let is_read = request.method().is_safe();
+        if is_read && !is_jsonp(request) {
             return Ok(());
         }
         if is_cross_origin(request) {
             match self.allowed(request.headers()) {
-                Some(allowed) if allowed != "*" => {}
+                Some(allowed) if allowed != "*" || is_read => {}
+                None if is_read => {
+                    let text = "Cross-origin request rejected: a web page of another origin may \
+                                not load this as a script. Name its origin in \
+                                --cors-allow-origin, and give the script the attribute \
+                                'crossorigin'";
+                    return Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)));
+                }
                 // The operator API also reads with POST, so the access table has to decide.
                 Some(_) if !crate::accept::is_grpc(request.headers()) => {
                     request.extensions_mut().insert(ReadOnlyOrigin);
@@ -245,6 +267,27 @@ mod tests {
         let page = [("origin", UI), (SEC_FETCH_SITE, "cross-site")];
         assert_eq!(admitted(&UI.parse().unwrap(), &page), Some(false));
         assert_eq!(admitted(&"*".parse().unwrap(), &page), Some(true));
+    }
+
+    #[test]
+    fn foreign_pages_cannot_load_a_response_as_a_script() {
+        let loads = |cors: &str, path: &str, headers: &[(&str, &str)]| {
+            let mut request = Request::get(path).header(HOST, "m1:5050");
+            for (name, value) in headers {
+                request = request.header(*name, *value);
+            }
+            let cors: Cors = cors.parse().unwrap();
+            cors.admit(&mut request.body(()).unwrap()).is_ok()
+        };
+        let tag = [(SEC_FETCH_SITE, "cross-site")];
+        for path in ["/state?jsonp=f", "/tasks?limit=1&%6asonp=f"] {
+            assert!(!loads(UI, path, &tag) && !loads("*", path, &tag), "{path}");
+            assert!(!loads(UI, path, &[("origin", "https://other.example")]));
+            assert!(loads(UI, path, &[tag[0], ("origin", UI)]));
+            assert!(loads(UI, path, &[(SEC_FETCH_SITE, "same-origin")]));
+            assert!(loads(UI, path, &[]));
+        }
+        assert!(loads(UI, "/state?limit=1", &tag));
     }
 
     #[test]

@@ -469,10 +469,14 @@ impl<S: Service> Connections<S> {
             return reply.map(any_body);
         }
         let asked = (!self.cors.is_empty()).then(|| request.headers().clone());
+        let is_script = crate::cors::is_jsonp(&request);
         let mut answer = match self.cors.admit(&mut request) {
             Ok(()) => self.service.answer(request).await,
             Err(rejected) => (*rejected).map(any_body),
         };
+        if is_script {
+            crate::cors::protect_script(answer.headers_mut());
+        }
         if let Some(asked) = asked {
             self.cors.mark(&asked, answer.headers_mut());
         }
