@@ -5,6 +5,7 @@ import getpass
 import json
 import logging
 import math
+import os
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from graphlib import TopologicalSorter
@@ -384,7 +385,7 @@ class JobRequests:
                 continue
             is_lasting = job.get("service") not in (None, False) or job.get("schedule")
             user = (yield from self._present_user(job.get("name", ""))) if is_lasting else None
-            complete.append({**job, "user": user or getpass.getuser()})
+            complete.append({**job, "user": user or local_user()})
         return json.dumps(complete).encode()
 
     def _present_user(self, name: str) -> Steps[str | None]:
@@ -520,3 +521,10 @@ def _path(collection: str, name: JobRef) -> str:
     if not str(name).strip("/."):
         raise CaprockError(f"invalid name {name!r}: expected the name of one of the {collection}")
     return f"/{collection}/{quote(str(name), safe='')}"
+
+
+def local_user() -> str:
+    """Returns the name of the current user, or of the one who has become root with sudo."""
+    # Windows has no user IDs.
+    is_root = hasattr(os, "geteuid") and os.geteuid() == 0
+    return (os.environ.get("SUDO_USER") if is_root else None) or getpass.getuser()
