@@ -218,6 +218,12 @@ impl File {
         bound.map(String::as_str).chain(listed)
     }
 
+    /// Returns whether the principal has the role `monitor`.
+    pub fn is_monitor(&self, principal: Subject<'_>) -> bool {
+        let mut bindings = self.bindings.iter();
+        bindings.any(|it| it.is_monitor() && it.names(principal))
+    }
+
     /// Returns whether the file has entries for the action.
     pub fn has_list(&self, action: Action) -> bool {
         self.lists.contains_key(&action)

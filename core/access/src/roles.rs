@@ -1,4 +1,4 @@
-//! The built-in roles `viewer`, `submitter` and `admin`, which `role_bindings` gives to principals.
+//! The built-in roles, which `role_bindings` gives to principals.
 
 use serde::Deserialize;
 
@@ -17,6 +17,7 @@ pub(super) const MONITORING_PATHS: [&str; 5] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Role {
+    Monitor,
     Viewer,
     Submitter,
     Admin,
@@ -36,7 +37,9 @@ impl Binding {
     /// Rejects a binding that appears to restrict more than it actually does.
     pub(super) fn validate(&self) -> Result<(), super::Invalid> {
         match (self.role, &self.users) {
-            (Role::Viewer | Role::Admin, Some(_)) => Err(super::Invalid::UsersOfOtherRole),
+            (Role::Monitor | Role::Viewer | Role::Admin, Some(_)) => {
+                Err(super::Invalid::UsersOfOtherRole)
+            }
             _ => Ok(()),
         }
     }
@@ -48,6 +51,10 @@ impl Binding {
 
     pub(super) fn names(&self, subject: Subject<'_>) -> bool {
         subject.is_in(&self.principals)
+    }
+
+    pub(super) fn is_monitor(&self) -> bool {
+        self.role == Role::Monitor
     }
 
     /// Returns whether this binding allows the action.
@@ -70,6 +77,8 @@ impl Binding {
             | (Role::Viewer, Grant::ViewOwn)
             | (Role::Submitter, Grant::Submitter) => true,
             (_, Grant::Monitoring) => object.is_some_and(|path| MONITORING_PATHS.contains(&path)),
+            // Tasks and executors contain commands and variables, and containers only their usage.
+            (Role::Monitor, _) => action == Action::ViewContainers,
             (Role::Submitter, Grant::ViewOwn | Grant::OwnUsers) => object.is_some_and(is_own_user),
             (Role::Submitter, Grant::OwnPrincipal) => object == Some(principal),
             (Role::Submitter, Grant::OwnPrefix) => {

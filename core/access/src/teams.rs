@@ -92,7 +92,11 @@ impl Common {
                 self.file.has_list(action) || for_all(Action::RunTasks)
             }
             Grant::Admin | Grant::Monitoring => true,
-            Grant::Everyone => action.is_cluster_wide() || for_all(Action::ViewTasks),
+            Grant::Everyone => {
+                action.is_cluster_wide()
+                    || for_all(Action::ViewTasks)
+                    || self.file.is_monitor(self.subject(principal))
+            }
             Grant::Submitter => for_all(Action::RunTasks),
             Grant::ViewOwn | Grant::OwnUsers | Grant::OwnPrincipal | Grant::OwnPrefix => {
                 for_all(action)

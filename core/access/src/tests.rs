@@ -75,6 +75,24 @@ fn invalid_entries_name_their_place() {
 }
 
 #[test]
+fn monitor_sees_the_usage_of_all_teams_but_no_command_or_variable() {
+    let acls = acls(json!({"role_bindings": [{"role": "monitor", "principals": ["p"]}]}));
+    let is_allowed = |action: &&Action| {
+        acls.allows(**action, Some("p"), Some("/metrics"))
+            && acls.file_reaches_teams(**action, Some("p"))
+    };
+    let allowed = Action::ALL.iter().filter(is_allowed);
+    let mut allowed: Vec<_> = allowed.map(|it| it.name()).collect();
+    allowed.sort_unstable();
+    let expected = "get_endpoints get_maintenance_schedules get_maintenance_statuses get_quotas \
+                    view_containers view_flags view_frameworks view_roles";
+    assert_eq!(allowed.join(" "), expected);
+    for action in [Action::ViewTasks, Action::ViewExecutors] {
+        assert!(!acls.allows(action, Some("p"), Some("p")), "{action}");
+    }
+}
+
+#[test]
 fn empty_file_hides_nothing_and_allows_everything() {
     let empty = acls(json!({}));
     assert!(empty.hides_nothing());
