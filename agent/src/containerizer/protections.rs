@@ -22,12 +22,16 @@ pub struct Gap {
     pub reason: String,
 }
 
+/// The package's directory for passwords and tokens. New files in it are usually world-readable.
+const CONFIGURATION: &str = "/etc/caprock";
+
 /// The means by which this agent confines tasks.
 #[derive(Debug, Clone)]
 pub struct Protections {
     pub gaps: Vec<Gap>,
     temporary: Vec<PathBuf>,
-    /// The directories with the sandboxes, volumes, images and downloads of all teams.
+    /// The directories with the sandboxes, volumes, images and downloads of all teams, and the one
+    /// with the configuration.
     hidden: Vec<PathBuf>,
     /// The directories for volumes on PATH disks, which exist only after the first volume.
     volume_dirs: Vec<PathBuf>,
@@ -53,7 +57,8 @@ impl Protections {
         // An operator may have linked the sandboxes or the volumes to another disk.
         let parts = ["slaves", "volumes"].into_iter().chain(mount_disks);
         let parts = parts.map(|part| work_dir.join(part));
-        let all = parts.chain(stores.map(Path::to_path_buf));
+        let others = stores.map(Path::to_path_buf).chain([CONFIGURATION.into()]);
+        let all = parts.chain(others);
         let all = all.map(|dir| resolved(&dir)).chain(volume_dirs.clone());
         let temporary = TEMPORARY.iter().map(Path::new).filter(|dir| dir.is_dir());
         let temporary = outermost(temporary.map(resolved).collect());
@@ -199,6 +204,12 @@ fn probe_mounts() -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn configuration_of_the_machine_is_hidden() {
+        let found = Protections::find(&AgentConfig::default(), std::iter::empty(), None).unwrap();
+        assert!(found.hidden.contains(&resolved(Path::new(CONFIGURATION))));
+    }
 
     #[test]
     fn view_has_what_the_team_wants_and_the_agent_provides() {
