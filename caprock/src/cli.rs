@@ -154,10 +154,10 @@ pub enum Command {
     /// token create --role operator`, it obtains an operator certificate instead. On a master's
     /// machine, read access to the data directory is sufficient for that.
     Login(LoginFlags),
-    /// Delete the tokens or the certificate that `caprock login` has stored
+    /// End and delete the login that `caprock login` has stored
     ///
-    /// Certificates and passwords that you have supplied are kept. The masters are not contacted,
-    /// so a copy of the login stays valid: see `caprock cert revoke` and `caprock user revoke`.
+    /// Its copies and running commands stop working too. Certificates and passwords that you have
+    /// supplied are kept.
     Logout(QueryFlags),
     /// Show your principal, groups and teams, and why you may lack rights
     Whoami(QueryFlags),

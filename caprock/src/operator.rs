@@ -156,7 +156,8 @@ pub fn share() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn sends_certificate() -> bool {
+/// Returns whether this command authenticates with a certificate.
+pub fn sends_certificate() -> bool {
     Connection::current().login.principal.is_none() && !bearer::is_used()
 }
 

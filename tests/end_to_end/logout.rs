@@ -1,4 +1,5 @@
-//! `caprock logout` deletes every kind of stored login, and nothing that the user has supplied.
+//! `caprock logout` ends and deletes every kind of stored login, and nothing that the user has
+//! supplied.
 
 use anyhow::Result;
 
@@ -57,4 +58,32 @@ async fn logout_deletes_stored_logins_and_keeps_supplied_credentials() -> Result
     cluster.fails("caprock job list", "not logged in").await?;
     let script = "caprock login --data-dir master-1 --name admin && caprock whoami";
     cluster.prints(script, "principal").await
+}
+
+#[tokio::test]
+async fn logout_ends_the_copies_of_a_login_and_no_other_login() -> Result<()> {
+    let cluster = SecureCluster::start("127.0.0.1", &[], &["--operators=ann"]).await?;
+    let log_in = |name: &str| {
+        format!(
+            "caprock login --principal ann --secret-file ann.secret --identity {name} \
+             --ca-file master-1/tls/authorities.pem"
+        )
+    };
+    let script = format!(
+        "{} && {} && cp -r first copy && caprock logout --identity first",
+        log_in("first"),
+        log_in("second")
+    );
+    cluster.prints(&script, "logged out").await?;
+    caprock_tests::eventually("the refusal of the copy", async || {
+        cluster
+            .fails("caprock whoami --identity copy --timeout 2s", "certificate")
+            .await
+    })
+    .await;
+    let script = format!(
+        "caprock logout --identity second && {} && caprock whoami --identity third",
+        log_in("third")
+    );
+    cluster.prints(&script, "principal").await
 }

@@ -33,7 +33,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Stored {
     pub principal: String,
     pub token: String,
-    refresh_token: Option<String>,
+    pub refresh_token: Option<String>,
     pub refresh_at: u64,
     pub expires_at: u64,
     masters: Vec<String>,

@@ -1,21 +1,30 @@
-//! `caprock logout`: deletes what `caprock login` has stored.
+//! `caprock logout`: ends the login of `caprock login` on the masters, and deletes it.
 
 use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
 
-use anyhow::Context;
-use caprock_pki::{CertificateDir, IdentityError};
+use anyhow::{Context, ensure};
+use caprock_client::{AccessProblem, Operator};
+use caprock_login::api::Logout;
+use caprock_pki::{CertificateDir, IdentityError, LocalCertificate};
 
 use crate::bearer::{self, stored::Stored};
 use crate::connection::Connection;
 use crate::output::{self, Format};
-use crate::{learned, operator};
+use crate::{block_on, learned, operator};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn run(format: Format) -> anyhow::Result<ExitCode> {
     let (mut deleted, mut remaining) = (Vec::new(), Vec::new());
+    let mut ended = Ok(());
     if let Some(directory) = operator::existing_directory() {
+        let own = own_certificate(&directory)?;
+        // The login leaves this machine even if no master answers.
+        ended = end_login(&directory, own.as_ref());
         deleted.extend(Stored::delete(directory.path())?);
         let path = directory.identity();
-        if has_own_certificate(&directory)? {
+        if own.is_some() {
             // The CAs stay, because they are public and other programs may read their file.
             std::fs::remove_file(&path)
                 .with_context(|| format!("cannot delete {}", path.display()))?;
@@ -32,6 +41,7 @@ pub fn run(format: Format) -> anyhow::Result<ExitCode> {
     let deleted = Vec::from_iter(deleted.iter().map(|path| path.to_string_lossy()));
     let text = match &deleted[..] {
         [] => "there is no stored login to delete\n".to_owned(),
+        paths if ended.is_err() => format!("deleted {}\n", paths.join(" and ")),
         paths => format!("logged out; deleted {}\n", paths.join(" and ")),
     };
     match format {
@@ -44,16 +54,60 @@ pub fn run(format: Format) -> anyhow::Result<ExitCode> {
         let credential = output::visible(&credential);
         eprintln!("warning: commands can still authenticate with {credential}");
     }
+    ended.context(
+        "a copy of the login would still work, until an administrator runs `caprock cert revoke` \
+         or `caprock user revoke`",
+    )?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns whether this user's `caprock login` has stored the directory's certificate. Any other
-/// may be the only copy of an administrator's key, or belong to a master.
-fn has_own_certificate(directory: &CertificateDir) -> anyhow::Result<bool> {
+/// Makes the masters refuse the stored login.
+fn end_login(directory: &CertificateDir, own: Option<&LocalCertificate>) -> anyhow::Result<()> {
+    let own = own.filter(|it| it.is_valid(SystemTime::now()));
+    // A damaged login has no token to end, and is deleted all the same.
+    let stored = || Stored::load(directory.path()).ok().flatten();
+    if own.is_none() && stored().is_none() {
+        return Ok(());
+    }
+    operator::share()?;
+    let logout = Logout {
+        // This reads the file again, because the tokens may just have been refreshed.
+        refresh_token: stored()
+            .filter(|_| bearer::is_of_login())
+            .and_then(|it| it.refresh_token),
+        certificate: own
+            .map(|it| it.serial.as_bytes().to_vec())
+            .unwrap_or_default(),
+    };
+    let is_in_use = bearer::is_of_login() || (own.is_some() && operator::sends_certificate());
+    ensure!(
+        is_in_use,
+        "this command has other credentials than the stored login"
+    );
+    let masters = Operator::new(Connection::current().target()?, TIMEOUT);
+    block_on(async {
+        // The masters already refuse a login that proves no principal.
+        if super::whoami::status(&masters).await?.principal.is_none() {
+            return Ok(());
+        }
+        let body = serde_json::to_string(&logout)?;
+        match masters.post_path("/console/logout", body).await {
+            // The revocation closes the connection, which may lose the response.
+            Err(error) if error.access_problem() == Some(AccessProblem::Certificate) => Ok(()),
+            answer => answer
+                .map(drop)
+                .context("the masters have not ended the login"),
+        }
+    })?
+}
+
+/// Returns the directory's certificate, if this user's `caprock login` has stored it. Any other may
+/// be the only copy of an administrator's key, or belong to a master.
+fn own_certificate(directory: &CertificateDir) -> anyhow::Result<Option<LocalCertificate>> {
     match directory.load() {
-        Ok(own) => Ok(own.is_some_and(|it| learned::is_login(directory.path(), &it.serial))),
+        Ok(own) => Ok(own.filter(|it| learned::is_login(directory.path(), &it.serial))),
         // A certificate of another CA has no Caprock identity, so it also counts as damaged.
-        Err(IdentityError::Damaged(path)) if path == directory.identity() => Ok(false),
+        Err(IdentityError::Damaged(path)) if path == directory.identity() => Ok(None),
         Err(error) => Err(error).context("cannot load your certificate"),
     }
 }

@@ -6,13 +6,14 @@
 //!
 //! Reading order: [`policy`], [`credentials`], [`token`], [`acl`]. Certificates and their roles are
 //! checked in `caprock-tls`. Agents and the masters' proxy share [`containers`] and [`proxied`].
-//! [`standing`] ends open streams. [`jwt`] verifies the tokens of other issuers, whose principals
-//! have the prefixes in [`names`].
+//! [`standing`] ends open streams, and [`logout`] a login. [`jwt`] verifies the tokens of other
+//! issuers, whose principals have the prefixes in [`names`].
 
 pub mod acl;
 pub mod containers;
 pub mod credentials;
 pub mod jwt;
+pub mod logout;
 pub mod policy;
 pub mod proxied;
 pub mod standing;

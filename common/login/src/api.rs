@@ -100,6 +100,18 @@ pub struct LoginTokens {
     pub cross_certificate: Option<String>,
 }
 
+/// What a logout ends, besides the token with which it is sent.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Logout {
+    /// The refresh token of a login through the provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refresh_token: Option<String>,
+    /// The serial number of a certificate of the caller.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificate: Vec<u8>,
+}
+
 /// Tokens must not appear in logs.
 macro_rules! debug_without_fields {
     ($($name:ident),*) => {$(
@@ -111,4 +123,4 @@ macro_rules! debug_without_fields {
     )*};
 }
 
-debug_without_fields!(LoginStep, LoginProgress, LoginTokens);
+debug_without_fields!(LoginStep, LoginProgress, LoginTokens, Logout);

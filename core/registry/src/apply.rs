@@ -85,6 +85,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::ChangeTeam(change) => teams::change(registry, change),
         Command::RevokeUser(user) => registry.revoke_user(user),
         Command::RestoreUser(user) => registry.restore_user(user),
+        Command::EndLogin(login) => Ok(registry.end_login(now, login)),
         Command::DiscardHeld(discard) => {
             registry.discard_quarantined(&discard.items);
             Ok(Outcome::Applied)

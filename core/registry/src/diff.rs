@@ -76,6 +76,7 @@ impl Registry {
         compare("secret", both, Self::secret_map, Clone::clone, &mut lines);
         compare("team", both, Self::team_map, Clone::clone, &mut lines);
         compare("user", both, Self::revoked_map, Clone::clone, &mut lines);
+        compare("logout", both, Self::logout_map, Clone::clone, &mut lines);
         compare("job record", both, Self::job_map, Clone::clone, &mut lines);
         compare(
             "identity",
@@ -121,6 +122,12 @@ impl Registry {
     fn revoked_map(&self) -> BTreeMap<String, Arc<Fields>> {
         let users = self.revoked_users();
         let fields = users.map(|it| (it.principal.clone(), Arc::new(vec![text("record", it)])));
+        fields.collect()
+    }
+
+    fn logout_map(&self) -> BTreeMap<String, Arc<Fields>> {
+        let records = self.ended_tokens.values();
+        let fields = records.map(|it| (it.principal.clone(), Arc::new(vec![text("record", it)])));
         fields.collect()
     }
 

@@ -49,6 +49,7 @@ mod jobs;
 mod journal;
 mod ledger;
 mod limits;
+mod logouts;
 mod maintenance;
 mod migration;
 mod operation;

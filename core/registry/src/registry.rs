@@ -14,6 +14,7 @@ use crate::idempotency::{Idempotency, Remembered};
 use crate::jobs::JobRecords;
 use crate::journal::Journal;
 use crate::ledger::Ledger;
+use crate::logouts::EndedTokens;
 use crate::outcome::{Outcome, Rejection};
 use crate::pki::PkiState;
 use crate::quarantine::Quarantine;
@@ -51,6 +52,7 @@ pub struct Registry {
     pub(crate) secrets: Secrets,
     pub(crate) teams: Arc<Teams>,
     pub(crate) revoked_users: RevokedUsers,
+    pub(crate) ended_tokens: EndedTokens,
     pub(crate) pki: Arc<PkiState>,
     pub(crate) audit: AuditTrail,
     pub(crate) journal: Journal,
@@ -91,6 +93,7 @@ impl Registry {
             secrets: Secrets::new_sync(),
             teams: Arc::default(),
             revoked_users: RevokedUsers::new_sync(),
+            ended_tokens: EndedTokens::new_sync(),
             pki: Arc::default(),
             audit: AuditTrail::new_sync(),
             journal: Journal::new(),

@@ -91,6 +91,7 @@ impl Registry {
         let jobs = jobs.map(|(key, value)| Chunk::Job(jobs::to_record(key, value)));
         let teams = self.teams.iter().map(|team| Chunk::Team(team.to_record()));
         let revoked_users = self.revoked_users().cloned().map(Chunk::RevokedUser);
+        let ended_tokens = self.ended_tokens.values().cloned().map(Chunk::EndedTokens);
         Box::new(
             (settings.into_iter().flatten())
                 .chain(removed_agents.map(encode))
@@ -106,6 +107,7 @@ impl Registry {
                 .chain(self.secrets().cloned().map(Chunk::Secret).map(encode))
                 .chain(teams.map(encode))
                 .chain(revoked_users.map(encode))
+                .chain(ended_tokens.map(encode))
                 .chain(self.pki.records().map(encode))
                 .chain(self.audit_records().cloned().map(Chunk::Audit).map(encode)),
         )

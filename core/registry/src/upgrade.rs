@@ -4,7 +4,7 @@
 
 use caprock_proto::caprock::registry::{Entry, entry::Command};
 
-use crate::{FORMAT, REVISION};
+use crate::{FORMAT, Feature, REVISION};
 
 /// An entry that this build cannot apply. The member must stop, because others may have applied it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +49,7 @@ pub(crate) fn check_revision(found: u32) -> Result<(), Unsupported> {
 }
 
 /// Removes from an entry what members of this revision do not support, and would therefore apply
-/// differently. It has one branch for each [`Feature`](crate::Feature) that can be left out.
+/// differently. It has one branch for each [`Feature`] that can be left out.
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
@@ -61,8 +61,11 @@ pub fn to_revision(_entry: &mut Entry, _revision: u32) {}
 ///
 /// Jobs, certificates, secrets, teams and users have their own proposers, which check their
 /// features themselves.
-pub fn needed_revision(_entry: &Entry) -> u32 {
-    0
+pub fn needed_revision(entry: &Entry) -> u32 {
+    match entry.command {
+        Some(Command::EndLogin(_)) => Feature::Logout.revision(),
+        _ => 0,
+    }
 }
 
 #[cfg(test)]

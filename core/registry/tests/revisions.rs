@@ -18,7 +18,15 @@ const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");
 const OLDEST_FIELDS: &str = include_str!("oldest_revision.txt");
 
 /// The later additions, each with its feature, such as `(Feature::Name, "Entry.name = 210")`.
-const ADDED: &[(Feature, &str)] = &[];
+const ADDED: &[(Feature, &str)] = &[
+    (Feature::Logout, "Entry.end_login = 210"),
+    (Feature::Logout, "EndLogin.principal = 1"),
+    (Feature::Logout, "EndLogin.tokens = 2"),
+    (Feature::Logout, "EndLogin.certificate = 3"),
+    (Feature::Logout, "SnapshotChunk.ended_tokens = 210"),
+    (Feature::Logout, "EndedTokensRecord.principal = 1"),
+    (Feature::Logout, "EndedTokensRecord.digests = 2"),
+];
 
 /// A field of a message, or a value of an enum.
 struct Field<'a> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use caprock_auth::credentials::{self, Passwords};
-use caprock_auth::names;
 use caprock_auth::policy::{self, Flag, Realm};
+use caprock_auth::{logout, names};
 use caprock_http::{Reply, reply};
 use caprock_libprocess::cram_md5;
 use caprock_login::{Logins, Refusal};
@@ -87,7 +87,7 @@ impl Authenticator {
         Ok(this)
     }
 
-    /// Takes the revoked users from this registry.
+    /// Takes the revoked users and the logouts from this registry.
     #[must_use]
     pub fn with_revocations_of(self, published: &Arc<Published>) -> Self {
         let published = Some(Arc::clone(published));
@@ -115,6 +115,19 @@ impl Authenticator {
             ))),
             false => Ok(()),
         }
+    }
+
+    /// Checks that the principal has not logged out of the token with this digest.
+    ///
+    /// # Errors
+    /// Fails if the login has ended.
+    pub fn check_logged_in(&self, principal: &str, digest: &str) -> Result<(), Refusal> {
+        let published = self.published.as_ref();
+        if published.is_some_and(|it| it.registry().is_logged_out(principal, digest)) {
+            let text = "this login has ended with a logout: log in again";
+            return Err(Refusal::Invalid(text.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns whether this principal needs tokens, and is revoked or its last one has expired.
@@ -170,6 +183,10 @@ impl Authenticator {
             return Some(principal.clone());
         }
         let by_password = self.passwords.current().principal(&parts.headers);
+        let by_password = by_password.filter(|name| {
+            let session = logout::digest_of(&parts.headers);
+            session.is_none_or(|it| self.check_logged_in(name, &it).is_ok())
+        });
         by_password.or_else(|| certified_principal(parts).filter(|name| !names::is_external(name)))
     }
 

@@ -3,8 +3,8 @@
 
 use std::sync::{Arc, OnceLock};
 
-use caprock_auth::credentials;
 use caprock_auth::standing::{CHECK_INTERVAL, Standing};
+use caprock_auth::{credentials, logout};
 use caprock_master_api::headers::DRIVER_PROOF;
 use caprock_master_state::published::Published;
 use caprock_model::FrameworkId;
@@ -18,6 +18,8 @@ pub struct Grant<'a> {
     authenticator: &'a Arc<Authenticator>,
     acls: &'a Arc<Acls>,
     standing: Standing,
+    /// The digest of the request's token.
+    token: Option<String>,
 }
 
 impl<'a> Grant<'a> {
@@ -32,15 +34,21 @@ impl<'a> Grant<'a> {
             authenticator,
             acls,
             standing: Standing::new(principal, headers, acls.common(), passwords),
+            token: logout::digest_of(headers),
         }
     }
 
-    /// Completes when the caller has lost a permission or its password, or its token has expired.
+    /// Completes when the caller has lost a permission or its password, or its token is invalid.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         let (authenticator, acls) = (Arc::clone(self.authenticator), Arc::clone(self.acls));
         let mut standing = self.standing.clone();
+        let login = standing
+            .principal()
+            .map(str::to_owned)
+            .zip(self.token.clone());
         async move {
             while !authenticator.has_expired(standing.principal())
+                && (login.iter()).all(|(name, it)| authenticator.check_logged_in(name, it).is_ok())
                 && !standing.is_lost(acls.common(), &authenticator.passwords.current())
             {
                 tokio::time::sleep(CHECK_INTERVAL).await;

@@ -288,6 +288,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         Chunk::Secret(_) => "secrets",
         Chunk::Team(_) => "teams",
         Chunk::RevokedUser(_) => "revoked users",
+        Chunk::EndedTokens(_) => "logouts",
         Chunk::JoinToken(_) => "join tokens",
         Chunk::Certificate(_) => "certificates",
         Chunk::Header(_)

@@ -1,7 +1,7 @@
 //! The only place where a bearer token becomes a principal: that of a person, a pipeline or a job.
 
-use caprock_auth::credentials;
 use caprock_auth::names::PERSON;
+use caprock_auth::{credentials, logout};
 use caprock_login::{Caller, Refusal, is_cluster_token};
 use caprock_master_access::Bearer;
 use caprock_master_state::audit::Run;
@@ -43,7 +43,7 @@ pub async fn admit(secrets: &SecretStore, parts: &mut Parts, access: TokenAccess
     } else {
         match Box::pin(secrets.access.authenticator.logins.verify(token)).await {
             Ok(caller) => {
-                let judge = || std::future::ready(of_caller(secrets, &caller, is_open));
+                let judge = || std::future::ready(of_caller(secrets, token, &caller, is_open));
                 Box::pin(when_current(secrets, judge)).await
             }
             Err(refusal) => refusal.into(),
@@ -113,12 +113,18 @@ async fn of_cluster(secrets: &SecretStore, token: &str, is_open: bool) -> Result
     );
     let logins = &secrets.access.authenticator.logins;
     let caller = logins.verify_cluster_token(token, &keys, &audience)?;
-    of_caller(secrets, &caller, is_open)
+    of_caller(secrets, token, &caller, is_open)
 }
 
-fn of_caller(secrets: &SecretStore, caller: &Caller, is_open: bool) -> Result<Bearer, Refusal> {
+fn of_caller(
+    secrets: &SecretStore,
+    token: &str,
+    caller: &Caller,
+    is_open: bool,
+) -> Result<Bearer, Refusal> {
     let (authenticator, principal) = (&secrets.access.authenticator, &caller.principal);
     authenticator.check_not_revoked(principal)?;
+    authenticator.check_logged_in(principal, &logout::signed_digest(token))?;
     let is_unknown =
         principal.starts_with(PERSON) && !secrets.access.acls.common().knows(principal);
     let warning = is_unknown.then(|| explain_unknown(caller));

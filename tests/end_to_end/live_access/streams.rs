@@ -184,3 +184,30 @@ async fn session_outlives_the_masters_and_ends_when_they_report_a_removal() -> R
     assert_all_end(&streams).await;
     Ok(())
 }
+
+#[tokio::test]
+async fn logout_ends_one_session_and_its_streams_on_every_master() -> Result<()> {
+    let world = World::with_teams(3).await?;
+    let log_in = async || {
+        let login = json!({"principal": "ann", "password": "p"});
+        let session = world.ok(ANN, "POST /console/session", &login).await?;
+        let bearer = format!("Bearer {}", session["token"].as_str().unwrap_or_default());
+        anyhow::Ok::<Login>(("Authorization", bearer.leak()))
+    };
+    let (ended, other) = (log_in().await?, log_in().await?);
+    let masters = Vec::from_iter(&world.cluster.masters);
+    let (lost, kept) = (watch(&masters, ended).await?, watch(&masters, other).await?);
+    world.ok(ended, "POST /console/logout", &json!({})).await?;
+    let padded = ("Authorization", &*format!("{}=", ended.1).leak());
+    let job = json!({"name": "late", "command": "true"}).to_string();
+    for address in masters.iter().map(|it| it.address()) {
+        for (who, status) in [(ended, 401), (padded, 401), (other, 200), (ANN, 200)] {
+            let headers = [who, JSON];
+            let answer = caprock_tests::wire::post(&address, "/jobs", &headers, job.as_bytes());
+            assert_eq!(answer.await?.status, status, "{address}");
+        }
+    }
+    assert_all_end(&lost).await;
+    assert_all_open(&kept);
+    Ok(())
+}

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 pub struct Session {
     address: SocketAddr,
-    token: String,
+    token: Mutex<String>,
     code: Mutex<String>,
 }
 
@@ -23,7 +23,7 @@ impl Session {
     pub fn new(address: SocketAddr) -> Self {
         Self {
             address,
-            token: secret(),
+            token: Mutex::new(secret()),
             code: Mutex::new(secret()),
         }
     }
@@ -35,17 +35,23 @@ impl Session {
     }
 
     /// Exchanges the current code for the token, and replaces the code.
-    pub fn redeem(&self, given: &str) -> Option<&str> {
+    pub fn redeem(&self, given: &str) -> Option<String> {
         let mut code = self.code.lock();
         credentials::same(code.as_bytes(), given.as_bytes()).then(|| {
             *code = secret();
-            self.token.as_str()
+            self.token.lock().clone()
         })
+    }
+
+    /// Logs out every browser. The newest link still works.
+    pub fn end(&self) {
+        *self.token.lock() = secret();
     }
 
     /// Returns whether a request carries the token.
     pub fn admits(&self, headers: &HeaderMap) -> bool {
         let given = credentials::token(headers, "bearer");
-        given.is_some_and(|given| credentials::same(self.token.as_bytes(), given.as_bytes()))
+        let token = self.token.lock();
+        given.is_some_and(|given| credentials::same(token.as_bytes(), given.as_bytes()))
     }
 }

@@ -76,6 +76,11 @@ impl Relay {
             let text = self.login(&parts, &body)?.to_string();
             return Ok(reply::json(&parts.headers, None, text).map(any_body));
         }
+        // The browser's session is that of the relay, and not the login of the CLI.
+        if parts.uri.path() == "/console/logout" {
+            self.session.end();
+            return Ok(reply::json(&parts.headers, None, "{}".to_owned()).map(any_body));
+        }
         let headers = parts.headers.iter();
         let headers: HeaderMap = headers
             .filter(|(name, _)| FORWARDED.contains(name))

@@ -137,7 +137,11 @@ pub(super) fn issue(
 /// flight.
 fn check_not_revoked(registry: &Registry, record: &CertificateRecord) -> Result<(), Rejection> {
     let pki = registry.pki();
-    let mut own = pki.certificates_of(record.role(), &record.id).peekable();
+    let own = pki.certificates_of(record.role(), &record.id);
+    // A user who has logged out may log in again.
+    let mut own = own
+        .filter(|it| it.revoked_cause != crate::logouts::LOGGED_OUT)
+        .peekable();
     let revoked = own.peek().is_some() && own.all(|it| it.revoked_ms.is_some());
     match revoked {
         true => {

@@ -142,6 +142,7 @@ impl Restorer {
             Chunk::Secret(record) => self.registry.put_secret(record),
             Chunk::Team(record) => Arc::make_mut(&mut self.registry.teams).insert(record),
             Chunk::RevokedUser(record) => self.registry.put_revoked_user(record),
+            Chunk::EndedTokens(record) => self.registry.put_ended_tokens(record.clone()),
             Chunk::Job(record) => self.registry.put_job_record(record),
             Chunk::Authorities(_) | Chunk::JoinToken(_) | Chunk::Certificate(_) => {
                 Arc::make_mut(&mut self.registry.pki).add_record(chunk);

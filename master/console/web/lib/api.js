@@ -54,7 +54,7 @@ export const messageOf = (error) => (error instanceof Error ? error.message : St
 export async function request(path, { signal, timeoutMs = TIMEOUT_MS, tolerate, ...init } = {}) {
   const token = stored("session");
   const headers = new Headers({ "Caprock-Console": "1", ...init.headers });
-  if (token) headers.set("Authorization", `Bearer ${token}`);
+  if (token && !headers.has("Authorization")) headers.set("Authorization", `Bearer ${token}`);
   const timeout = AbortSignal.timeout(timeoutMs);
   const either = signal ? AbortSignal.any([signal, timeout]) : timeout;
   const options = { ...init, headers, signal: either };

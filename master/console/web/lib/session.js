@@ -1,6 +1,6 @@
 // The login state of this browser.
 
-import { getJson, messageOf, send } from "./api.js";
+import { ApiError, getJson, messageOf, request, send } from "./api.js";
 import { goToProvider, refreshIfDue, returnFromProvider } from "./provider.js";
 import { redraw } from "./redraw.js";
 import { currentRoute, setQuery } from "./router.js";
@@ -8,6 +8,7 @@ import { store, stored } from "./storage.js";
 
 const RETRY_MS = 2000;
 const REFRESH_CHECK_MS = 1000;
+const LOGOUT_PENDING = "No master has ended your session yet. Keep this page open until one does.";
 
 export const session = {
   /** Undefined until the member has answered. @type {Session | undefined} */
@@ -100,8 +101,28 @@ function replaceSession(token) {
 }
 
 export function logOut() {
+  const [token, refresh] = [stored("session"), JSON.parse(stored("refresh") ?? "{}")];
   replaceSession(null);
+  if (token) endLogin(token, refresh.token);
   return followToken();
+}
+
+/**
+ * Makes the masters refuse the tokens of a login. Only this page still has them, and it retries.
+ * @param {string} token
+ * @param {string | undefined} refresh_token
+ */
+async function endLogin(token, refresh_token) {
+  const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
+  const body = JSON.stringify({ refresh_token });
+  try {
+    await request("console/logout", { method: "POST", headers, body, tolerate: 401 });
+    if (session.notice === LOGOUT_PENDING) showProblem("");
+  } catch (error) {
+    const isOutage = error instanceof ApiError && error.isOutage;
+    if (isOutage) setTimeout(endLogin, RETRY_MS, token, refresh_token);
+    showProblem(isOutage ? LOGOUT_PENDING : error);
+  }
 }
 
 /** Takes a `caprock ui` login code or another member's session token out of the URL. */

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use caprock_auth::{credentials, names};
+use caprock_auth::{credentials, logout, names};
 use caprock_gateway::relay::{NoResponse, Relay};
 use caprock_http::{body, reply};
 use caprock_login::Refusal;
@@ -123,7 +123,10 @@ async fn step(console: &Console, body: &Body<LoginStep>) -> Built<LoginProgress>
             "Expecting the 'step' browser, code, device, poll or refresh, with its fields",
         )
     })?;
-    let is_refresh = matches!(step, LoginStep::Refresh { .. });
+    let refreshed = match &step {
+        LoginStep::Refresh { refresh_token, .. } => Some(logout::digest(refresh_token)),
+        _ => None,
+    };
     let refused = |refusal| match refusal {
         Refusal::Invalid(text) | Refusal::Forbidden(text) => {
             reply::text(StatusCode::FORBIDDEN, text)
@@ -135,7 +138,12 @@ async fn step(console: &Console, body: &Body<LoginStep>) -> Built<LoginProgress>
     let mut progress = progress.map_err(refused)?;
     if let LoginProgress::Done(tokens) = &mut progress {
         (console.authenticator.check_not_revoked(&tokens.principal)).map_err(refused)?;
-        if !is_refresh {
+        if let Some(digest) = &refreshed {
+            (console
+                .authenticator
+                .check_logged_in(&tokens.principal, digest))
+            .map_err(refused)?;
+        } else {
             tracing::info!(
                 principal = tokens.principal,
                 "logged in through the provider"

@@ -20,6 +20,7 @@ mod jobs;
 mod listing;
 mod log;
 pub mod login;
+pub mod logout;
 mod members;
 mod overview;
 pub mod pages;

@@ -1,5 +1,5 @@
-//! Password logins of browsers. A session is a signed token, so it needs no stored state and is
-//! valid on every member, with or without a leader.
+//! Password logins of browsers. A session is a signed token, so it is valid on every member, with
+//! or without a leader. Only its end is stored.
 //!
 //! The signing key is derived from the principal's password and the encrypted key of the cluster's
 //! CA. Changing either one invalidates the session. Including the CA's key prevents the holder of a
@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use caprock_auth::credentials;
 use caprock_auth::policy::Realm;
 use caprock_auth::token::{Claims, Key};
+use caprock_auth::{credentials, logout};
 use caprock_console::REQUESTED_BY_CONSOLE;
 use caprock_http::{Reply, reply};
 use caprock_master_access::Authenticator;
@@ -78,10 +78,14 @@ pub fn resolve(authenticator: &Authenticator, published: &Published, headers: &m
         let key = key(published, &principal, &password);
         let is_valid = is_valid(&key, token, clock::wall().0);
         let pair = is_valid.then(|| STANDARD.encode(format!("{principal}:{password}")))?;
-        HeaderValue::from_str(&format!("Basic {pair}")).ok()
+        let digest = logout::signed_digest(token);
+        authenticator.check_logged_in(&principal, &digest).ok()?;
+        let value = HeaderValue::from_str(&format!("Basic {pair}")).ok()?;
+        Some((value, HeaderValue::from_str(&digest).ok()?))
     };
-    if let Some(mut value) = resolved() {
+    if let Some((mut value, digest)) = resolved() {
         value.set_sensitive(true);
+        headers.insert(logout::SESSION, digest);
         headers.insert(AUTHORIZATION, value);
     }
 }
@@ -107,7 +111,11 @@ fn key(published: &Published, principal: &str, password: &str) -> Key {
 }
 
 fn issue(key: &Key, principal: &str, now_ms: i64) -> String {
-    let claims = Claims::from([(EXPIRES.to_owned(), (now_ms + LIFETIME_MS).to_string())]);
+    let claims = Claims::from([
+        (EXPIRES.to_owned(), (now_ms + LIFETIME_MS).to_string()),
+        // A logout must not end another session that began in the same millisecond.
+        ("id".to_owned(), uuid::Uuid::new_v4().simple().to_string()),
+    ]);
     let principal = URL_SAFE_NO_PAD.encode(principal);
     format!("{principal}~{}", key.sign(&claims))
 }

@@ -8,7 +8,7 @@ use caprock_master_access::admission::Kind;
 
 use super::Route;
 use crate::api::{Declaration, leader, local};
-use crate::console::{pages, password_login};
+use crate::console::{logout, pages, password_login};
 
 /// Declares a page. It takes a slot only while it is built, and must not hold another one while it
 /// waits for that slot or for another master.
@@ -25,6 +25,8 @@ pub(super) fn routes() -> Vec<Route> {
         local(POST, "/console/session", Public, Open,
             "Exchange a password for a session of the console")
             .slot(Kind::CostlyCall).to(password_login::log_in),
+        leader(POST, "/console/logout", Query, Open, "End the caller's login on all masters")
+            .accepts_unknown_people().to(logout::log_out),
         local(GET, "/console/members", Query, Open, "Console: the quorum as this member sees it")
             .without_slot().to(pages::members),
         local(GET, "/console/figures", Query, Filter(&[ViewFrameworks]),

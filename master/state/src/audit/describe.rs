@@ -92,6 +92,7 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         Command::ChangeTeam(it) => (Kind::Team, team_change(it)),
         Command::RevokeUser(it) => (Kind::User, format!("revoked {}", it.principal)),
         Command::RestoreUser(it) => (Kind::User, format!("restored {}", it.principal)),
+        Command::EndLogin(it) => (Kind::User, format!("logged out {}", it.principal)),
         Command::Import(it) => import(it),
         Command::FinishMigration(_) => (Kind::Migration, "finished".to_owned()),
         Command::DiscardHeld(it) => {

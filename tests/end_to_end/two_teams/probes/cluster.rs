@@ -63,7 +63,7 @@ fn expected(key: Key<'_>) -> Option<Stranger> {
             | "GET /files/download" | "GET /files/read" | "GET /agents/{agent_id}/health"
             | "POST /api/v1" | "GET /console/assets" | "GET /console/session"
             | "POST /console/session" | "GET /console/members" | "POST /console/job-file"
-            | "GET /console/figures"
+            | "GET /console/figures" | "POST /console/logout"
             | "GET /login" | "POST /login" | "PUT /login" | "GET /openapi.json"
             | "GET /.well-known/openid-configuration" | "GET /.well-known/jwks.json"
             | "GET /agent-versions" | "GET /maintenance/schedule" | "ANY /maintenance/status",
