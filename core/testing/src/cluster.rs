@@ -322,7 +322,7 @@ impl ClusterRig {
             for effect in self.leader.take() {
                 match effect {
                     Effect::ToAgent { session, message } => {
-                        self.deliver_to_agent(session, *message)
+                        self.deliver_to_agent(session, *message);
                     }
                     Effect::Event { session, event } if Some(session) == self.stream => {
                         events.push(event);

@@ -202,7 +202,7 @@ fn larger_version_evicts_only_for_what_its_own_place_lacks() {
 #[test]
 fn instance_with_a_volume_keeps_its_place_through_a_drain() {
     let (mut world, _) = fill(World::new(&[4]), sized(LONG, 1.0), |it| {
-        (it.priority, it.preemptible) = (5, true)
+        (it.priority, it.preemptible) = (5, true);
     });
     for (state, serving) in [(AgentState::Draining, 0), (AgentState::Active, 1)] {
         world.agent("a1").state = state;
