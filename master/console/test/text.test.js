@@ -78,8 +78,8 @@ service: {}
 
 test("text that looks like a variable is escaped in a job file", () => {
   assert.equal(
-    withoutVariables("${{ var.a }} $${{var.b}} ${{ github.sha }}"),
-    "$${{ var.a }} $$${{var.b}} ${{ github.sha }}",
+    withoutVariables(`\${{ var.a }} $\${{var.b}} \${{ github.sha }}`),
+    `$\${{ var.a }} $$\${{var.b}} \${{ github.sha }}`,
   );
 });
 
