@@ -150,6 +150,12 @@ impl Rights {
         self.rules.may_view_everything(self.principal())
     }
 
+    /// Returns whether the caller may look up the instances of an owner's services. Prometheus
+    /// finds its targets that way, and an instance has no command or variable.
+    pub fn sees_instances(&self, owner: Owner<'_>) -> bool {
+        self.sees_job(owner) || (self.rules.file).is_monitor(self.rules.subject(self.principal()))
+    }
+
     /// Returns whether the file lets it work in the default team without being a member.
     pub fn is_in_file(&self) -> bool {
         let principal = self.principal();

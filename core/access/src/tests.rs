@@ -90,6 +90,12 @@ fn monitor_sees_the_usage_of_all_teams_but_no_command_or_variable() {
     for action in [Action::ViewTasks, Action::ViewExecutors] {
         assert!(!acls.allows(action, Some("p"), Some("p")), "{action}");
     }
+    let (team, user) = (Some("shop"), "www");
+    for (principal, is_monitor) in [("p", true), ("guest", false)] {
+        let rights = crate::Rights::new(acls.clone(), Some(principal));
+        assert_eq!(rights.sees_instances(Owner { team, user }), is_monitor);
+        assert!(!rights.sees_job(Owner { team, user }));
+    }
 }
 
 #[test]

@@ -322,7 +322,7 @@ impl Request {
     fn sees_tasks(&self, owner: Owner<'_>) -> bool {
         match &self.task {
             Some(task) => task.sees(self.caller.rules(), owner),
-            None => self.caller.sees_job(owner),
+            None => self.caller.sees_instances(owner),
         }
     }
 
