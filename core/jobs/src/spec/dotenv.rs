@@ -43,7 +43,7 @@ pub fn parse(text: &str) -> Result<File, Mistake> {
 
 /// Returns whether the first line that is no comment assigns a variable.
 pub fn is_dotenv(text: &str) -> bool {
-    let mut lines = text.lines().map(str::trim);
+    let mut lines = lines(text).map(str::trim);
     let first = lines.find(|it| !it.is_empty() && !it.starts_with('#'));
     first
         .and_then(assignment)
@@ -75,7 +75,7 @@ fn values(text: &str) -> Result<BTreeMap<String, String>, Mistake> {
         let text = format!("{cause}: write NAME=value, or NAME='value' with special characters");
         Mistake { line, text }
     })?;
-    for (line, written) in (1..).zip(text.lines()) {
+    for (line, written) in (1..).zip(lines(text)) {
         let Some((name, rest)) = assignment(written) else {
             continue;
         };
@@ -88,6 +88,11 @@ fn values(text: &str) -> Result<BTreeMap<String, String>, Mistake> {
             Some(value) if value.is_empty() && rest.starts_with('#') => {
                 format!("the value of '{name}' starts with '#': write it in quotes")
             }
+            // A shell sets both variables of `export A=1 B=2`, and the parser only the first.
+            Some(value) if exports_another(written, rest, value) => format!(
+                "another variable follows '{name}': export one in each line, or write the value \
+                 in quotes"
+            ),
             _ => continue,
         };
         return Err(Mistake { line, text });
@@ -99,6 +104,19 @@ fn values(text: &str) -> Result<BTreeMap<String, String>, Mistake> {
 fn load(text: &str, expands: bool) -> Result<BTreeMap<String, String>, Error> {
     let loader = EnvLoader::with_reader(text.as_bytes()).sequence(EnvSequence::InputOnly);
     Ok(loader.substitution(expands).load()?.into_iter().collect())
+}
+
+/// Splits a text as the parser does, for which a CR alone also ends a line.
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
+/// Returns whether the unquoted value of an `export` line contains a second assignment.
+fn exports_another(line: &str, written_value: &str, value: &str) -> bool {
+    let is_assignment = |word: &str| word.split_once('=').is_some_and(|it| is_name(it.0));
+    line.split_whitespace().next() == Some("export")
+        && !written_value.trim_start().starts_with(['"', '\''])
+        && value.split_whitespace().skip(1).any(is_assignment)
 }
 
 /// Returns the name that a line assigns, and the text after its `=`.
@@ -130,7 +148,7 @@ mod tests {
             json!({"A": "2", "B": "007", "C": "two\nlines", "D": "a # $b", "E": "", "F": "a=b#c"});
         assert_eq!(json!(file.values), expected);
         assert_eq!(file.warnings, [""; 0]);
-        assert!(is_dotenv(text));
+        assert!(is_dotenv(text) && is_dotenv("# shop\rA=1\r"));
         for yaml in ["a: b=c", "# a=b\na: b", r#"{"a":"b=c"}"#, ""] {
             assert!(!is_dotenv(yaml), "{yaml}");
         }
@@ -151,6 +169,7 @@ mod tests {
             ("B='hunter2", "unterminated"),
             ("B=#hunter2", "write it in quotes"),
             ("B+=hunter2", "not a valid name"),
+            ("export B=1 C=hunter2", "export one in each line"),
         ] {
             let error = parse(&format!("A=1\n{line}")).unwrap_err().to_string();
             assert!(error.starts_with(":2: "), "{error}");
@@ -165,6 +184,7 @@ mod tests {
             ("A= \"b\" # $c", json!({"A": " \"b\" # $c"})),
             ("export A=1", json!({"A": "1"})),
             ("export A=\"b $HOME\"", json!({"A": "b $HOME"})),
+            ("export A='b c=d' # e=f", json!({"A": "b c=d"})),
             ("  A = b", json!({"A": "b"})),
             ("export=1", json!({"export": "1"})),
             ("#A=1", json!({})),
