@@ -148,7 +148,8 @@ async fn silent_agent_hides_no_other_output_and_its_tasks_are_named() -> Result<
 
 #[tokio::test]
 async fn sandbox_is_found_after_the_masters_have_forgotten_its_task() -> Result<()> {
-    let cluster = Cluster::start_with(1, 1, &["--max-completed-tasks-per-framework=1"]).await?;
+    let flags = ["--max-completed-tasks-per-framework=1"];
+    let mut cluster = Cluster::start_with(1, 1, &flags).await?;
     let sidecar = json!({"name": "first", "command": "echo 44 > result", "init": true});
     let jobs = json!([
         {"name": "plain", "command": "echo 42 > result"},
@@ -183,6 +184,9 @@ async fn sandbox_is_found_after_the_masters_have_forgotten_its_task() -> Result<
     }
     let unknown = Running::start(&cluster, "task cp plain.1.0.2 result -")?;
     unknown.prints("there is no task 'plain.1.0.2'").await;
+    cluster.agents[0].kill();
+    let hidden = Running::start(&cluster, "task cp flaky.3.0.1 result -")?;
+    hidden.prints("do not respond").await;
     Ok(())
 }
 

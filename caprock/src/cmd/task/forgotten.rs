@@ -1,17 +1,16 @@
 //! Finds the sandbox of a task that has left the masters' history, which is much shorter than the
 //! life of a sandbox. The task's job may still know it, and otherwise the agents are asked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use caprock_client::http::Http;
 use caprock_client::{Agent, ClientError, Operator, sandbox};
 use caprock_jobs::view::Detail;
 use caprock_model::job_runner;
 use caprock_model::job_task::JobTaskId;
 use caprock_proto::mesos::v1::{Task, TaskState};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::IgnoredAny;
 use tokio::task::JoinSet;
 
@@ -74,7 +73,7 @@ pub fn is_missing(cluster: &State, word: &str) -> bool {
     job_in(word).is_some() && !word.contains('@') && !cluster.tasks.iter().any(is_named)
 }
 
-/// Looks for a finished attempt in the job that a name, a task ID or the start of one names.
+/// Looks for a finished attempt in the job that a task ID or the start of one names.
 pub async fn in_job(
     operator: &Operator,
     selection: &Selection,
@@ -82,13 +81,9 @@ pub async fn in_job(
     named: &OneTask,
 ) -> anyhow::Result<Option<Sandbox>> {
     let word = named.task.as_str();
-    let id = job_in(word);
-    // A number would mean the ID of a job, which is not how the ID of a task starts.
-    if !word.contains(|letter: char| letter.is_alphabetic()) && id.is_none() {
+    let Some(job) = job_in(word) else {
         return Ok(None);
-    }
-    let job = id.map_or_else(|| word.to_owned(), |id| id.to_string());
-    let job = utf8_percent_encode(&job, NON_ALPHANUMERIC);
+    };
     let body = match operator
         .get_path(&selection.add_to(&format!("/jobs/{job}")))
         .await
@@ -102,7 +97,7 @@ pub async fn in_job(
     let detail: Detail = serde_json::from_slice(&body).context("cannot parse the job")?;
     let is_of_framework = named.framework.is_none()
         || frameworks(cluster, named).any(|it| it.id() == detail.framework_id);
-    if !is_of_framework || (id.is_some() && !selection.lists(detail.summary.team.as_deref())) {
+    if !is_of_framework || !selection.lists(detail.summary.team.as_deref()) {
         return Ok(None);
     }
     let main = JobTaskId::main_of(word);
@@ -110,7 +105,7 @@ pub async fn in_job(
     let mut found = Vec::new();
     for (task, (agent, has_sidecars)) in finished_attempts(&detail) {
         let is_sidecar = has_sidecars && main == Some(task);
-        if id.is_none() || task == word || task.starts_with(&prefix) || is_sidecar {
+        if task == word || task.starts_with(&prefix) || is_sidecar {
             found.push(Sandbox {
                 task: if is_sidecar { word } else { task }.to_owned(),
                 framework: detail.framework_id.clone(),
@@ -164,11 +159,11 @@ pub async fn on_agents(
     if word.contains('/') || (is_guess && requests > GUESSES_MAX) {
         return Ok(None);
     }
-    let (http, mut asked, mut found) = (Http::default(), JoinSet::new(), Vec::new());
+    let (http, mut asked, mut answers) = (Http::default(), JoinSet::new(), Vec::new());
     for framework in frameworks(cluster, named) {
-        for at in &cluster.agents {
+        for at in cluster.agents.iter().filter(|it| it.active || !is_guess) {
             if asked.len() == REQUESTS_IN_FLIGHT {
-                found.extend(asked.join_next().await.transpose()?.flatten());
+                answers.extend(asked.join_next().await.transpose()?);
             }
             let masters = target.masters.clone();
             let agent = Agent::new(http.clone(), masters, at.id(), lookup::address_of(at));
@@ -181,7 +176,23 @@ pub async fn on_agents(
             asked.spawn(Box::pin(probe(agent, sandbox)));
         }
     }
-    found.extend(asked.join_all().await.into_iter().flatten());
+    answers.extend(asked.join_all().await);
+    let (mut found, mut silent) = (Vec::new(), BTreeSet::new());
+    for answer in answers {
+        match answer {
+            Answer::Found(sandbox) => found.push(sandbox),
+            Answer::Missing => {}
+            Answer::Silent(agent) => {
+                silent.insert(cluster.hostname(&agent).to_owned());
+            }
+        }
+    }
+    ensure!(
+        is_guess || !found.is_empty() || silent.is_empty(),
+        "the masters know no task '{word}', and these agents, which may have its sandbox, do not \
+         respond: {}. Try again when they are back",
+        Vec::from_iter(silent).join(", ")
+    );
     let describe = |it: &Sandbox| {
         let host = cluster.hostname(&it.agent);
         format!("{word} --framework {} (on {host})", it.framework)
@@ -189,17 +200,27 @@ pub async fn on_agents(
     Ok(only(word, found, describe)?)
 }
 
-/// Returns the sandbox if the agent has it, first as that of a task with sidecars.
-async fn probe(mut agent: Agent, mut sandbox: Sandbox) -> Option<Sandbox> {
+/// What an agent says about a sandbox.
+enum Answer {
+    Found(Sandbox),
+    /// The agent lacks it, or hides it from the caller.
+    Missing,
+    /// The agent with this ID is unavailable.
+    Silent(String),
+}
+
+/// Asks for a sandbox, first as that of a task with sidecars.
+async fn probe(mut agent: Agent, mut sandbox: Sandbox) -> Answer {
     for is_in_group in [true, false] {
         sandbox.is_in_group = is_in_group;
         let path = sandbox.path();
-        let listed = tokio::time::timeout(AGENT_TIMEOUT, agent.browse::<IgnoredAny>(&path));
-        if listed.await.ok()?.is_ok() {
-            return Some(sandbox);
+        match tokio::time::timeout(AGENT_TIMEOUT, agent.browse::<IgnoredAny>(&path)).await {
+            Ok(Ok(_)) => return Answer::Found(sandbox),
+            Ok(Err(error)) if !error.is_agent_unavailable() => {}
+            Ok(Err(_)) | Err(_) => return Answer::Silent(sandbox.agent),
         }
     }
-    None
+    Answer::Missing
 }
 
 fn only(
