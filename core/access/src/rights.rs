@@ -15,6 +15,7 @@ pub struct Rights {
     rules: Common,
     principal: Option<Arc<str>>,
     job: Option<u64>,
+    known_as: Option<Arc<str>>,
 }
 
 impl Rights {
@@ -24,6 +25,7 @@ impl Rights {
             rules,
             principal: principal.map(Arc::from),
             job: None,
+            known_as: None,
         }
     }
 
@@ -31,6 +33,19 @@ impl Rights {
     #[must_use]
     pub fn with_job(self, job: Option<u64>) -> Self {
         Self { job, ..self }
+    }
+
+    /// Adds the principal that a request has proved although its route needs none. It gives no
+    /// rights, and only decides whose jobs the request's names mean.
+    #[must_use]
+    pub fn known_as(self, principal: Option<&str>) -> Self {
+        let known_as = principal.map(Arc::from);
+        Self { known_as, ..self }
+    }
+
+    /// Returns the principal under which the caller submits jobs.
+    pub fn submitter(&self) -> Option<&str> {
+        self.principal().or(self.known_as.as_deref())
     }
 
     /// Returns the ID of the job whose token has proved the principal.
@@ -45,6 +60,7 @@ impl Rights {
             rules,
             principal: self.principal.clone(),
             job: self.job,
+            known_as: self.known_as.clone(),
         }
     }
 

@@ -56,6 +56,13 @@ impl Caller {
         }
     }
 
+    /// See [`Rights::known_as`].
+    #[must_use]
+    pub fn known_as(self, principal: Option<&str>) -> Self {
+        let rights = self.rights.known_as(principal);
+        Self { rights, ..self }
+    }
+
     /// Returns a number that changes with the ACL file and the groups. A cached response depends on
     /// it, and on the registry.
     pub fn rules_version(&self) -> u64 {

@@ -12,6 +12,9 @@ use super::{path_of, plain, read};
 use crate::cmd::lookup::{Named, NoMatch, Owners, State};
 use crate::teams::Selection;
 
+/// The length from which a number that begins the ID of a framework's task means that task.
+const UUID_PREFIX_MIN: usize = 4;
+
 /// Returns the ID of the task that a job's name or ID stands for. Only the leader knows whose job
 /// a name means. Any other word is returned as it is.
 pub async fn resolve(
@@ -34,10 +37,13 @@ pub async fn resolve(
     let (of_jobs, others): (Vec<_>, Vec<_>) =
         (cluster.tasks.iter()).partition(|it| job_runner::is_reserved_id(&it.framework_id.value));
     let job_has_name = (of_jobs.iter()).any(|it| it.name() == name && owners.team_of(it) == team);
+    // A short number is the ID of a job, although it begins many UUIDs.
+    let may_be_prefix = !is_number(name) || name.len() >= UUID_PREFIX_MIN;
     let means_other = others.iter().any(|it| {
         let is_named = it.name() == name || it.name() == word;
         let is_rival = is_named && owners.team_of(it) == team && !is_terminal(it.state());
-        it.id() == name || is_rival || (!job_has_name && (is_named || it.id().starts_with(name)))
+        let has_prefix = may_be_prefix && it.id().starts_with(name);
+        it.id() == name || is_rival || (!job_has_name && (is_named || has_prefix))
     });
     if means_other && framework.is_none() {
         return Ok(word.to_owned());

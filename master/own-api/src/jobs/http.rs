@@ -56,10 +56,16 @@ where
     const HAS_CALLER: bool = true;
 
     fn extract(state: &S, request: &Arc<api::Request>) -> Answer<Self> {
-        let caller = Caller::extract(state, request)?;
+        let master: Arc<JobContext> = FromRef::from_ref(state);
+        let parts = Head::extract(state, request)?;
+        let mut caller = Caller::extract(state, request)?;
+        // A cluster may authenticate only changes, and a name must mean the same job in a read.
+        if caller.principal().is_none() {
+            caller = caller.known_as(master.access.authenticator.identify(&parts).as_deref());
+        }
         Ok(Self {
-            master: FromRef::from_ref(state),
-            parts: Head::extract(state, request)?,
+            master,
+            parts,
             selection: caller.selection()?,
             caller,
         })

@@ -30,12 +30,12 @@ impl OwnJobs {
 
     pub fn of(rights: &Rights, jobs: &JobTable) -> Self {
         let Some(sender) = rights.job().and_then(|id| jobs.get(&JobId(id))) else {
-            return Self::of_principal(rights.principal());
+            return Self::of_principal(rights.submitter());
         };
         // The principal of a job is its name, which a colleague's batch job may have too.
         let is_unique = sender.has_name_of_team() || sender.submitter().is_none();
         Self {
-            principal: rights.principal().filter(|_| is_unique).map(str::to_owned),
+            principal: rights.submitter().filter(|_| is_unique).map(str::to_owned),
             on_behalf_of: sender.submitter().map(str::to_owned),
         }
     }
@@ -86,7 +86,14 @@ impl JobTable {
         let named = || self.named(text).rev().filter(|job| fits(job));
         by_id
             .filter(|job| fits(job))
-            .or_else(|| named().find(|job| own.includes(job)))
+            .or_else(|| {
+                let newest = named().find(|job| own.includes(job))?;
+                // A colleague's cancelled service or schedule does not hide the caller's batch job.
+                let is_former = newest.has_name_of_team() && self.updatable_named(text).is_none();
+                let submitted = is_former.then(|| named().find(|job| own.has_submitted(job)));
+                let batch = submitted.flatten().filter(|job| !job.has_name_of_team());
+                batch.or(Some(newest))
+            })
             .or_else(|| named().find(|job| job.principal.is_none()))
     }
 

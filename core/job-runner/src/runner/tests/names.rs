@@ -107,3 +107,26 @@ fn token_of_a_batch_job_means_the_jobs_of_its_submitter() {
         assert_eq!(waiting.summary.on_behalf_of.as_deref(), Some(who));
     }
 }
+
+#[test]
+fn cancelled_service_of_a_colleague_does_not_hide_a_batch_job() {
+    let mut world = World::new(&[8]);
+    let own = submit(&mut world, "ann", batch("web")).unwrap();
+    let service = submit(&mut world, "cat", in_team("shop", web("ok 9000", 1))).unwrap();
+    let of_ann = |world: &mut World| by(world, "ann", |jobs, _| meaning(jobs, "web@shop"));
+    assert_eq!(of_ann(&mut world), Ok(service));
+    world.jobs.cancel_id(world.now, service, false);
+    assert_eq!(of_ann(&mut world), Ok(own));
+}
+
+#[test]
+fn read_that_needs_no_principal_still_means_the_callers_job() {
+    let mut world = World::new(&[8]);
+    let ids = ["ann", "cat"].map(|who| submit(&mut world, who, batch("train")).unwrap());
+    let (rights, jobs) = (caprock_access::Rights::default(), &world.jobs.jobs);
+    for (known_as, expected) in [(Some("ann"), ids[0]), (None, ids[1])] {
+        let own = crate::runner::OwnJobs::of(&rights.clone().known_as(known_as), jobs);
+        let found = jobs.find_where("train@shop", &own, |_| true);
+        assert_eq!(found.map(|job| job.id), Some(expected));
+    }
+}
