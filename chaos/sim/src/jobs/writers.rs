@@ -45,7 +45,9 @@ impl Case {
             let (at, back) = (rng.between(10, 80) * tick, rng.between(5, 40) * tick);
             case.add_fault(at, Fault::CrashAgent { agent, back });
         }
-        let mut requests = vec![(0, ledger(&case, 1, 0)), (0, migration(&case, &mut rng))];
+        // The oracles find a job by its name, so all migrations of a seed have the same shape.
+        let gang = rng.chance(30);
+        let mut requests = vec![(0, ledger(&case, 1, 0)), (0, migration(&case, gang))];
         let mut at = 0;
         for _ in 0..6 {
             at += rng.between(0, 20 * tick);
@@ -54,7 +56,7 @@ impl Case {
             let (first, second) = match rng.below(4) {
                 0 => (
                     Some(Request::Cancel(MIGRATION.to_owned())),
-                    migration(&case, &mut rng),
+                    migration(&case, gang),
                 ),
                 1 => (
                     Some(Request::Cancel(SERVICES[0].to_owned())),
@@ -92,8 +94,7 @@ fn ledger(case: &Case, count: u32, version: u64) -> Request {
     }])
 }
 
-fn migration(case: &Case, rng: &mut Rng) -> Request {
-    let gang = rng.chance(30);
+fn migration(case: &Case, gang: bool) -> Request {
     Request::Submit(vec![Spec {
         overlap: Some(false),
         lost_after: None,
