@@ -23,9 +23,21 @@ use crate::runner::{JobTable, Jobs};
 const STOPPED_LOST_AFTER: DurationMs = DurationMs::from_secs(15);
 
 impl Job {
+    /// Returns whether the job is a single writer, or is one until its update is complete. Lost
+    /// instances are replaced with the previous version, so that version counts too.
+    fn is_single_writer(&self) -> bool {
+        self.spec.is_single_writer() || self.proven().0.is_single_writer()
+    }
+
+    /// Returns whether no timeout replaces a task. A `lost_after` in an update applies immediately.
+    fn waits_for_agents(&self) -> bool {
+        self.spec.waits_for_agents()
+            || (self.spec.lost_after.is_none() && self.proven().0.waits_for_agents())
+    }
+
     /// Returns how long the task of a run may be without contact, or `None` if there is no limit.
     fn lost_after(&self, index: Index) -> Option<DurationMs> {
-        if self.spec.waits_for_agents() && !faults::is(Fault::GiveUpWriters) {
+        if self.waits_for_agents() && !faults::is(Fault::GiveUpWriters) {
             return None;
         }
         let timeout = self.spec.agent_timeout();
@@ -39,7 +51,7 @@ impl Job {
 
     /// Returns a task without contact that no timeout will replace.
     pub(crate) fn silent_writer(&self) -> Option<&Live> {
-        let mut tasks = self.live().take_while(|_| self.spec.waits_for_agents());
+        let mut tasks = self.live().take_while(|_| self.waits_for_agents());
         tasks.find(|task| task.lost_since().is_some())
     }
 }
@@ -130,7 +142,7 @@ impl Jobs {
         let is_kept = self.quarantine.awaits_operator(id);
         let job = &self.jobs[&id];
         let timeout = job.lost_after(index).filter(|_| !is_kept);
-        let is_single_writer = job.spec.is_single_writer();
+        let is_single_writer = job.is_single_writer();
         let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
         let waits_for_agent = keeps_lost && job.goal(index).0.is_stateful();
         for task in self.jobs[(id, index)].tasks_mut() {
@@ -168,7 +180,7 @@ impl Jobs {
     /// Stops waiting for killed tasks on lost agents. They are killed again if the agent returns.
     /// The successor of a single writer must not start yet, so that task stays until it is overdue.
     fn forget_lost_kills(&mut self, now: Millis, id: JobId, index: Index) {
-        let is_single_writer = self.jobs[&id].spec.is_single_writer();
+        let is_single_writer = self.jobs[&id].is_single_writer();
         let stopping = self.jobs[(id, index)].tasks.stopping().iter();
         let lost: Vec<(String, End)> = stopping
             .filter(|it| it.lost_since().is_some() && (it.overdue || !is_single_writer))

@@ -125,6 +125,15 @@ fn changes_of_a_service_wait_for_the_exit_on_a_silent_agent() {
 }
 
 #[test]
+fn unfinished_update_without_stop_first_does_not_repeat_the_previous_version() {
+    let (mut world, _) = cut_off(ledger());
+    world.submit_all(vec![web("sick 90000", 1)]).unwrap();
+    world.run(LONG);
+    let old = world.started.iter().filter(|it| it.1 == "ok 90000");
+    assert_eq!(old.count(), 1, "{:?}", world.started);
+}
+
+#[test]
 fn cancelled_batch_job_holds_up_its_successor_until_it_has_exited() {
     let (mut world, first) = cut_off(migration());
     world.jobs.cancel_id(world.now, first, false);
