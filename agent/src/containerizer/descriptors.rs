@@ -19,6 +19,8 @@ const RESERVE: Threshold = Threshold {
 };
 /// The interval at which the first waiting launch counts again.
 const INTERVAL: Duration = Duration::from_millis(20);
+/// A launch that takes longer is downloading. It has opened its files, which are counted anyway.
+const PERMIT_TIME: Duration = Duration::from_secs(5);
 
 /// Admits launches.
 #[derive(Debug, Default)]
@@ -32,6 +34,18 @@ pub(super) struct Descriptors {
 /// Counts a launch as in flight until it is dropped.
 #[derive(Debug)]
 pub(super) struct Permit<'a>(&'a Descriptors);
+
+impl Permit<'_> {
+    /// Runs a launch, and returns the permit when it has finished or turns out to be slow.
+    pub async fn during<T>(self, mut launch: impl Future<Output = T> + Unpin) -> T {
+        let early = tokio::time::timeout(PERMIT_TIME, &mut launch).await;
+        drop(self);
+        match early {
+            Ok(outcome) => outcome,
+            Err(_) => launch.await,
+        }
+    }
+}
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {

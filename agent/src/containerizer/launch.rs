@@ -100,11 +100,10 @@ impl Containerizer {
                 let describe = |this: &Self| this.config_of(spec, templates);
                 self.start(describe, signals.clone()).await
             };
-            let error = match Box::pin(attempt).await {
+            let error = match permit.during(Box::pin(attempt)).await {
                 Ok(started) => return Ok(started),
                 Err(error) => error,
             };
-            drop(permit);
             // No gauge shows a limit such as `ulimit -u`, but a canary fails under it too.
             if error.is_lack() {
                 self.notify(Input::LaunchSuspect(needed.clone())).await;

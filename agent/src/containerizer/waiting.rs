@@ -1,12 +1,15 @@
 //! Makes a launch wait while the agent lacks descriptors, processes, memory or disk space, instead
 //! of failing its task. A launch is only repeated if its command has certainly not run.
 
+use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
+use std::{fs, io};
 
 use caprock_agent_core::conditions::Finding;
 use caprock_agent_core::{Input, LaunchSpec};
 use caprock_model::ContainerId;
+use caprock_process::tree;
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -88,16 +91,22 @@ impl Containerizer {
         if !is_certain && (!error.may_be_lack() || waits.guesses >= GUESSES_MAX) {
             return Err(error);
         }
-        let Ok(sandbox) = self.sandbox_of_launch(spec) else {
+        let Ok(sandbox) = Sandbox::of_run(&self.settings().work_dir, spec) else {
             return Err(error);
         };
         let (this, cause) = (self.clone(), error.to_string());
+        let member = spec.parent.as_ref().map(|_| spec.container.as_str());
+        let inner = member.map(|it| Path::new("containers").join(it));
         let prepare = move || {
+            let dir = match &inner {
+                Some(inner) => sandbox.path.join(inner),
+                None => sandbox.path.clone(),
+            };
             // A download that is too large for the disk is the task's own fault.
-            let (own, _) = disk::measure([sandbox.path.clone()].into_iter());
+            let (own, _) = disk::measure([dir].into_iter());
             let is_short = is_certain || this.is_under_pressure(own.bytes, own.inodes);
             // The next attempt must not find half of a download.
-            if is_short && let Err(error) = caprock_process::tree::remove(&sandbox.path) {
+            if is_short && let Err(error) = discard(&sandbox.path, inner.as_deref()) {
                 tracing::warn!(%error, "cannot empty the sandbox of a launch that is repeated");
             }
             is_short
@@ -122,14 +131,6 @@ impl Containerizer {
             }
         };
         self.delay(waits, &cause, relief).await
-    }
-
-    fn sandbox_of_launch(&self, spec: &LaunchSpec) -> std::io::Result<Sandbox> {
-        let sandbox = Sandbox::of_run(&self.settings().work_dir, spec)?;
-        match spec.parent {
-            Some(_) => Sandbox::of_pod_task(&sandbox.path, spec),
-            None => Ok(sandbox),
-        }
     }
 
     /// Returns whether anything is below its threshold, if so many more bytes and inodes were free.
@@ -176,5 +177,47 @@ impl Containerizer {
         };
         self.notify(Input::PullEnded(container.clone())).await;
         outcome
+    }
+}
+
+/// Deletes what a failed launch has left in a sandbox, or in the directory `inner` of a pod's. The
+/// pod's other tasks can create links there, and a restarted sidecar continues its logs.
+fn discard(sandbox: &Path, inner: Option<&Path>) -> io::Result<()> {
+    let Some(inner) = inner else {
+        return Ok(tree::remove(sandbox)?);
+    };
+    let entries = match fs::read_dir(sandbox.join(inner)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let name = entry?.file_name();
+        if name != "stdout" && name != "stderr" {
+            tree::remove_below(sandbox, &inner.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_launch_in_a_pod_keeps_its_logs_and_follows_no_link() {
+        let pod = tempfile::tempdir().unwrap();
+        let (inner, path) = (Path::new("containers/a"), |it: &str| pod.path().join(it));
+        fs::create_dir_all(pod.path().join(inner)).unwrap();
+        let (log, half) = (path("containers/a/stdout"), path("containers/a/half"));
+        fs::write(&log, "").unwrap();
+        fs::write(&half, "").unwrap();
+        discard(pod.path(), Some(inner)).unwrap();
+        assert!(log.exists() && !half.exists());
+
+        fs::write(&half, "").unwrap();
+        fs::rename(path("containers"), path("other")).unwrap();
+        std::os::unix::fs::symlink("other", path("containers")).unwrap();
+        let outcome = discard(pod.path(), Some(inner));
+        assert!(half.exists(), "{outcome:?}");
     }
 }
