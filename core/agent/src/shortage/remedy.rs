@@ -269,8 +269,12 @@ fn holder(now: &Sample) -> Option<&ContainerId> {
 /// A task that only completes a file is thus spared, and the other half remains for the others.
 fn filler<'a>(mark: &'a Sample, now: &'a Sample) -> Option<&'a ContainerId> {
     let grown = now.growth(mark, Usage::excess_with_volumes);
-    let grown = Vec::from_iter(grown.filter(|(_, usage, _)| usage.may_stop));
+    let grown = Vec::from_iter(grown.filter(|(_, usage, it)| usage.may_stop && *it > 0));
+    let excess: u64 = grown
+        .iter()
+        .map(|(_, it, _)| it.excess_with_volumes())
+        .sum();
     let together: u64 = grown.iter().map(|(.., it)| it).sum();
     let (id, ..) = grown.into_iter().max_by_key(|(.., it)| *it)?;
-    (together > now.noise() && together >= now.free).then_some(id)
+    (excess > now.negligible() && together > now.noise() && together >= now.free).then_some(id)
 }

@@ -183,6 +183,10 @@ cases! {
         (200, &four(files(10)), "spare"),
         (80, &four(files(40)), "stop d"),
     ];
+    task_is_not_stopped_for_the_last_megabytes_that_others_have_left: [
+        (30, &[("web", files(1))], "spare"),
+        (0, &[("web", files(31))], "spare"),
+    ];
     slow_writer_is_not_stopped_while_something_else_fills_the_disk: [
         (2000, &[("web", files(100))], ""),
         (600, &[("web", files(100))], "watch"),
