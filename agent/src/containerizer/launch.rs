@@ -23,7 +23,6 @@ use super::rootfs::Provided;
 use super::state::Containerizer;
 use super::subject;
 use super::templates::Templates;
-use super::waiting::Waits;
 use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
 use crate::container::signal;
@@ -92,9 +91,9 @@ impl Containerizer {
         needed: &Subject,
         signals: Signals,
     ) -> Result<Started, Error> {
-        let mut waits = Waits::new(spec.container.clone(), signals.clone());
+        let mut waits = self.waits_of(&spec, signals.clone());
         loop {
-            let permit = self.wait_for_descriptors(&spec, &mut waits).await?;
+            let permit = self.admit(&mut waits).await?;
             let attempt = async {
                 let (spec, templates) = self.with_secrets(spec.clone(), signals.clone()).await?;
                 let describe = |this: &Self| this.config_of(spec, templates);

@@ -2,7 +2,6 @@
 //! of failing its task. A launch is only repeated if its command has certainly not run.
 
 use std::path::Path;
-use std::pin::pin;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -21,7 +20,7 @@ use super::state::Containerizer;
 use crate::container::sandbox::Sandbox;
 use crate::gauges::Gauge;
 
-/// After this time, the state machine is told that the task may be better off on another agent.
+/// After this time, the task of a job returns to the queue, so that another agent can take it.
 const LONG_WAIT: Duration = Duration::from_secs(30);
 /// The pause before a launch is repeated doubles between these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
@@ -36,24 +35,33 @@ const GUESSES_MAX: u32 = 3;
 pub(super) struct Waits {
     container: ContainerId,
     signals: watch::Receiver<Option<Signal>>,
+    is_job: bool,
+    /// Whether an earlier container of its pod has been launched.
+    continues_pod: bool,
     since: Option<Instant>,
     pause: Duration,
     guesses: u32,
 }
 
-impl Waits {
-    pub fn new(container: ContainerId, signals: watch::Receiver<Option<Signal>>) -> Self {
-        Self {
-            container,
+impl Containerizer {
+    /// Creates the record for a launch that has not been attempted yet.
+    pub(super) fn waits_of(
+        &self,
+        spec: &LaunchSpec,
+        signals: watch::Receiver<Option<Signal>>,
+    ) -> Waits {
+        let exists = |pod: &ContainerId| self.run_dir(pod).path().exists();
+        Waits {
+            container: spec.container.clone(),
             signals,
+            is_job: spec.is_job,
+            continues_pod: spec.parent.as_ref().is_some_and(exists),
             since: None,
             pause: PAUSE_MIN,
             guesses: 0,
         }
     }
-}
 
-impl Containerizer {
     /// Returns whether the agent has the descriptors for another launch.
     pub fn judge_descriptors(&self) -> Finding {
         let containers = self.live().len();
@@ -61,16 +69,11 @@ impl Containerizer {
     }
 
     /// Returns when the agent has the descriptors for this launch.
-    pub(super) async fn wait_for_descriptors(
-        &self,
-        spec: &LaunchSpec,
-        waits: &mut Waits,
-    ) -> Result<Permit<'_>, Error> {
+    pub(super) async fn admit(&self, waits: &mut Waits) -> Result<Permit<'_>, Error> {
         let containers = self.live().len();
-        let exists = |pod: &ContainerId| self.run_dir(pod).path().exists();
         let demand = Demand {
             containers,
-            continues_pod: spec.parent.as_ref().is_some_and(exists),
+            continues_pod: waits.continues_pod,
         };
         let descriptors = &self.shared.descriptors;
         if let Some(permit) = descriptors.try_admit(demand) {
@@ -161,19 +164,24 @@ impl Containerizer {
             Instant::now()
         });
         self.notify(Input::PullBegan(container.clone())).await;
+        let keeps_waiting = !waits.is_job || waits.continues_pod;
         let wait = async {
-            let mut relief = pin!(relief);
-            if let Ok(relieved) = tokio::time::timeout_at(since + LONG_WAIT, &mut relief).await {
-                return relieved;
+            if keeps_waiting {
+                return Ok(relief.await);
             }
+            if let Ok(relieved) = tokio::time::timeout_at(since + LONG_WAIT, relief).await {
+                return Ok(relieved);
+            }
+            // The launch ends here. If it continued until the kill arrives, its command could run
+            // both here and in the next attempt.
             let (container, cause) = (container.clone(), cause.to_owned());
             self.notify(Input::LaunchDelayed { container, cause }).await;
-            relief.await
+            Err(Error::Killed)
         };
         let outcome = tokio::select! {
             biased;
             _ = waits.signals.wait_for(Option::is_some) => Err(Error::Killed),
-            relieved = wait => Ok(relieved),
+            relieved = wait => relieved,
         };
         self.notify(Input::PullEnded(container.clone())).await;
         outcome

@@ -100,7 +100,8 @@ pub enum Input {
     PullBegan(ContainerId),
     /// The image pull has succeeded or failed.
     PullEnded(ContainerId),
-    /// A launch has waited long for something that the agent lacks, and continues to wait.
+    /// The shell gives up the launch of a job's task, because the agent lacks something. The
+    /// command has not run, and `ContainerFailed` follows.
     LaunchDelayed {
         container: ContainerId,
         cause: String,

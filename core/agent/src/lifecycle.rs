@@ -65,7 +65,7 @@ impl Agent {
 
     /// Drops the task of a job that cannot start here, so that it returns to the queue without
     /// using a retry. A framework has chosen this agent, and a pod that has begun would repeat its
-    /// work, so those keep waiting.
+    /// work, so those are not dropped.
     pub(crate) fn launch_delayed(&mut self, container: &ContainerId, cause: &str) {
         let Some(owner) = self.owners.get(container).cloned() else {
             return;

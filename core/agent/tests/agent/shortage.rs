@@ -312,7 +312,7 @@ fn job_runner() -> FrameworkInfo {
 }
 
 #[test]
-fn delayed_task_of_a_job_is_dropped_and_that_of_a_framework_keeps_waiting() {
+fn delayed_task_of_a_job_is_dropped_and_that_of_a_framework_is_not() {
     for (owner, is_dropped) in [(job_runner(), true), (framework(), false)] {
         let mut rig = AgentRig::attached();
         let effects = rig.launch_of(owner, task("t"), true);
