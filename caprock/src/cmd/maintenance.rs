@@ -179,7 +179,13 @@ async fn edit_schedule(
             Some(ClientError::Status { status: 409, .. })
         )
     };
-    attempt.retry(CONFLICT_PAUSES).when(is_conflict).await
+    match attempt.retry(CONFLICT_PAUSES).when(is_conflict).await {
+        Err(error) if is_conflict(&error) => Err(error.context(
+            "no machine was changed: other clients keep changing the schedule, or the ACL action \
+             'get_maintenance_schedules' hides it from you",
+        )),
+        result => result,
+    }
 }
 
 fn unavailability(start_in: Duration, duration: Option<Duration>) -> Unavailability {
