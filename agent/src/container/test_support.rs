@@ -25,6 +25,7 @@ pub fn launch_spec(container: &str) -> LaunchSpec {
         allocation_role: None,
         is_command_task: false,
         shutdown_grace: None,
+        pause: None,
         task_id: None,
         parent: None,
         volumes: Vec::new(),

@@ -91,6 +91,13 @@ impl Containerizer {
         needed: &Subject,
         signals: Signals,
     ) -> Result<Started, Error> {
+        if let Some(pause) = spec.pause {
+            let mut signals = signals.clone();
+            tokio::select! {
+                () = tokio::time::sleep(Duration::from_secs_f64(pause.seconds_f64())) => {}
+                _ = signals.wait_for(Option::is_some) => return Err(Error::Killed),
+            }
+        }
         let mut waits = self.waits_of(&spec, signals.clone());
         loop {
             let permit = self.admit(&mut waits).await?;

@@ -97,6 +97,7 @@ impl Agent {
             allocation_role: role_of_task(&task.info),
             is_command_task: found.kind == ExecutorKind::Command,
             shutdown_grace: found.shutdown_grace(),
+            pause: task.restarts.as_ref().map(|it| it.pause()),
             task_id: Some(id.to_string()),
             parent: process.parent.clone(),
             volumes: mounts_of(&task.info.resources),

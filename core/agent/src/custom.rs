@@ -83,6 +83,7 @@ impl Agent {
                 .or_else(|| tasks.first().and_then(role_of_task)),
             is_command_task: false,
             shutdown_grace: found.shutdown_grace(),
+            pause: None,
             task_id: None,
             parent: None,
             volumes: mounts_of(&found.info.resources),

@@ -179,6 +179,8 @@ pub struct LaunchSpec {
     pub is_command_task: bool,
     /// The time from SHUTDOWN until the container is killed, if it overrides the agent's default.
     pub shutdown_grace: Option<DurationMs>,
+    /// How long the shell waits before it begins the launch. A signal cancels it meanwhile.
+    pub pause: Option<DurationMs>,
     /// The task that the container runs, unless it is a custom executor's container.
     pub task_id: Option<String>,
     /// For a task in a pod, the container of the pod's executor, which has no process. Its sandbox

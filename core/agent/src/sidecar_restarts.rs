@@ -17,6 +17,9 @@ use crate::task::{KillCause, Process, Task};
 /// This many failures within [`WINDOW`] are final.
 const FAILURES_MAX: usize = 3;
 const WINDOW: DurationMs = DurationMs::from_secs(10 * 60);
+/// The pauses after one failure and after more. Without them, an outage of a second at whatever the
+/// sidecar connects to would use up all its restarts.
+const PAUSES: [DurationMs; 2] = [DurationMs::from_secs(1), DurationMs::from_secs(10)];
 
 /// The history of a sidecar that has failed.
 #[derive(Debug, Clone)]
@@ -28,6 +31,11 @@ pub(crate) struct Restarts {
 }
 
 impl Restarts {
+    /// Returns the pause before the next start.
+    pub fn pause(&self) -> DurationMs {
+        PAUSES[usize::from(self.failed_at.len() > 1)]
+    }
+
     /// Explains why the sidecar is not restarted again, if it has failed too often.
     pub fn exhaustion(&self) -> Option<String> {
         (self.failed_at.len() >= FAILURES_MAX)

@@ -145,6 +145,17 @@ fn sidecar_restarts_until_it_has_failed_three_times_within_ten_minutes() {
 }
 
 #[test]
+fn pause_before_a_restart_grows() {
+    let (mut pod, _) = Pod::running();
+    for seconds in [1, 10] {
+        let spec = launches(&pod.exit(&pod.side.clone(), CRASH)).remove(0);
+        assert_eq!(spec.pause, Some(DurationMs::from_secs(seconds)));
+        pod.side = spec.container;
+        pod.start_side();
+    }
+}
+
+#[test]
 fn unhealthy_sidecar_restarts_and_has_to_pass_its_check_again() {
     let mut side = task("side");
     side.health_check = Some(HealthCheck {
