@@ -96,10 +96,14 @@ impl Writer {
         rotation: Option<Rotation>,
     ) -> io::Result<Self> {
         let metadata = file.metadata()?;
+        let directory = File::open(directory)?;
+        // A restarted sidecar continues a stream that may have been rotated.
+        let stored = read_index(&directory, name);
+        let stored = stored.filter(|it| it.front().is_some_and(|it| it.0 == metadata.ino()));
         Ok(Self {
-            directory: File::open(directory)?,
+            directory,
             name,
-            index: VecDeque::from([(metadata.ino(), 0)]),
+            index: stored.unwrap_or_else(|| VecDeque::from([(metadata.ino(), 0)])),
             length: metadata.len(),
             unfinished: 0,
             file,
@@ -223,6 +227,32 @@ impl Writer {
         fchown(&file, Some(current.uid()), Some(current.gid()))?;
         Ok(file)
     }
+}
+
+/// Reads the index of a stream, if it has a valid one. The task can write that file, so an offset
+/// that could overflow is invalid.
+fn read_index(directory: &File, name: &str) -> Option<VecDeque<(u64, u64)>> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = File::from(openat(directory, index_name(name), flags, Mode::empty()).ok()?);
+    let text = io::read_to_string(file.take(INDEX_MAX_BYTES)).ok()?;
+    let entry = |line: &str| -> Option<(u64, u64)> {
+        let (inode, start) = line.split_once(' ')?;
+        let start: u64 = start.parse().ok()?;
+        (start < u64::MAX / 2).then_some((inode.parse().ok()?, start))
+    };
+    text.lines().map(entry).collect()
+}
+
+/// Moves all files of a stream to another directory, in which a new [`Writer`] continues it.
+pub fn move_stream(from: &File, to: &File, name: &str) -> io::Result<()> {
+    let rotated = (1..LogOptions::MAX_FILES).map(|number| file_name(name, number));
+    for file in std::iter::once(index_name(name)).chain(rotated) {
+        match renameat(from, &file, to, &file) {
+            Err(Errno::NOENT) => break,
+            moved => moved?,
+        }
+    }
+    Ok(renameat(from, name, to, name)?)
 }
 
 fn allow_missing(result: Result<(), Errno>) -> Result<(), Errno> {
@@ -366,6 +396,17 @@ mod tests {
             assert!(sizes.iter().all(|size| *size <= most) && size(max_files).is_err());
             assert_eq!(sizes.iter().sum::<u64>(), kept.len() as u64);
         }
+    }
+
+    #[test]
+    fn moved_stream_keeps_its_rotated_files_and_its_offsets() {
+        let [old, new] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let text = "a line of text\n".repeat(200);
+        writer(old.path(), 10).append(text.as_bytes()).unwrap();
+        let [from, to] = [&old, &new].map(|it| File::open(it.path()).unwrap());
+        move_stream(&from, &to, "stdout").unwrap();
+        writer(new.path(), 10).append(text.as_bytes()).unwrap();
+        assert!(read_from(new.path(), 0).1 == text.repeat(2).as_bytes());
     }
 
     /// Writes a text in chunks of one size. Returns the files, oldest first, which hold all of it.

@@ -12,7 +12,7 @@ use caprock_agent_core::LaunchSpec;
 use caprock_model::ContainerId;
 use caprock_model::owner::RunOwner;
 use caprock_process::atomic_file::unique_sibling;
-use rustix::fs::{Mode, OFlags, openat, renameat};
+use rustix::fs::{Mode, OFlags, openat};
 
 use super::account::Account;
 
@@ -163,7 +163,7 @@ impl Sandbox {
                 "it is not a regular file of the task's user",
             ));
         }
-        renameat(&from, name, &to, name)?;
+        crate::logs::move_stream(&from, &to, name)?;
         Ok(file)
     }
 }
