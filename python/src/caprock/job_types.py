@@ -119,7 +119,7 @@ class Health(TypedDict):
     failures: NotRequired[int]
     """The number of consecutive failures after which an instance is replaced. The default is 3."""
     grace: NotRequired[Duration]
-    """Failures are ignored for this long after the start, or until the first success. The default is \"15secs\"."""
+    """Failures are ignored for this long after the start, or until the first success. The default is the service's `progress_deadline` if it sets one, and otherwise 10 minutes."""
     http: NotRequired[str]
     """A path that must respond with 2xx or 3xx."""
     interval: NotRequired[Duration]
@@ -189,7 +189,7 @@ class Job(TypedDict):
     container_ports: NotRequired[dict[str, int]]
     """The ports in the container that named ports map to."""
     count: NotRequired[int]
-    """The number of tasks of a batch job, or of instances of a service. The default is 1."""
+    """The number of tasks of a batch job, or of instances of a service. Without it, a new job has one, and an update keeps the current number."""
     cpus: NotRequired[Amount]
     """CPUs per task, such as 2, 0.5 or 500m. The default is 0.1."""
     disk: NotRequired[Amount]
@@ -223,7 +223,7 @@ class Job(TypedDict):
     labels: NotRequired[dict[str, str]]
     """Labels of the tasks."""
     lost_after: NotRequired[Duration]
-    """A task is replaced after this long without contact with its agent."""
+    """A task is replaced after this long without contact with its agent. The default is 10 minutes, or 1 minute for a service, and never with `stop_first` or `overlap: false`."""
     max_running: NotRequired[int]
     """Maximum number of tasks of an array that run concurrently; 0 for no limit."""
     mem: NotRequired[Amount]
@@ -265,7 +265,7 @@ class Job(TypedDict):
     spread: NotRequired[str]
     """The agent attribute over whose values the tasks are distributed."""
     stop_grace: NotRequired[Duration]
-    """The time between the stop signal and SIGKILL."""
+    """The time between the stop signal and SIGKILL. The default is 30 seconds."""
     stop_main_only: NotRequired[bool]
     """Only the main program gets the stop signal, instead of all processes of a task."""
     stop_signal: NotRequired[str]
@@ -308,6 +308,8 @@ class JobStatus(TypedDict):
     user: str
     version: int
     after: NotRequired[list[int]]
+    awaited_agent: NotRequired[str]
+    """The ID of an agent without contact that has a task which must not run twice. The job waits until the agent returns or is marked gone."""
     cancelled_by: NotRequired[str]
     """The principal who has cancelled it."""
     crashes: NotRequired[Crashes]
@@ -321,7 +323,7 @@ class JobStatus(TypedDict):
     expected_ms: NotRequired[int]
     """The expected duration of one task."""
     expected_start: NotRequired[int]
-    """When that task is expected to start, by the time limits of the work before it. It is absent if that cannot be predicted."""
+    """By when that task is expected to start, if the work before it uses all of its time. It is absent if that cannot be predicted, and while other tasks of a batch job run."""
     history: NotRequired[list[VersionSummary]]
     """The recent versions of a service, oldest first."""
     hostnames: NotRequired[dict[str, str]]
@@ -333,6 +335,8 @@ class JobStatus(TypedDict):
     """What else the user should know, such as a limit that is not enforced."""
     obstacle: NotRequired[QueueObstacle]
     """The job or the limit that keeps that task from starting now."""
+    on_behalf_of: NotRequired[str]
+    """If `principal` is a job, who has submitted that job."""
     on_hold: NotRequired[bool]
     """Whether a user keeps it from starting tasks."""
     position: NotRequired[int]
@@ -378,17 +382,21 @@ class JobSummary(TypedDict):
     tasks: TaskCounts
     """The number of its tasks in each state."""
     user: str
+    awaited_agent: NotRequired[str]
+    """The ID of an agent without contact that has a task which must not run twice. The job waits until the agent returns or is marked gone."""
     crashes: NotRequired[Crashes]
     """It is present while a service keeps failing, even if its instances run at the moment."""
     ended_at: NotRequired[int]
     """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
     expected_start: NotRequired[int]
-    """When that task is expected to start, by the time limits of the work before it. It is absent if that cannot be predicted."""
+    """By when that task is expected to start, if the work before it uses all of its time. It is absent if that cannot be predicted, and while other tasks of a batch job run."""
     labels: NotRequired[dict[str, str]]
     next_start: NotRequired[int]
     """When a scheduled job starts next."""
     obstacle: NotRequired[QueueObstacle]
     """The job or the limit that keeps that task from starting now."""
+    on_behalf_of: NotRequired[str]
+    """If `principal` is a job, who has submitted that job."""
     on_hold: NotRequired[bool]
     """Whether a user keeps it from starting tasks."""
     position: NotRequired[int]
@@ -629,13 +637,13 @@ class ServiceSettings(TypedDict):
     parallel: NotRequired[int]
     """The number of instances that an update replaces at a time. The default is 1."""
     progress_deadline: NotRequired[Duration]
-    """An update without progress for this long is rolled back."""
+    """An update without progress for this long is rolled back. The default is 10 minutes, or more if the job's other times allow an instance longer."""
     routes: NotRequired[list[str | Route]]
     """What proxies send to the service."""
     stop_delay: NotRequired[Duration]
     """How long an instance keeps running after it has left service discovery."""
     stop_first: NotRequired[bool]
-    """An update stops an old instance before it starts the new one. This needs no spare capacity, but reduces availability."""
+    """An instance starts only after its predecessor has exited, even if that is on an agent without contact, unless `lost_after` is set. This needs no spare capacity, but reduces availability."""
 
 
 class ServiceSummary(TypedDict):
@@ -702,6 +710,8 @@ class Slurm(TypedDict):
     """The file to read as standard input."""
     job_name: NotRequired[str]
     """The name in `%x` and `$SLURM_JOB_NAME`, if it is not the job's."""
+    no_requeue: NotRequired[bool]
+    """A task that is interrupted, for example by a drain, fails instead of starting again."""
     ntasks: NotRequired[int]
     """The number of processes that `srun` starts. They share the task's CPUs."""
     signal: NotRequired[str]
