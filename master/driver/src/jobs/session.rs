@@ -286,6 +286,12 @@ impl<'a> Session<'a> {
             receipts.extend(trace.receipt);
         }
         if !effects.records.is_empty() {
+            // At a shutdown, the driver withdraws its view while the log still accepts writes. A
+            // step that has read the empty view has concluded that all agents are gone.
+            if self.master.published.view().term != self.term {
+                let cause = "this member has stopped serving as the leader";
+                return Err(Failure::NotWritten(cause.to_owned()));
+            }
             self.master.jobs.waiters.notify();
             let mut pieces = caprock_job_runner::split_write(effects.records, effects.changes);
             let last = pieces.pop().unwrap_or_default();

@@ -49,6 +49,26 @@ impl Job {
         }
     }
 
+    /// Gives a run of an `every_agent` service its agent back, if an earlier leader has taken that
+    /// away without killing the task. This leader then decides again, because a leader up to 0.8.0
+    /// may have seen no agents at all while it shut down. Returns whether the job has changed.
+    pub(super) fn restore_pin(&mut self, index: Index, task: &Live) -> bool {
+        let at = index.position();
+        let is_unused = self.pins.get(at).is_some_and(String::is_empty)
+            && !self.pins.contains(&task.agent.id)
+            && self.phase == Phase::Active;
+        let is_intact = task.killed.is_none() && task.unreachable_since.is_none();
+        let Some(run) = self.runs.get_mut(at).filter(|_| is_unused && is_intact) else {
+            return false;
+        };
+        if task.number <= run.ended || run.tasks().next().is_some() {
+            return false;
+        }
+        run.outcome = None;
+        self.pins[at].clone_from(&task.agent.id);
+        true
+    }
+
     /// Returns a task without contact that no timeout will replace.
     pub(crate) fn silent_writer(&self) -> Option<&Live> {
         let mut tasks = self.live().take_while(|_| self.waits_for_agents());

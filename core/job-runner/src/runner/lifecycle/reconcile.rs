@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_jobs::record::Key;
 use caprock_jobs::timeline::{Agent, Cause};
 use caprock_jobs::{Index, JobId};
 use caprock_model::exit::ExitReport;
@@ -172,7 +173,7 @@ impl JobTable {
             && place.number > job.number_floor
         {
             job.number_floor = place.number;
-            changed.insert(caprock_jobs::record::Key::Job(place.job));
+            changed.insert(Key::Job(place.job));
         }
     }
 }
@@ -311,6 +312,9 @@ impl Jobs {
             && is_service
             && live.unreachable_since.is_some()
             && job.attempts().all(|it| it.task != *task_id);
+        if !has_lost_launch && job.restore_pin(index, &live) {
+            self.changed.extend([Key::Job(id), Key::Run(id, index)]);
+        }
         let pin = job.pins.get(index.position());
         let is_misplaced = pin.is_some_and(|agent| *agent != live.agent.id);
         let Some(run) = job.runs.get_mut(index.position()) else {
@@ -375,8 +379,7 @@ impl Jobs {
             // Record the task number so that it is not reused. Even a run with an outcome starts
             // again, after a retry or on a new agent.
             run.ended = place.number;
-            self.changed
-                .insert(caprock_jobs::record::Key::Run(id, index));
+            self.changed.insert(Key::Run(id, index));
             return;
         }
         let live = task.live(place, &Resources::new(), running);

@@ -243,6 +243,17 @@ fn constraints_that_match_no_agent_stop_no_instance() {
 }
 
 #[test]
+fn instances_survive_a_leader_that_saw_no_agents_before_it_stopped() {
+    let mut world = World::new(&[8, 8]);
+    let id = deploy(&mut world, proxy("hostname == a*"));
+    world.jobs.repin(id, &[String::new(), String::new()]);
+    world.dies_after = Some(0);
+    world.apply_effects();
+    world.run(60);
+    assert_eq!((world.serving("web").len(), world.starts("web")), (2, 2));
+}
+
+#[test]
 fn service_on_every_agent_is_not_ready_without_an_agent() {
     let mut world = World::new(&[8]);
     let id = deploy(&mut world, proxy("hostname == b*"));
