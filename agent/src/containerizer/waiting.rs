@@ -200,7 +200,11 @@ fn discard(sandbox: &Path, inner: Option<&Path>) -> io::Result<()> {
     };
     for entry in entries {
         let name = entry?.file_name();
-        if name != "stdout" && name != "stderr" {
+        // A rotated log also has files such as `stdout.1` and `.stdout.index`.
+        let stream = name
+            .to_str()
+            .and_then(|it| it.trim_start_matches('.').split('.').next());
+        if !matches!(stream, Some("stdout" | "stderr")) {
             tree::remove_below(sandbox, &inner.join(name))?;
         }
     }
