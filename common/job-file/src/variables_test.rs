@@ -64,7 +64,8 @@ env:\n  A: ${{ var.v }}\nlabels: ['A=${{ var.v }}']\nfiles:\n  a: |\n    <${{ va
         assert_eq!(json["labels"], json!({"A": value}));
         assert_eq!(json["files"], json!({"a": format!("<{value}>\n")}));
         assert_eq!(spec.user, "me");
-        let plain = json!({"name": "a", "command": ["echo", value]}).to_string();
+        let escaped = value.replace("${{ var.", "$${{ var.");
+        let plain = json!({"name": "a", "command": ["echo", escaped]}).to_string();
         assert_eq!(spec.command, jobs(&plain, &[]).unwrap()[0].command);
     }
 }
