@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
-use caprock_client::{AccessProblem, Operator};
+use caprock_client::Operator;
 use caprock_login::api::Logout;
 use caprock_pki::{CertificateDir, IdentityError, LocalCertificate};
 
@@ -85,20 +85,14 @@ fn end_login(directory: &CertificateDir, own: Option<&LocalCertificate>) -> anyh
         "this command has other credentials than the stored login"
     );
     let masters = Operator::new(Connection::current().target()?, TIMEOUT);
-    block_on(async {
-        // The masters already refuse a login that proves no principal.
-        if super::whoami::status(&masters).await?.principal.is_none() {
-            return Ok(());
-        }
-        let body = serde_json::to_string(&logout)?;
-        match masters.post_path("/console/logout", body).await {
-            // The revocation closes the connection, which may lose the response.
-            Err(error) if error.access_problem() == Some(AccessProblem::Certificate) => Ok(()),
-            answer => answer
-                .map(drop)
-                .context("the masters have not ended the login"),
-        }
-    })?
+    let sent = masters.post_path("/console/logout", serde_json::to_string(&logout)?);
+    match block_on(sent)? {
+        // The masters refuse the login already, or its revocation has closed the connection.
+        Err(error) if error.access_problem().is_some() => Ok(()),
+        answer => answer
+            .map(drop)
+            .context("the masters have not ended the login"),
+    }
 }
 
 /// Returns the directory's certificate, if this user's `caprock login` has stored it. Any other may

@@ -119,6 +119,8 @@ async function endLogin(token, refresh_token) {
     await request("console/logout", { method: "POST", headers, body, tolerate: 401 });
     if (session.notice === LOGOUT_PENDING) showProblem("");
   } catch (error) {
+    // A person whom the cluster does not know has no rights to lose.
+    if (error instanceof ApiError && error.status === 403) return;
     const isOutage = error instanceof ApiError && error.isOutage;
     if (isOutage) setTimeout(endLogin, RETRY_MS, token, refresh_token);
     showProblem(isOutage ? LOGOUT_PENDING : error);
