@@ -156,8 +156,7 @@ pub fn share() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns whether this command authenticates with a certificate.
-pub fn sends_certificate() -> bool {
+fn sends_certificate() -> bool {
     Connection::current().login.principal.is_none() && !bearer::is_used()
 }
 

@@ -66,7 +66,8 @@ async fn logout_ends_the_copies_of_a_login_and_no_other_login() -> Result<()> {
     let log_in = |name: &str| {
         format!(
             "caprock login --principal ann --secret-file ann.secret --identity {name} \
-             --ca-file master-1/tls/authorities.pem"
+             --authority $(openssl x509 -in master-1/tls/authorities.pem -outform der | \
+             sha256sum | cut -c -64)"
         )
     };
     let script = format!(

@@ -66,24 +66,21 @@ fn end_login(directory: &CertificateDir, own: Option<&LocalCertificate>) -> anyh
     let own = own.filter(|it| it.is_valid(SystemTime::now()));
     // A damaged login has no token to end, and is deleted all the same.
     let stored = || Stored::load(directory.path()).ok().flatten();
-    if own.is_none() && stored().is_none() {
+    let mut logout = Logout::default();
+    if let Some(own) = own {
+        logout.certificate = own.serial.as_bytes().to_vec();
+        operator::share_own(Some(own.clone()))?;
+    } else if stored().is_some() {
+        operator::share()?;
+        ensure!(
+            bearer::is_of_login(),
+            "this command has other credentials or masters than the stored login"
+        );
+        // This reads the file again, because the tokens may just have been refreshed.
+        logout.refresh_token = stored().and_then(|it| it.refresh_token);
+    } else {
         return Ok(());
     }
-    operator::share()?;
-    let logout = Logout {
-        // This reads the file again, because the tokens may just have been refreshed.
-        refresh_token: stored()
-            .filter(|_| bearer::is_of_login())
-            .and_then(|it| it.refresh_token),
-        certificate: own
-            .map(|it| it.serial.as_bytes().to_vec())
-            .unwrap_or_default(),
-    };
-    let is_in_use = bearer::is_of_login() || (own.is_some() && operator::sends_certificate());
-    ensure!(
-        is_in_use,
-        "this command has other credentials than the stored login"
-    );
     let masters = Operator::new(Connection::current().target()?, TIMEOUT);
     let sent = masters.post_path("/console/logout", serde_json::to_string(&logout)?);
     match block_on(sent)? {
