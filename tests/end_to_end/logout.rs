@@ -70,15 +70,20 @@ async fn logout_ends_the_copies_of_a_login_and_no_other_login() -> Result<()> {
              sha256sum | cut -c -64)"
         )
     };
-    let script = format!(
-        "{} && {} && cp -r first copy && caprock logout --identity first",
-        log_in("first"),
-        log_in("second")
-    );
-    cluster.prints(&script, "logged out").await?;
+    // A new cluster replaces its first CA.
+    let has_one_ca = "[ $(grep -c BEGIN master-1/tls/authorities.pem) = 1 ]";
+    for name in ["first", "second"] {
+        let script = format!("{has_one_ca} && {}", log_in(name));
+        cluster.until(&script, "logged in").await;
+    }
+    let script = "cp -r first copy && caprock logout --identity first";
+    cluster.prints(script, "logged out").await?;
     caprock_tests::eventually("the refusal of the copy", async || {
         cluster
-            .fails("caprock whoami --identity copy --timeout 2s", "certificate")
+            .fails(
+                "caprock whoami --identity copy --timeout 2s",
+                "it was revoked",
+            )
             .await
     })
     .await;
