@@ -240,8 +240,8 @@ async fn quota_binds_a_member_whatever_role_the_job_names() -> Result<()> {
     // This job starts later than the others could have, and shows that the agent has room.
     ben.submit("later", json!({"cpus": 1})).await?;
     ben.wait_for("later", "/runs/0/state", "running").await;
-    for (name, running) in [("omitted", 2), ("subrole", 0)] {
-        let detail = ann.get(&format!("/jobs/{name}")).await?;
+    for (owner, name, running) in [(&ann, "omitted", 2), (&amy, "subrole", 0)] {
+        let detail = owner.get(&format!("/jobs/{name}")).await?;
         assert_eq!(detail["tasks"]["running"], running, "{detail}");
         assert!(detail["reason"].to_string().contains("quota"), "{detail}");
     }
