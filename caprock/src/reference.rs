@@ -12,8 +12,9 @@ const HEAD: &str = "\
 
 This page is generated from `caprock COMMAND --help`. Each flag is also an
 environment variable (`--data-dir` is `CAPROCK_DATA_DIR`) and, for `master`, `agent` and `gateway`,
-a key in the [TOML file](cli.md#configuration-files) that `--config` names. A flag overrides the environment, which overrides the
-file. An empty value counts as unset. Flags may be spelled as in Mesos (`--work_dir`).
+a key in the [TOML file](cli.md#configuration-files) that `--config` names. A flag overrides the
+environment, which overrides the file. An empty value counts as unset.
+Flags may be spelled as in Mesos (`--work_dir`).
 Every `<DURATION>` and `<SIZE>` accepts the same [spellings](units.md).
 
 Some flags ignore the environment, because an inherited value would do harm. They include `--port`,

@@ -23,9 +23,13 @@ fn checked(command: &str, health: &Value, deadline: Option<&str>) -> Spec {
     file(command, json!({"sidecars": sidecar, "service": service}))
 }
 
-/// Returns the seconds of `grace` and `stop_grace` in each running task.
+/// Returns the seconds of `grace` and `stop_grace` in the tasks of the latest launch. This world
+/// has no agent that would stop the sidecar of an earlier one.
 fn graces(world: &World) -> Vec<(f64, f64)> {
-    let graces = world.processes().into_iter().map(|(task, _)| {
+    let latest = &world.started[world.started.len() - 2..];
+    let mut tasks = world.processes();
+    tasks.retain(|(task, _)| latest.iter().any(|(id, _)| *id == task.task_id.value));
+    let graces = tasks.into_iter().map(|(task, _)| {
         let stop = task.kill_policy.unwrap().grace_period.unwrap();
         let start = task.health_check.as_ref().unwrap().grace_period_seconds();
         (start, DurationMs::from(&stop).seconds_f64())
