@@ -14,7 +14,10 @@ const LONG: usize = 700;
 
 fn ledger() -> Spec {
     let mut spec = web("ok 90000", 1);
-    spec.service.as_mut().unwrap().stop_first = true;
+    let service = spec.service.as_mut().unwrap();
+    service.stop_first = true;
+    // An update that waits for its agent would otherwise be rolled back before the agent returns.
+    service.progress_deadline = Some(Span::secs(7_200));
     spec
 }
 
@@ -118,7 +121,7 @@ fn changes_of_a_service_wait_for_the_exit_on_a_silent_agent() {
         change(&mut world, id);
         wait_in_vain(&mut world);
         reconnect(&mut world);
-        run_alone(&mut world, 30);
+        run_alone(&mut world, 90);
         let state = (world.starts("web"), world.serving("web").len());
         assert_eq!(state, (2, 1), "change {number}");
     }
