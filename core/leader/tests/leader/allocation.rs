@@ -373,6 +373,7 @@ fn offer_has_a_numeric_attribute_only_as_a_scalar() {
     harness.step(Input::AgentConnected { session, hello });
     let mut attach = harness.attach("a", "", "");
     let info = attach.info.as_mut().unwrap();
+    info.resources = Resources::parse("cpus:1;mem:64", "*").unwrap().to_protos();
     info.attributes = caprock_model::attribute::parse("python:3.10").unwrap();
     harness.receive(session, from_agent::Message::Attach(attach));
     harness.pass(2_000);
