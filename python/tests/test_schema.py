@@ -16,7 +16,7 @@ JOB = "name: a\ncommand: x\n"
 
 ACCEPTED = [
     "name: a\nimage: debian:13\nargs: one",
-    "- &base {name: a, command: [ls, -l, 5, ~]}\n- {<<: *base, name: b}\n",
+    "- &base {name: a, command: [ls, -l, 5, '~']}\n- {<<: *base, name: b}\n",
     "name: a\ncommand: true\nuser: 1000\nafter: 17\n---\n",
     JOB + "cpus: 500m\nmem: 1.5 GiB\ndisk: '512'\ncount: '3'\npriority: -2\nretries: 2.0",
     JOB + "time_limit: 1-12:00:00\nbackoff: 1h 30m\nduration: 2 hours\nlost_after: 0.5s",
