@@ -86,14 +86,8 @@ impl JobTable {
         let named = || self.named(text).rev().filter(|job| fits(job));
         by_id
             .filter(|job| fits(job))
-            .or_else(|| {
-                let newest = named().find(|job| own.includes(job))?;
-                // A colleague's cancelled service or schedule does not hide the caller's batch job.
-                let is_former = newest.has_name_of_team() && self.updatable_named(text).is_none();
-                let submitted = is_former.then(|| named().find(|job| own.has_submitted(job)));
-                let batch = submitted.flatten().filter(|job| !job.has_name_of_team());
-                batch.or(Some(newest))
-            })
+            .or_else(|| self.own_before_team(text, own, &fits))
+            .or_else(|| named().find(|job| own.includes(job)))
             .or_else(|| named().find(|job| job.principal.is_none()))
     }
 
@@ -106,7 +100,22 @@ impl JobTable {
         fits: impl Fn(&Job) -> bool,
     ) -> Option<&Job> {
         let updatable = self.updatable_named(text).filter(|job| fits(job));
+        let updatable = updatable.filter(|_| self.own_before_team(text, own, &fits).is_none());
         updatable.or_else(|| self.find_where(text, own, fits))
+    }
+
+    /// Returns the caller's newest job of a name, if that is a batch job which a colleague's later
+    /// service or schedule must not hide: it is unfinished, or the other one has been cancelled.
+    fn own_before_team(
+        &self,
+        text: &str,
+        own: &OwnJobs,
+        fits: impl Fn(&Job) -> bool,
+    ) -> Option<&Job> {
+        let mut named = self.named(text).rev().filter(|job| fits(job));
+        let newest = named.find(|job| own.has_submitted(job))?;
+        let is_meant = !newest.phase.is_finished() || self.updatable_named(text).is_none();
+        (is_meant && !newest.has_name_of_team()).then_some(newest)
     }
 
     /// Looks up an existing job that `after` names. Among the jobs that others have submitted to

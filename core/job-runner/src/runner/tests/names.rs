@@ -109,11 +109,16 @@ fn token_of_a_batch_job_means_the_jobs_of_its_submitter() {
 }
 
 #[test]
-fn cancelled_service_of_a_colleague_does_not_hide_a_batch_job() {
+fn service_of_a_colleague_hides_a_batch_job_only_once_that_has_finished() {
     let mut world = World::new(&[8]);
     let own = submit(&mut world, "ann", batch("web")).unwrap();
     let service = submit(&mut world, "cat", in_team("shop", web("ok 9000", 1))).unwrap();
     let of_ann = |world: &mut World| by(world, "ann", |jobs, _| meaning(jobs, "web@shop"));
+    assert_eq!(of_ann(&mut world), Ok(own));
+    let of_cat = by(&mut world, "cat", |jobs, _| meaning(jobs, "web@shop"));
+    assert_eq!(of_cat, Ok(service));
+    world.jobs.cancel_id(world.now, own, false);
+    world.run(10);
     assert_eq!(of_ann(&mut world), Ok(service));
     world.jobs.cancel_id(world.now, service, false);
     assert_eq!(of_ann(&mut world), Ok(own));
