@@ -60,6 +60,8 @@ test("the console does not mislead", async (context) => {
   const step = steps(context, page, problems);
   const dialog = page.getByRole("dialog");
   const go = (/** @type {string} */ route) => page.goto(`${root}#/${route}`);
+  /** The CLI has another login, so the browser needs the job's ID. @param {string} name */
+  const goToBatchJob = async (name, query = "") => go(`jobs/${(await status(name)).id}${query}`);
   const press = (/** @type {string} */ name) =>
     page.getByRole("button", { name, exact: true }).first().click();
   const confirm = () => dialog.getByRole("button").last().click();
@@ -206,7 +208,7 @@ test("the console does not mislead", async (context) => {
 
   await step("a retry of an unfinished job says that it includes later failures", async () => {
     await submit({ name: "half", command: "test $CAPROCK_JOB_INDEX = 1 && sleep 915", count: 2 });
-    await go("jobs/half");
+    await goToBatchJob("half");
     await press("Retry");
     await dialog.getByText("1 failed task again, and any other that fails").waitFor();
     await close();
@@ -238,13 +240,13 @@ test("the console does not mislead", async (context) => {
   });
 
   await step("output is shown with the attempt that has written it", async () => {
-    await go("jobs/doomed");
+    await goToBatchJob("doomed");
     await page.locator(".title").getByText("failed").waitFor();
     const card = page.getByRole("region", { name: "Recent failures and stops" });
     await card.getByRole("group").waitFor();
     const [above, below] = (await card.innerText()).split(/doomed\.\d+\.(?=\d)/);
     assert.deepEqual(above.match(/doomed\[\d\]/g), [`doomed[${below[0]}]`]);
-    await go("jobs/doomed?tab=logs&stream=stdout&index=0");
+    await goToBatchJob("doomed", "?tab=logs&stream=stdout&index=0");
     await see(page, /doomed\.\d+\.0\.1/);
     await act(page, "Retry");
     await see(page, /doomed\.\d+\.0\.2/);
@@ -299,12 +301,12 @@ test("the console does not mislead", async (context) => {
   // The offers have to stay unanswered for a while, so the steps that start no task follow.
   await step("a filter searches more than the end of each log", async () => {
     await cluster.run("job wait noisy rotated overflowing");
-    await go("jobs/noisy?tab=logs&stream=stdout&q=warning");
+    await goToBatchJob("noisy", "?tab=logs&stream=stdout&q=warning");
     const expected = [0, 1, 2, 3, 4].map((index) => `noisy[${index}] │ WARNING`);
     await eventually(async () =>
       assert.deepEqual((await page.getByRole("log").innerText()).split("\n").sort(), expected),
     );
-    await go("jobs/overflowing?tab=logs&q=warning");
+    await goToBatchJob("overflowing", "?tab=logs&q=warning");
     await see(page, /Earlier output was not searched.*No line matches/s);
   });
 
