@@ -133,8 +133,8 @@ impl Work {
         if let Some((job, agent)) = writers.next() {
             let count = 1 + writers.count();
             let message = format!(
-                "{} for an agent without contact; {} must not run twice, so run `caprock agent \
-                 gone {agent}` only if that machine is off",
+                "{} for an agent without contact; the newest, '{}', must not run twice, so run \
+                 `caprock agent gone {agent}` only if that machine is off",
                 counted(count, "job waits", "jobs wait"),
                 name_of(job)
             );

@@ -20,6 +20,7 @@ impl JobTable {
         let of_job = |spec: &Spec| {
             let mut found = check::warnings(spec);
             found.extend(self.change_of_user(spec));
+            found.extend(self.second_writer(spec));
             found.extend(self.wait_for_cancellation(spec, &services));
             let confinement = teams.confinement(spec.team());
             found.extend(private_locks::warning(spec, confinement));
@@ -48,6 +49,24 @@ impl JobTable {
             text: format!(
                 "it changes from '{before}' to '{after}', who may be unable to use the files in \
                  the volumes: set 'user: {before}' to keep it"
+            ),
+        })
+    }
+
+    fn second_writer(&self, spec: &Spec) -> Option<Problem> {
+        let task = self
+            .updatable_named(&spec.qualified_name())?
+            .silent_writer()?;
+        (!spec.waits_for_agents()).then(|| Problem {
+            field: if spec.is_single_writer() {
+                "lost_after"
+            } else {
+                "service"
+            },
+            text: format!(
+                "task {} may still run on an agent without contact, and this change lets a second \
+                 copy start: make sure that its machine is off",
+                task.task
             ),
         })
     }

@@ -116,7 +116,9 @@ impl Jobs {
             }
             return;
         }
-        if self.quarantine.suspends_deadline(job) {
+        // An update that waits for the agent of a single writer has not failed.
+        let awaits_writer = job.fallback.is_some() && job.silent_writer().is_some();
+        if awaits_writer || self.quarantine.suspends_deadline(job) {
             job.progress.since = None;
             return;
         }

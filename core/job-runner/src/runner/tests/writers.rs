@@ -14,10 +14,7 @@ const LONG: usize = 700;
 
 fn ledger() -> Spec {
     let mut spec = web("ok 90000", 1);
-    let service = spec.service.as_mut().unwrap();
-    service.stop_first = true;
-    // An update that waits for its agent would otherwise be rolled back before the agent returns.
-    service.progress_deadline = Some(Span::secs(7_200));
+    spec.service.as_mut().unwrap().stop_first = true;
     spec
 }
 
@@ -124,6 +121,21 @@ fn changes_of_a_service_wait_for_the_exit_on_a_silent_agent() {
         run_alone(&mut world, 90);
         let state = (world.starts("web"), world.serving("web").len());
         assert_eq!(state, (2, 1), "change {number}");
+    }
+}
+
+#[test]
+fn submission_that_ends_the_wait_warns_of_a_second_copy() {
+    let (world, _) = cut_off(ledger());
+    let warning = |spec| world.jobs.jobs.warning(&[spec], &world.jobs.teams);
+    assert_eq!(warning(ledger()), None);
+    let lost_after = Some(Span::secs(10));
+    let limited = Spec {
+        lost_after,
+        ..ledger()
+    };
+    for spec in [limited, web("ok 90000", 1)] {
+        assert!(warning(spec).unwrap().contains("a second copy"));
     }
 }
 
