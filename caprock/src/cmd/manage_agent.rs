@@ -101,7 +101,8 @@ async fn gone(flags: &OneAgent, yes: bool) -> anyhow::Result<ExitCode> {
         Err(NoMatch::Unknown { .. }) => (flags.agent.as_str(), flags.agent.as_str()),
         Err(ambiguous) => return Err(ambiguous.into()),
     };
-    let action = format!("remove agent {name} and its tasks permanently");
+    let action =
+        format!("remove agent {name} permanently, and replace its tasks even if they still run");
     confirm_effects(yes, &action, &operator, &[("remove", id)]).await?;
     let call = Call {
         r#type: Some(call::Type::MarkAgentGone.into()),
