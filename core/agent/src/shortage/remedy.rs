@@ -1,7 +1,7 @@
 //! Decides what a shortage takes from running tasks. Nothing is taken in vain, and no task is
 //! stopped for files that are not those of tasks.
 //!
-//! One measurement cannot show a cause, so [`decide`] also receives a [`History`]: how the tasks
+//! One measurement cannot show a cause, so `decide` also receives a `History`: how the tasks
 //! stood before the shortage, and when something else last consumed more than they did.
 
 #[cfg(test)]
