@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use caprock_client::{Admin, Masters};
-use caprock_local_cluster::{Launcher, Spec, free_addresses, quorum_flag};
+use caprock_local_cluster::{EVERYWHERE, Launcher, Spec, free_addresses, quorum_flag};
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 use parking_lot::Mutex;
 
@@ -235,7 +235,9 @@ impl World {
 
     fn launcher(&self) -> Launcher {
         let Settings { caprock, dir, .. } = &self.settings;
-        Launcher::new(caprock.clone(), dir).variable("CAPROCK_LOG", "info")
+        Launcher::new(caprock.clone(), dir)
+            .open_to(EVERYWHERE)
+            .variable("CAPROCK_LOG", "info")
     }
 
     /// Starts a process, in its network namespace if it has one.

@@ -8,6 +8,13 @@ use std::path::{Path, PathBuf};
 
 use crate::Spec;
 
+/// The variable of `--open`. Releases without that flag ignore it, and `--tls require` cancels it.
+pub const OPEN: &str = "CAPROCK_OPEN";
+/// The sources of a cluster that only this machine uses.
+pub const LOOPBACK: &str = "127.0.0.0/8,::1/128";
+/// The sources of a cluster in network namespaces.
+pub const EVERYWHERE: &str = "0.0.0.0/0,::/0";
+
 /// Describes the processes of one cluster. The process `NAME` logs to `NAME.log` in the cluster's
 /// directory, and by default stores its data in `NAME`.
 #[derive(Debug, Clone)]
@@ -32,6 +39,19 @@ impl Launcher {
     #[must_use]
     pub fn variable(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Lets these sources use every process without TLS or credentials.
+    #[must_use]
+    pub fn open_to(self, sources: &str) -> Self {
+        self.closed().variable(OPEN, sources)
+    }
+
+    /// Undoes [`Launcher::open_to`], so that the processes have the default settings.
+    #[must_use]
+    pub fn closed(mut self) -> Self {
+        self.environment.retain(|(name, _)| name != OPEN);
         self
     }
 

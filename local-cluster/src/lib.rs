@@ -17,7 +17,7 @@ mod status;
 mod wait;
 
 pub use certificates::Certificates;
-pub use launcher::{Launcher, quorum_flag};
+pub use launcher::{EVERYWHERE, LOOPBACK, Launcher, OPEN, quorum_flag};
 pub use net::{Line, Net, Rules};
 pub use ports::{free_addresses, free_ports, loopback};
 pub use process::{Process, Spec, print_logs_on_drop, signal_process};

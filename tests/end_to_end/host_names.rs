@@ -5,7 +5,7 @@ mod name_server;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result, ensure};
-use caprock_local_cluster::{Launcher, Process};
+use caprock_local_cluster::{EVERYWHERE, Launcher, Process};
 use caprock_tests::cluster::{LASTING_LEADER, test_dir};
 use caprock_tests::process::binary;
 use caprock_tests::{eventually, wire};
@@ -39,7 +39,7 @@ impl Site {
         let mut site = Self {
             masters: Vec::new(),
             dns: NameServers::start(dir.path(), resolver_options)?,
-            launcher: Launcher::new(binary(), dir.path()),
+            launcher: Launcher::new(binary(), dir.path()).open_to(EVERYWHERE),
             dir,
         };
         for id in 1..=3 {

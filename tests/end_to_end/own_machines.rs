@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
-use caprock_local_cluster::{Launcher, Process};
+use caprock_local_cluster::{EVERYWHERE, Launcher, Process};
 use caprock_tests::cluster::test_dir;
 use caprock_tests::process::binary;
 use tempfile::TempDir;
@@ -100,7 +100,9 @@ impl Machines {
 
     /// Starts `caprock ARGUMENTS` on a machine.
     pub fn start(&self, name: &str, arguments: &[String]) -> Result<Process> {
-        let launcher = Launcher::new(binary(), self.dir.path()).variable("CAPROCK_HOLD", "30secs");
+        let launcher = Launcher::new(binary(), self.dir.path())
+            .open_to(EVERYWHERE)
+            .variable("CAPROCK_HOLD", "30secs");
         let mut spec = launcher.process(name).args(arguments);
         spec.wrap(&["ip", "netns", "exec", name]);
         spec.start()

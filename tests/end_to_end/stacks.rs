@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result, bail};
-use caprock_local_cluster::{Launcher, Process};
+use caprock_local_cluster::{EVERYWHERE, Launcher, Process};
 use caprock_tests::cluster::{LASTING_LEADER, test_dir};
 use caprock_tests::eventually;
 use caprock_tests::process::binary;
@@ -31,7 +31,9 @@ impl Site {
         let dir = test_dir()?;
         // The tasks do not run as root.
         std::fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755))?;
-        let launcher = Launcher::new(binary(), dir.path()).variable("CAPROCK_HOLD", "30secs");
+        let launcher = Launcher::new(binary(), dir.path())
+            .open_to(EVERYWHERE)
+            .variable("CAPROCK_HOLD", "30secs");
         let addresses = [11, 12, 13].map(|it| SocketAddr::from(([127, 0, 0, it], 5050)));
         let list = addresses.map(|it| it.to_string()).join(",");
         let servers = addresses.map(|it| format!("nameserver {}\n", it.ip()));

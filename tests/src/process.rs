@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::Result;
-use caprock_local_cluster::{Launcher, Spec};
+use caprock_local_cluster::{EVERYWHERE, Launcher, Spec};
 
 use crate::evidence;
 use crate::wait::eventually;
@@ -41,10 +41,12 @@ pub fn binary() -> PathBuf {
         .expect("no caprock binary: run `cargo build --workspace --bins` first")
 }
 
-/// Returns the launcher of the binary under test, for a cluster in this directory.
+/// Returns the launcher of the binary under test, for a cluster in this directory. Its processes
+/// are open, unless they get `--tls=require` or the test calls [`Launcher::closed`].
 pub fn launcher(dir: &Path) -> Launcher {
     evidence::print_logs();
     Launcher::new(binary(), dir)
+        .open_to(EVERYWHERE)
         .variable("CAPROCK_LOG", "info")
         .variable("CAPROCK_HOLD", HOLD)
         // Tests of limits ask for them. Others start Java or Python in tasks of a few MB.

@@ -2,7 +2,7 @@
 //! 127.0.1.1, as Debian does.
 
 use anyhow::{Context, Result, ensure};
-use caprock_local_cluster::{Launcher, Process};
+use caprock_local_cluster::{EVERYWHERE, Launcher, Process};
 use caprock_tests::cluster::LASTING_LEADER_VARIABLES;
 use caprock_tests::process::binary;
 use caprock_tests::{eventually, wire};
@@ -48,7 +48,7 @@ fn use_names_of(machines: &Machines, name: &str) -> String {
 }
 
 fn start(machines: &Machines, name: &str, role: &str, flags: &[&str]) -> Result<Process> {
-    let mut launcher = Launcher::new(binary(), machines.dir.path());
+    let mut launcher = Launcher::new(binary(), machines.dir.path()).open_to(EVERYWHERE);
     for (variable, value) in LASTING_LEADER_VARIABLES {
         launcher = launcher.variable(variable, value);
     }
