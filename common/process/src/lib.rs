@@ -18,6 +18,7 @@
 //! | [`tree`] | removes and measures directory trees, without following links or entering mounts |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`own_address`] | the IP address that other machines are given for this one |
+//! | [`socket_owner`] | the Unix user at the other end of a local connection |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
 //! | [`manual`] | the installed pages that messages refer to |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
@@ -44,6 +45,7 @@ pub mod own_address;
 pub mod parent;
 pub mod pauses;
 pub mod prerequisites;
+pub mod socket_owner;
 pub mod source;
 pub mod supervise;
 pub mod threads;
