@@ -105,9 +105,6 @@ impl Service for Port {
             return reply::text(StatusCode::FORBIDDEN, refused.to_string()).map(any_body);
         }
         if caprock_libprocess::is_message(&request) {
-            if let Some(reason) = self.http.probation.refusal() {
-                return reply::text(StatusCode::SERVICE_UNAVAILABLE, reason).map(any_body);
-            }
             let (agents, drivers) = (Arc::clone(&self.mesos_agents), Arc::clone(&self.drivers));
             let take = move |letter| async move {
                 match agents.is_from_agent(&letter) {
@@ -135,11 +132,6 @@ impl Service for Port {
 
 impl Port {
     async fn answer_grpc(&self, request: Request<Incoming>) -> Response<tonic::body::Body> {
-        if let Some(reason) = self.http.probation.refusal()
-            && access::depends_on_settings(request.uri().path())
-        {
-            return Status::unavailable(reason).into_http();
-        }
         let requester = Requester::of(&request, self.member);
         let (mut parts, body) = request.into_parts();
         bearer::admit(&self.http.secrets, &mut parts, TokenAccess::Known).await;

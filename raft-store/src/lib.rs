@@ -70,7 +70,7 @@ pub use health::replication::Replication;
 pub use lease::resignation::Resignation;
 pub use machine::{Committed, FrozenState, StateMachine};
 pub use membership::epoch::Witnesses;
-pub use membership::seats::{Enrollment, VoteGate};
+pub use membership::seats::Enrollment;
 pub use options::Options;
 pub use peers::keys::KeySource;
 pub use snapshot::CHUNK_BYTES_MAX;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use caprock_tls::Tls;
 
 use crate::simulation::World;
-use crate::{KeySource, MemberId, OpenError, VoteGate, Witnesses};
+use crate::{KeySource, MemberId, OpenError, Witnesses};
 
 /// Settings of one member. `Options::default()` has suitable timeouts; `member_id`, `address` and
 /// `data_dir` must be given.
@@ -60,8 +60,6 @@ pub struct Options {
     /// How long a voter is unusable before a spare gets its vote, and usable again before it gets
     /// the vote back.
     pub spare_delay_ms: u64,
-    /// Denies a vote to a new member or a spare, for reasons of the application.
-    pub vote_gate: Option<Arc<dyn VoteGate>>,
     /// The TLS configuration for connections to other members. Without it they use plaintext.
     pub tls: Option<Tls>,
     /// Asks the agents which epoch they follow. Without it, only other members are asked.
@@ -93,7 +91,6 @@ impl Default for Options {
             oldest_revision: 0,
             pinned_revision: None,
             spare_delay_ms: 180_000,
-            vote_gate: None,
             tls: None,
             keys: None,
             witnesses: None,

@@ -70,20 +70,13 @@ def test_work_continues_without_commands_while_three_machines_are_lost(package: 
 
 
 @pytest.mark.long
-def test_setup_names_missing_acls_and_finishes_once_they_are_there(package: Path) -> None:
+def test_master_joins_with_a_token_and_an_address_alone(package: Path) -> None:
     with site_with_cluster(package) as site:
         machine = site.add_machine("m4")
-        machine.run("mv /etc/caprock/acls.json .")
+        machine.run("rm -f /etc/caprock/acls.json")
         setup = ["caprock-setup", "master", "--join", site.servers[0].address]
         # On a master, the command needs no login, also to look up a member by its name.
         token = site.servers[1].run("caprock token create --replace m3")
-        refused = machine.attempt(setup, stdin=token)
-        assert refused.returncode == 1
-        assert "--acls" in refused.stderr
-        assert "--acls" in site.laptop.run("caprock quorum status")
-        assert machine.address not in working_voters(site)
-
-        machine.run("mv acls.json /etc/caprock")
-        machine.run(setup)
+        machine.run(setup, stdin=token)
         kept = {full_name(it.name) for it in site.servers[:2]}
         assert working_voters(site) == {*kept, machine.address}

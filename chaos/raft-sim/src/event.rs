@@ -79,8 +79,6 @@ pub enum What {
         voters: BTreeSet<MemberId>,
         spares: BTreeSet<MemberId>,
     },
-    /// This new member has other settings than the leader until this time.
-    Barred { member: MemberId, until_ms: u64 },
     /// This member lost its disk: it has to be replaced.
     Wiped { member: MemberId },
     /// A leader has found that this member's state differs from that of a majority.
@@ -161,9 +159,6 @@ impl fmt::Display for What {
                     f,
                     "the operator intends the voters {voters:?} and the spares {spares:?}"
                 )
-            }
-            Self::Barred { member, until_ms } => {
-                write!(f, "m{member} has other settings until {until_ms}")
             }
             Self::Wiped { member } => write!(f, "m{member} loses its disk"),
             Self::Differs { member } => write!(f, "m{member} is found to differ"),

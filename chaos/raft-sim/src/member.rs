@@ -4,7 +4,6 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -106,7 +105,6 @@ pub fn options(id: MemberId, world: &World) -> Options {
         revision,
         oldest_revision: revision,
         spare_delay_ms: plan.spare_delay_ms,
-        vote_gate: Some(Arc::new(world.clone())),
         world: Some(world.surroundings(id)),
         ..Options::default()
     }

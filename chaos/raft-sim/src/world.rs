@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_raft_store::simulation::{self, Connection, Disk};
-use caprock_raft_store::{MemberId, Resignation, VoteGate};
+use caprock_raft_store::{MemberId, Resignation};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -61,8 +61,6 @@ struct Inner {
     /// The digests that are not the usual 0.
     digests: BTreeMap<MemberId, u64>,
     found_differing: BTreeSet<MemberId>,
-    /// For each new member, the time until which its settings differ from the leader's.
-    barred_until_ms: BTreeMap<MemberId, u64>,
     are_votes_moving: bool,
     idle_clients: u64,
 }
@@ -97,7 +95,6 @@ impl World {
             narrow_until_ms: BTreeMap::new(),
             digests: BTreeMap::new(),
             found_differing: BTreeSet::new(),
-            barred_until_ms: BTreeMap::new(),
             are_votes_moving: false,
             idle_clients: 0,
         })))
@@ -229,12 +226,6 @@ impl World {
     /// Returns whether a leader has found that the member's state differs.
     pub fn is_found_differing(&self, id: MemberId) -> bool {
         self.0.lock().found_differing.contains(&id)
-    }
-
-    /// Gives a new member other settings than the leader until the given time.
-    pub fn bar(&self, member: MemberId, until_ms: u64) {
-        self.record(What::Barred { member, until_ms });
-        self.0.lock().barred_until_ms.insert(member, until_ms);
     }
 
     /// Records whether the leader is changing the voters, or has changed their number.
@@ -376,14 +367,6 @@ impl World {
         let factor = if state.slow_until_ms > now_ms { 50 } else { 1 };
         let hang = Duration::from_millis(state.hangs_until_ms.saturating_sub(now_ms));
         hang + Duration::from_micros(state.rng.between(low, high) * factor)
-    }
-}
-
-impl VoteGate for World {
-    fn objection(&self, member: MemberId) -> Option<String> {
-        let inner = self.0.lock();
-        let is_barred = inner.barred_until_ms.get(&member) > Some(&inner.now_ms);
-        is_barred.then(|| "has other settings than the leader".to_owned())
     }
 }
 

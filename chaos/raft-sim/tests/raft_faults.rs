@@ -129,8 +129,3 @@ fn spare_whose_loss_stops_the_cluster_is_found() {
 fn voter_that_never_gets_its_vote_back_is_found() {
     finds("SeatForgotten", WITH_SPARES, "has no vote");
 }
-
-#[test]
-fn vote_despite_other_settings_is_found() {
-    finds("BarIgnored", WITH_SPARES, "although its settings differ");
-}

@@ -212,7 +212,6 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.identity.Identities/Trust", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/Join", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/JoinQuorum", ANYONE, Public, Open),
-    grpc("/caprock.identity.Identities/CompareSettings", MASTERS, Public, Open),
     grpc("/caprock.identity.Identities/Renew", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/UnlockKey", MASTERS, Public, Open),
     // A token for a place in the quorum also needs `manage_members`.

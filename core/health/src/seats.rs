@@ -12,9 +12,6 @@ pub fn describe_seat(member: &Member, members: &[Member]) -> Option<String> {
     if let Some(new) = members.iter().find(replaces_it) {
         return Some(format!("is being replaced by member {}", new.member_id));
     }
-    if !member.differing_settings.is_empty() && !member.voter {
-        return Some(settings_phrase(member));
-    }
     if member.replaces != 0 {
         return Some(format!("is about to replace member {}", member.replaces));
     }
@@ -31,13 +28,6 @@ pub fn describe_seat(member: &Member, members: &[Member]) -> Option<String> {
         }
     };
     Some(phrase.to_owned())
-}
-
-fn settings_phrase(member: &Member) -> String {
-    format!(
-        "gets no vote while these settings differ from the leader's: {}",
-        member.differing_settings.join(", ")
-    )
 }
 
 /// Returns whether a member is meant to vote, and has lost its vote.
@@ -63,11 +53,7 @@ pub(crate) fn check(members: &[Member], check: &mut Check) {
     }
     for member in members.iter().filter(|it| !it.voter) {
         let id = member.member_id;
-        if !member.differing_settings.is_empty() {
-            let message = format!("member {id} {}", settings_phrase(member));
-            let problem = Problem::new("member_settings_differ", Warning, message);
-            check.report(problem.about(id).with_alarm());
-        } else if member.intent() == MemberIntent::Joining || member.replaces != 0 {
+        if member.intent() == MemberIntent::Joining || member.replaces != 0 {
             let message = format!("member {id} is joining");
             check.report(Problem::new("member_joining", Ok, message).about(id));
         }

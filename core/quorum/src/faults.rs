@@ -19,6 +19,4 @@ caprock_model::declare_faults! {
     SpareVotesFirst,
     /// The log does not record that a voter which has lost its vote is meant to have one.
     SeatForgotten,
-    /// A member gets a vote although its settings differ from the leader's.
-    BarIgnored,
 }

@@ -107,7 +107,7 @@ pub struct Seats<'a> {
     pub survey: &'a Survey,
     /// The intent for every member.
     pub intents: &'a BTreeMap<MemberId, Intent>,
-    /// Members without a vote that must not get one, such as those with other ACLs.
+    /// Members without a vote that must not get one, because the log does not name their disk yet.
     pub barred: &'a Members,
     /// For how long each member has been eligible, or has not.
     pub spells: &'a Spells,
@@ -278,8 +278,7 @@ impl Seats<'_> {
     }
 
     fn is_eligible(&self, id: MemberId) -> bool {
-        self.survey.check(id).is_ok()
-            && (!self.barred.contains(&id) || faults::is(Fault::BarIgnored))
+        self.survey.check(id).is_ok() && !self.barred.contains(&id)
     }
 
     /// Returns whether the member has been as eligible or ineligible as it is now for this long.

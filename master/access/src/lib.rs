@@ -37,7 +37,6 @@ pub mod revocation;
 mod secrets;
 mod selection;
 mod service;
-pub mod settings;
 mod table;
 mod users;
 mod viewer;
@@ -51,6 +50,6 @@ pub use selection::{Selection, check_exists};
 pub use service::AccessService;
 pub use table::{
     Access, check_agent, check_call, check_grpc, check_mesos_agent, check_peer, check_registration,
-    depends_on_settings, is_own,
+    is_own,
 };
 pub use viewer::Viewer;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
-use caprock_auth::policy::{self, Acl, Realm, Rule};
+use caprock_auth::policy;
 use caprock_http::{Reply, accept};
 use caprock_login::Refusal;
 use caprock_master_api::headers::{
@@ -51,13 +51,6 @@ pub fn check_peer<B>(request: &Request<B>) -> Result<(), NotAllowed> {
         Some(peer) if is_forwarded => peer.check_role(&[Role::Master, Role::Gateway]),
         _ => Ok(()),
     }
-}
-
-/// Returns whether the ACLs or the credentials decide who may call a gRPC method. The other methods
-/// are open to everybody, or need only a certificate of the cluster.
-pub fn depends_on_settings(path: &str) -> bool {
-    let is_open = |rule: Rule| matches!((rule.realm, rule.acl), (Realm::Public, Acl::Open));
-    (table::GRPC.iter()).any(|method| method.path == path && !is_open(method.rule))
 }
 
 /// Applies the table to a gRPC request, and returns the caller's principal.

@@ -20,9 +20,6 @@ pub(crate) struct Attempt {
     /// repeat the request and get the same ID.
     pub claim: String,
     pub assignment: Option<Assignment>,
-    /// Whether the master's settings have ever matched the leader's.
-    #[serde(default)]
-    pub has_matched: bool,
 }
 
 /// What the leader has decided about this master.

@@ -1,23 +1,18 @@
-//! Shows the leader the settings of a master that has no vote, and reports how far its join is: in
-//! the log, and in a file that `caprock-setup` follows.
+//! Reports how far this master's join is: in the log, and in a file that `caprock-setup` follows.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_master_keys::secrets::SecretStore;
-use caprock_pki::Masters;
+use caprock_master_keys::pki::Pki;
 use caprock_process::atomic_file::{self, Survives};
 use caprock_process::threads;
-use caprock_proto::caprock::identity::CompareSettingsRequest;
-use caprock_raft_store::{MemberStatus, NotReady, Part, Status};
+use caprock_raft_store::{NotReady, Part};
 
-use crate::Probation;
 use crate::assignment::Attempt;
-use crate::comparisons::{describe, fingerprints};
 
 const FILE: &str = "join-status";
-/// The interval between comparisons.
+/// The interval between reports.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// How far a join is. Each variant has a sentence for the operator.
@@ -25,7 +20,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) enum Progress {
     Asking(String),
     Waiting(String),
-    Blocked(String),
     Done(String),
 }
 
@@ -51,13 +45,11 @@ impl Reporter {
         let (state, detail) = match &progress {
             Progress::Asking(detail) => ("asking", detail),
             Progress::Waiting(detail) => ("waiting", detail),
-            Progress::Blocked(detail) => ("blocked", detail),
             Progress::Done(detail) => ("done", detail),
         };
         match progress {
             Progress::Asking(_) => tracing::info!(detail, "waiting for the leader"),
             Progress::Waiting(_) => tracing::info!(detail, "joining the quorum"),
-            Progress::Blocked(_) => tracing::warn!(detail, "settings differ from the leader's"),
             Progress::Done(_) => tracing::info!(detail, "this master has joined the quorum"),
         }
         let line = format!("{state}: {detail}\n");
@@ -69,70 +61,23 @@ impl Reporter {
     }
 }
 
-/// Runs until the process exits.
-pub(crate) async fn run(parts: Arc<SecretStore>, probation: Arc<Probation>) {
-    let (config, store) = (&parts.config, &parts.store);
+/// Runs until the join is complete. It returns immediately if this master has not used a token.
+pub(crate) async fn run(parts: Arc<Pki>) {
+    let config = &parts.config;
     // The start of the master has reported a file that cannot be read.
     let attempt = Attempt::load(&config.data_dir).ok().flatten();
     let assignment = attempt.and_then(|it| it.assignment);
-    let has_used_token = assignment.is_some_and(|it| it.id == config.id);
+    if assignment.is_none_or(|it| it.id != config.id) {
+        return;
+    }
     let mut reporter = Reporter::new(&config.data_dir);
-    loop {
-        let status = store.status();
-        let own = status.members.iter().find(|it| it.id == config.id);
-        let differing = if own.is_some_and(|it| it.voter) {
-            Some(Vec::new())
-        } else {
-            compare(&parts, &status).await
-        };
-        if differing.as_ref().is_some_and(Vec::is_empty)
-            && probation.refusal().is_some()
-            && let Err(error) = threads::compute(true, || probation.end())
-        {
-            let error = format!("{error:#}");
-            tracing::warn!(error, "cannot record that the settings match; retrying");
-        }
-        // A voter that a spare stands in for is held back too, but a plain learner is not.
-        let is_held = own.is_some_and(|it| it.intent.part != Part::Manual);
-        let is_unfinished = match &reporter.last {
-            Some(last) => !matches!(last, Progress::Done(_)),
-            None => has_used_token,
-        };
-        if let Some(flags) = differing.as_ref().filter(|it| is_held && !it.is_empty()) {
-            let detail = format!("member {} {}", config.id, describe(flags));
-            reporter.report(Progress::Blocked(detail));
-        } else if is_unfinished {
-            let has_matched = differing.is_some() && probation.refusal().is_none();
-            reporter.report(progress(&parts, own.filter(|_| has_matched)));
-        }
+    while !matches!(reporter.last, Some(Progress::Done(_))) {
+        reporter.report(progress(&parts));
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Returns the flags in which this master differs from the leader, if the leader answers.
-async fn compare(parts: &SecretStore, status: &Status) -> Option<Vec<String>> {
-    // The fingerprints depend on the cluster's ID, which is at the start of the log.
-    if !parts.store.has_applied_its_admission() {
-        return None;
-    }
-    let leader = Masters {
-        addresses: vec![status.leader.as_ref()?.address.clone()],
-        tls: parts.tls.clone(),
-    };
-    let request = CompareSettingsRequest {
-        member_id: parts.config.id,
-        fingerprints: fingerprints(&parts.access),
-    };
-    let answer = leader.ask_leader(&request, |mut client, request| async move {
-        client.compare_settings(request).await
-    });
-    let answer = answer.await;
-    let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot compare the settings"));
-    Some(answer.ok()?.differing_flags)
-}
-
-/// Describes this member, which is `None` until its settings have been compared.
-fn progress(parts: &SecretStore, member: Option<&MemberStatus>) -> Progress {
+fn progress(parts: &Pki) -> Progress {
     let id = parts.config.id;
     let waiting = |what: &str| Progress::Waiting(format!("member {id} is {what}"));
     if matches!(parts.store.readiness(), Err(NotReady::NoLeader)) {
@@ -144,8 +89,10 @@ fn progress(parts: &SecretStore, member: Option<&MemberStatus>) -> Progress {
     if let Some(reason) = parts.store.why_not_ready() {
         return waiting(&format!("not ready: {reason}"));
     }
-    let Some(member) = member else {
-        return waiting("comparing its settings with the leader's");
+    let status = parts.store.status();
+    let member = status.members.iter().find(|it| it.id == id);
+    let Some(member) = member.filter(|_| parts.store.has_applied_its_admission()) else {
+        return waiting("copying the log");
     };
     if let Some(old) = member.intent.replaces {
         return waiting(&format!("replacing member {old}"));

@@ -34,7 +34,6 @@ pub async fn join(config: &mut MasterConfig, tls: &Tls) -> anyhow::Result<()> {
         token: token.id(),
         claim: uuid::Uuid::new_v4().to_string(),
         assignment: None,
-        has_matched: false,
     });
     attempt.store(&config.data_dir)?;
     // A service manager may have started this master under its old ID, on the new disk.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_master_access::admission::{Admission, Kind, Permit};
-use caprock_master_joining::Comparisons;
 use caprock_master_keys::secrets::{self, SecretStore};
 use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};
@@ -46,7 +45,6 @@ pub struct AdminService {
     pub health: Arc<Health>,
     pub leader_health: Arc<LeaderHealth>,
     pub secrets: Arc<SecretStore>,
-    pub comparisons: Arc<Comparisons>,
     /// The flags whose files the last reload has refused.
     pub refused_files: arc_swap::ArcSwap<Vec<String>>,
 }
@@ -138,7 +136,6 @@ impl AdminService {
         let members = members.into_iter().map(|status| Member {
             usable: eligible.as_ref().map(|ids| ids.contains(&status.id)),
             missing_key: (missing.get(&status.id).map(ToString::to_string)).unwrap_or_default(),
-            differing_settings: self.comparisons.differing(status.id).unwrap_or_default(),
             state_differs: differing.contains(&status.id),
             replication: reports.get(&status.id).map(replication),
             last_contact_ms: contact(status.id),

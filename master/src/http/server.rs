@@ -7,7 +7,6 @@ use caprock_auth::policy::{self, Realm};
 use caprock_auth::standing;
 use caprock_gateway::{Gateway, SmallCall};
 use caprock_http::logging_level::LoggingLevel;
-use caprock_http::problem::{self, ErrorCode};
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, cutoff, reply};
 use caprock_master_access::leadership::{self, Decision, Proof};
@@ -18,7 +17,6 @@ use caprock_master_api::headers::{FORWARDED_BY, adopt_standard_key};
 use caprock_master_api::route::{self, Endpoint, NoRoute, Route};
 use caprock_master_api::table::ROUTES;
 use caprock_master_driver::answer::mark_current;
-use caprock_master_joining::Probation;
 use caprock_master_keys::bearer::{self, TokenAccess};
 use caprock_master_keys::secrets::SecretStore;
 use caprock_master_mesos_api::legacy;
@@ -62,7 +60,6 @@ pub(crate) struct Server {
     pub own_routes: Arc<OwnRoutes>,
     pub scheduler_api: Arc<SchedulerApi>,
     pub secrets: Arc<SecretStore>,
-    pub probation: Arc<Probation>,
 }
 
 impl Server {
@@ -96,15 +93,7 @@ impl Server {
 
     async fn answer(&self, mut parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
         flag(&parts, LOCAL)?;
-        let found = route::find(parts.uri.path());
-        if let Some(reason) = self.probation.refusal()
-            && !matches!(&found, Ok(it) if it.endpoint == Endpoint::Health)
-        {
-            // With this code, clients continue at another master.
-            let reply = reply::text(http::StatusCode::SERVICE_UNAVAILABLE, reason);
-            return Ok(problem::mark(ErrorCode::NoLeader, reply));
-        }
-        let first = match found {
+        let first = match route::find(parts.uri.path()) {
             Err(NoRoute::Unknown) => return self.answer_own(parts, body).boxed().await,
             of_mesos => of_mesos?,
         };

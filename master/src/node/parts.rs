@@ -18,7 +18,7 @@ use caprock_master_driver::framework_metrics::FrameworkMetrics;
 use caprock_master_driver::jobs::{self, JobsHandle, RunnerContext};
 use caprock_master_driver::takeover::Takeover;
 use caprock_master_driver::{Driver, DriverHandle};
-use caprock_master_joining::{Comparisons, Joining, Probation};
+use caprock_master_joining::Joining;
 use caprock_master_keys::keyring::{Keys, Needs};
 use caprock_master_keys::pki::{Keystore, Pki};
 use caprock_master_keys::secrets::SecretStore;
@@ -112,8 +112,6 @@ pub(super) async fn assemble(
     let config = Arc::new(config);
     let admission = Arc::new(Admission::new(&config)?);
     let keyring = Arc::clone(&keystore.keyring);
-    let comparisons = Arc::new(Comparisons::default());
-    let probation = Arc::new(Probation::load(&config)?);
     let published = Arc::new(Published::new(shown(&config)));
     let authenticator = Arc::new(authenticator.with_revocations_of(&published));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
@@ -123,8 +121,7 @@ pub(super) async fn assemble(
         Needs: published, tls, keyring, manages_certificates = keystore.are_managed(),
         cannot_fetch = AtomicBool::default()
     };
-    let (raft_threads, store) =
-        open_store(&config, &tls, &keystore, &needs, &comparisons, &witness).await?;
+    let (raft_threads, store) = open_store(&config, &tls, &keystore, &needs, &witness).await?;
 
     let (driver, commands) = DriverHandle::new(config.sizes.max_queue_size);
     // This starts the proposer, whose batches stay intact only on the Raft threads.
@@ -173,7 +170,7 @@ pub(super) async fn assemble(
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        refused_files = ArcSwap::default(), comparisons
+        refused_files = ArcSwap::default()
     };
     let health_sources = part! {
         HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,
@@ -185,7 +182,7 @@ pub(super) async fn assemble(
     };
 
     // These parts answer requests.
-    let joining = part! { Joining: pki, secrets, comparisons, probation };
+    let joining = part! { Joining: pki, secrets };
     let access_service = part! { AccessService: store, published, access, session_log };
     let agent_service = part! {
         AgentService: store, published, driver, access, agent_versions, requests, takeover, witness,
@@ -216,7 +213,7 @@ pub(super) async fn assemble(
     };
     let server = part! {
         Server: config, member, store, published, gateway, authenticator, acls, requests,
-        logging_level, agent_proxy, operator_api, own_routes, scheduler_api, secrets, probation
+        logging_level, agent_proxy, operator_api, own_routes, scheduler_api, secrets
     };
 
     // These parts run in the background.
@@ -246,7 +243,6 @@ async fn open_store(
     tls: &Tls,
     keystore: &Keystore,
     needs: &Arc<Needs>,
-    comparisons: &Arc<Comparisons>,
     witness: &Arc<Witness>,
 ) -> anyhow::Result<(RaftThreads, RegistryStore)> {
     let machine = RegistryMachine::new(Arc::clone(&needs.published));
@@ -254,7 +250,6 @@ async fn open_store(
     let options = Options {
         new_cluster_id: keystore.new_cluster_id(),
         keys: Some(Arc::<Needs>::clone(needs)),
-        vote_gate: Some(comparisons.clone()),
         witnesses: Some(witness.clone()),
         ..store_options(config, tls)
     };

@@ -131,10 +131,6 @@ impl Node {
                 self.refuse_without_quorum(member_id, &survey, &voters)?;
             }
         }
-        // `force` accepts a risk to availability, but not a leader with other ACLs.
-        if let Some(objection) = self.objection(member_id) {
-            return refuse(format!("it {objection}"));
-        }
         self.change_voters(voters, seated).await
     }
 

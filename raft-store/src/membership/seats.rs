@@ -2,7 +2,6 @@
 //! `caprock_quorum::seats` derives from the intents: joins, replacements and the votes of spares.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,12 +27,6 @@ pub enum Enrollment {
     Spare,
     /// It gets the part of this member, which is then removed.
     Replace(MemberId),
-}
-
-/// The application's own conditions for a vote. It is asked often, so it must not block.
-pub trait VoteGate: Debug + Send + Sync {
-    /// Returns why this member must not get a vote now, as a phrase that follows its name.
-    fn objection(&self, member: MemberId) -> Option<String>;
 }
 
 impl Node {
@@ -89,25 +82,13 @@ impl Node {
         members.map(|(id, member)| (*id, member.intent)).collect()
     }
 
-    /// Returns why the application denies a vote to a member whose vote the leader manages.
-    pub(crate) fn objection(&self, id: MemberId) -> Option<String> {
-        let is_managed = *self.intents().get(&id)? != Intent::default();
-        let gate = self.options.vote_gate.as_ref()?;
-        if !is_managed || self.voters().contains(&id) {
-            return None;
-        }
-        gate.objection(id)
-    }
-
     /// Returns the members that must not get a vote although they may be usable.
     pub(crate) fn barred(&self) -> Members {
         // A member could otherwise return with an empty disk, and vote under the same ID.
         let is_unbound = |id: &MemberId| !self.cluster.borrow().disks.contains_key(id);
         let voters = self.voters();
         let others = self.intents().into_keys().filter(|id| !voters.contains(id));
-        others
-            .filter(|id| is_unbound(id) || self.objection(*id).is_some())
-            .collect()
+        others.filter(is_unbound).collect()
     }
 
     fn next_step(&self, survey: &Survey, spells: &Spells) -> Option<Step> {

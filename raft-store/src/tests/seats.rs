@@ -1,10 +1,7 @@
 //! Tests that the leaders carry out joins, replacements and takeovers. The simulator adds faults.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use crate::testing::{Cluster, Member, free_address, until};
-use crate::{Enrollment, MemberId, Options, Part, Status, VoteGate};
+use crate::testing::{Cluster, Member, free_address};
+use crate::{Enrollment, MemberId, Options, Status};
 
 fn with_spares(options: &mut Options) {
     options.spare_delay_ms = 1_000;
@@ -71,46 +68,14 @@ async fn displaced_voter_is_replaced_at_its_own_address() {
     cluster.stop_all().await;
 }
 
-/// Objects to every member while it is true.
-#[derive(Debug)]
-struct Gate(AtomicBool);
-
-impl VoteGate for Gate {
-    fn objection(&self, _member: MemberId) -> Option<String> {
-        let objects = self.0.load(Ordering::Relaxed);
-        objects.then(|| "has other ACLs".to_owned())
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn replacement_of_the_only_voter_waits_for_the_gate() {
+async fn only_voter_is_replaced() {
     let mut cluster = Cluster::new(1).await;
     cluster.change = with_spares;
-    let gate = Arc::new(Gate(AtomicBool::new(true)));
-    let mut options = cluster.options(1);
-    options.vote_gate = Some(gate.clone());
+    let options = cluster.options(1);
     cluster.start_with(options).await;
-    enroll(
-        &mut cluster,
-        2,
-        free_address().await,
-        Enrollment::Replace(1),
-    )
-    .await;
-    let leader = cluster.members[&1].store.clone();
-    let is_stored = || leader.has_joined(2) && leader.usable_members().contains(&2);
-    until("the copy of the log", is_stored).await;
-
-    for force in [false, true] {
-        let refusal = leader.promote(2, force).await.unwrap_err().to_string();
-        assert!(refusal.contains("other ACLs"), "{refusal}");
-    }
-    let rival = leader.enroll(3, free_address().await, Enrollment::Replace(1));
-    let refusal = rival.await.unwrap_err().to_string();
-    assert!(refusal.contains("quorum remove 2"), "{refusal}");
-    assert_eq!(leader.status().members[1].intent.part, Part::Joining);
-
-    gate.0.store(false, Ordering::Relaxed);
+    let address = free_address().await;
+    enroll(&mut cluster, 2, address, Enrollment::Replace(1)).await;
     wait_for(&cluster.members[&2], &[2], &[]).await;
     cluster.stop_all().await;
 }

@@ -6,12 +6,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::caprock::admin::Member;
-use caprock_proto::caprock::identity::SnapshotKeyRequest;
-use caprock_proto::caprock::identity::identities_client::IdentitiesClient;
 use caprock_proto::mesos::v1::TaskState;
 use caprock_tests::cluster::free_ports;
-use caprock_tests::{Cluster, Framework, Process, eventually, wire};
-use rustix::process::Signal;
+use caprock_tests::{Cluster, Framework, Process, eventually};
 
 use crate::command;
 use crate::secure_cluster::SecureCluster;
@@ -119,9 +116,10 @@ async fn token_gives_one_disk_one_id_whatever_is_interrupted() -> Result<()> {
     let through = cluster.addresses();
     token(&cluster, &["--voter"]).await?;
 
-    // A differing setting holds the join midway.
-    let mut master = newcomer(&cluster, "new", &through, &["--operators=eve"])?;
-    wait_for_log(&master, "differs from the leader in --operators").await;
+    // An address that the leader cannot reach holds the join midway.
+    let advertise = format!("--advertise=127.0.0.1:{}", free_ports(1)?[0]);
+    let mut master = newcomer(&cluster, "new", &through, &[&advertise])?;
+    wait_for_log(&master, "must be able to connect to").await;
     master.kill();
     let mut other = newcomer(&cluster, "other", &through, &[])?;
     check_refused(&mut other, "was used by member 4").await?;
@@ -129,7 +127,7 @@ async fn token_gives_one_disk_one_id_whatever_is_interrupted() -> Result<()> {
     // Another leader finishes the join.
     let leader = cluster.kill_leader().await;
     cluster.masters[leader].start_again()?;
-    master.set_flag("--operators=");
+    master.set_flag(&format!("--advertise={}", master.address()));
     master.start_again()?;
     wait_for_voters(&cluster, &[1, 2, 3, 4]).await;
 
@@ -172,72 +170,6 @@ async fn repeated_request_gets_the_same_id() -> Result<()> {
     }
     ensure!(ask("another", &address).await.is_err());
     assert_eq!(members(&cluster).await?.len(), 2);
-    Ok(())
-}
-
-#[tokio::test]
-async fn master_with_other_files_votes_only_after_they_are_corrected() -> Result<()> {
-    const ACLS: &str = r#"{"permissive": true, "run_tasks": []}"#;
-    let flags = [
-        &*format!("--acls={ACLS}"),
-        r#"--credentials=[{"principal": "ann", "secret": "hunter2"}]"#,
-    ];
-    let cluster = Cluster::start_with(1, 0, &flags).await?;
-    let [acls, passwords] = ["acls", "passwords"].map(|name| cluster.dir.path().join(name));
-    std::fs::write(&acls, "{}")?;
-    std::fs::write(&passwords, "ann other")?;
-    token(&cluster, &["--voter"]).await?;
-    let flags = [
-        &*format!("--acls={}", acls.display()),
-        &format!("--credentials={}", passwords.display()),
-    ];
-    let master = newcomer(&cluster, "new", &cluster.addresses(), &flags)?;
-    wait_for_log(&master, "differs from the leader in --acls, --credentials").await;
-    let masters = format!("--masters={}", cluster.addresses());
-    eventually("the difference in `quorum status`", async || {
-        let shown = command::output(&["quorum", "status", &masters]).await?;
-        ensure!(
-            shown.contains("--acls") && shown.contains("--credentials"),
-            shown
-        );
-        Ok(())
-    })
-    .await;
-    let refusal =
-        command::failure(&["quorum", "promote", "2", &masters, "--timeout=2secs"]).await?;
-    ensure!(refusal.contains("--acls"), refusal);
-    // It has a copy of the state, which its own ACLs would show to anybody.
-    let address = master.address();
-    for path in ["/tasks?local", "/jobs?local", "/ready"] {
-        let answer = wire::get(&address, path).await?;
-        ensure!(answer.status == 503, "{path}: {}", answer.text());
-        ensure!(answer.text().contains("is joining"), answer.text());
-    }
-    let file = cluster.dir.path().join("snapshot").display().to_string();
-    let save = [
-        "snapshot",
-        "save",
-        &file,
-        "--stale",
-        "--masters",
-        &address,
-        "--timeout=2secs",
-    ];
-    let refusal = command::failure(&save).await?;
-    ensure!(refusal.contains("is joining"), refusal);
-    let mut identities = IdentitiesClient::connect(format!("http://{address}")).await?;
-    let keys = identities.snapshot_key(SnapshotKeyRequest::default()).await;
-    ensure!(keys.is_err_and(|it| it.message().contains("is joining")));
-    ensure!(wire::get(&address, "/health").await?.status == 200);
-
-    std::fs::write(&acls, ACLS.replace(' ', "\n"))?;
-    master.signal(Signal::HUP);
-    wait_for_log(&master, "differs from the leader in --credentials").await;
-    ensure!(!members(&cluster).await?[1].voter);
-    std::fs::write(&passwords, "# users\nann hunter2\n")?;
-    master.signal(Signal::HUP);
-    wait_for_voters(&cluster, &[1, 2]).await;
-    ensure!(wire::get(&address, "/jobs?local").await?.status == 200);
     Ok(())
 }
 

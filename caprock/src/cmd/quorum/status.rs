@@ -57,8 +57,6 @@ struct MemberRow {
     replaces: Option<u64>,
     /// Whether the quorum can rely on it, according to the leader.
     usable: Option<bool>,
-    /// The flags for which it gets no vote, because they differ from the leader's.
-    differing_settings: Vec<String>,
     /// How its vote relates to the intent, unless it is an ordinary voter or learner.
     #[serde(skip)]
     seat: Option<String>,
@@ -348,8 +346,6 @@ fn add_members(rows: &mut [MemberRow], members: &[Member]) {
         row.intent = Some(intent_name(member));
         row.replaces = Some(member.replaces).filter(|id| *id != 0);
         row.usable = member.usable;
-        row.differing_settings
-            .clone_from(&member.differing_settings);
         row.seat = describe_seat(member, members);
         // A replacement on the same machine is expected to answer at the old member's address.
         if row.role == MISMATCH && members.iter().any(|it| it.replaces == member.member_id) {

@@ -119,7 +119,7 @@ impl Joins {
         self.announce();
     }
 
-    /// Starts a new member, which has other settings than the leader for a while in some cases.
+    /// Starts a new member, in some cases late, so that its join stays unfinished for a while.
     async fn enroll(&mut self, purpose: Purpose) -> turmoil::Result<MemberId> {
         let id = self.operator.next_id;
         self.operator.next_id += 1;
@@ -137,9 +137,8 @@ impl Joins {
         }
         self.announce();
         let world = self.operator.world.clone();
-        if self.operator.rng.chance(40) {
-            world.bar(id, world.now_ms() + self.operator.rng.between(500, 5_000));
-        }
+        let is_late = self.operator.rng.chance(40);
+        let delay_ms = is_late.then(|| self.operator.rng.between(500, 5_000));
         let request = Request::Enroll { id, purpose };
         loop {
             match self.operator.insist(&request, 20).await {
@@ -147,6 +146,9 @@ impl Joins {
                 Some(refusal) => return Err(format!("m{id} cannot join: {refusal:?}").into()),
                 None => {}
             }
+        }
+        if let Some(delay_ms) = delay_ms {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         }
         world.wish(OperatorRequest::Start(id));
         Ok(id)

@@ -1,8 +1,8 @@
 //! The leaders carry out what the operator intends, and nothing else. A spare is never an
-//! additional voter, so its loss cannot stop a cluster that worked without it. A member with other
-//! settings gets no vote. In the end, the intended voters vote and nobody is missing.
+//! additional voter, so its loss cannot stop a cluster that worked without it. In the end, the
+//! intended voters vote and nobody is missing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 use caprock_raft_store::{MemberId, Role};
@@ -23,7 +23,6 @@ pub(super) struct Seats {
     most_voters: usize,
     /// Members that are being removed, by the operator or by the script of a scenario.
     leaving: Members,
-    barred_until_ms: BTreeMap<MemberId, u64>,
     /// The last view of the leader of the newest term.
     led: View,
 }
@@ -43,13 +42,10 @@ impl Oracle for Seats {
             What::Leaves { member } => {
                 self.leaving.insert(*member);
             }
-            What::Barred { member, until_ms } => {
-                self.barred_until_ms.insert(*member, *until_ms);
-            }
             What::Status { view, .. }
                 if view.role == Role::Leader && view.term >= self.led.term =>
             {
-                self.check(view, event.at_ms)?;
+                self.check(view)?;
                 self.led = view.clone();
             }
             _ => {}
@@ -68,14 +64,9 @@ impl Seats {
         }
     }
 
-    fn check(&self, view: &View, now_ms: u64) -> Result<()> {
+    fn check(&self, view: &View) -> Result<()> {
         let voters = self.known_voters(view);
         for id in voters.difference(&self.known_voters(&self.led)) {
-            let until_ms = self.barred_until_ms.get(id).copied().unwrap_or(0);
-            ensure!(
-                now_ms >= until_ms,
-                "m{id} votes although its settings differ"
-            );
             ensure!(
                 !self.spares.contains(id) || voters.len() <= self.most_voters,
                 "the spare m{id} is an additional voter: {view}"

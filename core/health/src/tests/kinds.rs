@@ -88,13 +88,6 @@ pub const WARNINGS: &[Kind] = &[
          The vote then returns by itself.",
     ),
     kind(
-        "member_settings_differ",
-        "A new master or a spare gets no vote, because its ACLs, credentials or login settings \
-         differ from the leader's.",
-        "Copy the settings that the message names from the leader, and reload or restart that \
-         master.",
-    ),
-    kind(
         "member_not_ready",
         "The master that answered has no contact with the leader, or has not caught up.",
         "Read the reason at its `/ready`. Check that the leader can resolve and reach its address.",

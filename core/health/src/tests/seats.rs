@@ -27,15 +27,12 @@ fn displace(facts: &mut Facts) -> &mut Vec<Member> {
 }
 
 #[test]
-fn spare_is_a_problem_only_if_it_is_down_or_cannot_vote() {
+fn spare_is_a_problem_only_if_it_is_down() {
     let ready = verdict(|it| _ = add(it, MemberIntent::Spare));
     assert_eq!(ready.status, Ok);
     assert!(ready.checks[0].detail.ends_with("1 of 1 spares ready"));
     expect(Warning, "member_down!", |it| {
         add(it, MemberIntent::Spare)[3].last_contact_ms = None;
-    });
-    expect(Warning, "member_settings_differ!", |it| {
-        add(it, MemberIntent::Spare)[3].differing_settings = vec!["--acls".to_owned()];
     });
     expect(Ok, "member_joining", |it| {
         _ = add(it, MemberIntent::Joining);

@@ -11,12 +11,12 @@ use caprock_process::clock;
 use caprock_proto::caprock::identity::identities_server;
 use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::identity::{
-    CompareSettingsRequest, CompareSettingsResponse, CreateTokenRequest, CreateTokenResponse,
-    Issued, JoinQuorumRequest, JoinQuorumResponse, JoinRequest, ListCertificatesRequest,
-    ListCertificatesResponse, ListTokensRequest, ListTokensResponse, RenewRequest,
-    RevokeCertificatesRequest, RevokeCertificatesResponse, RevokeTokenRequest, RevokeTokenResponse,
-    RotateAuthorityRequest, RotateAuthorityResponse, SnapshotKeyRequest, SnapshotKeyResponse,
-    TrustBundle, TrustRequest, UnlockKeyRequest, UnlockKeyResponse,
+    CreateTokenRequest, CreateTokenResponse, Issued, JoinQuorumRequest, JoinQuorumResponse,
+    JoinRequest, ListCertificatesRequest, ListCertificatesResponse, ListTokensRequest,
+    ListTokensResponse, RenewRequest, RevokeCertificatesRequest, RevokeCertificatesResponse,
+    RevokeTokenRequest, RevokeTokenResponse, RotateAuthorityRequest, RotateAuthorityResponse,
+    SnapshotKeyRequest, SnapshotKeyResponse, TrustBundle, TrustRequest, UnlockKeyRequest,
+    UnlockKeyResponse,
 };
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
@@ -55,12 +55,6 @@ pub trait Joins: std::fmt::Debug + Send + Sync {
         peer: &'a Peer,
         request: JoinQuorumRequest,
     ) -> BoxFuture<'a, Result<JoinQuorumResponse, Status>>;
-
-    /// Compares a member's settings with this leader's.
-    fn compare_settings(
-        &self,
-        request: &CompareSettingsRequest,
-    ) -> Result<CompareSettingsResponse, Status>;
 }
 
 /// Serves `caprock.identity.Identities`.
@@ -224,15 +218,6 @@ impl identities_server::Identities for CertificateService {
         let peer = peer(&request)?.clone();
         let admitted = self.joins.admit(&peer, request.into_inner());
         admitted.await.map(Response::new)
-    }
-
-    async fn compare_settings(
-        &self,
-        request: Request<CompareSettingsRequest>,
-    ) -> Result<Response<CompareSettingsResponse>, Status> {
-        self.joins
-            .compare_settings(request.get_ref())
-            .map(Response::new)
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<Issued>, Status> {

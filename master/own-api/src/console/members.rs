@@ -46,7 +46,7 @@ pub(super) async fn show(reader: &Reader, caller: &Parts) -> Built {
     let of_leader = answers.iter().flatten().filter(|answer| answer.serving);
     let of_leader = of_leader.max_by_key(|answer| answer.term);
     let leader_figures = of_leader.and_then(|it| figures_of(it.member.as_ref()?.member_id));
-    // Only the leader knows whether a member is usable, and which settings differ.
+    // Only the leader knows whether a member is usable.
     let seats = &of_leader.unwrap_or(&own).members;
     let members = own.members.iter().zip(&answers).map(|(member, answer)| {
         let id = member.member_id;
