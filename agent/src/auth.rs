@@ -84,7 +84,7 @@ impl Authenticator {
             let text = "--authenticate-http-executors needs --jwt-secret-key";
             bail!(InvalidSetting(text.into()));
         }
-        let tls = config.tls.tls == Mode::Require;
+        let tls = config.tls.mode() == Mode::Require;
         let flags = [
             (Flag::ReadOnly, tls || config.authenticate_http_readonly),
             (Flag::ReadWrite, tls || config.authenticate_http_readwrite),

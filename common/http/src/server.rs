@@ -444,6 +444,19 @@ impl<S: Service> Port for Connections<S> {
     }
 }
 
+/// See [`Peer::is_misdirected`]. A process with a certificate of the cluster may use any name.
+fn is_misdirected(request: &Request<Incoming>) -> bool {
+    let peer = request.extensions().get::<Peer>();
+    let Some(peer) = peer.filter(|it| it.is_open_by_user && it.certificate.is_none()) else {
+        return false;
+    };
+    let authority = request.uri().authority().map(http::uri::Authority::as_str);
+    let header = request.headers().get(http::header::HOST);
+    let header = header.map(|it| String::from_utf8_lossy(it.as_bytes()));
+    let mut hosts = authority.into_iter().chain(header.as_deref());
+    hosts.any(|host| peer.is_misdirected(host))
+}
+
 impl<S: Service> Connections<S> {
     async fn answer(&self, request: Request<Incoming>, probation: &Probation) -> Response<AnyBody> {
         let wants_problems = problem::is_wanted(request.headers());
@@ -463,6 +476,11 @@ impl<S: Service> Connections<S> {
             return probation::refuse(request, probation.refusal())
                 .await
                 .map(any_body);
+        }
+        if is_misdirected(&request) {
+            let text = "Without a login, this port serves only localhost and loopback addresses: \
+                        use http://127.0.0.1 with this port.";
+            return crate::reply::text(http::StatusCode::FORBIDDEN, text).map(any_body);
         }
         if let Some(mut reply) = self.cors.preflight(&request) {
             self.cors.mark(request.headers(), reply.headers_mut());

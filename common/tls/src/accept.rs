@@ -40,8 +40,8 @@ impl Tls {
         tcp: TcpStream,
         handshake_timeout: Duration,
     ) -> Result<(Stream, Peer), NotAccepted> {
-        let peer = Peer::plain(tcp.peer_addr()?, tcp.local_addr()?.ip(), self.mode());
-        if self.mode() == Mode::Off {
+        let peer = self.peer(tcp.peer_addr()?, tcp.local_addr()?);
+        if peer.mode == Mode::Off {
             return Ok((Stream::plain(tcp), peer));
         }
         let mut first = [0; 1];
@@ -49,7 +49,7 @@ impl Tls {
         if tcp.peek(&mut first).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
-        if first[0] == HANDSHAKE {
+        if first[0] == HANDSHAKE && self.mode() != Mode::Off {
             let handshake =
                 caprock_process::pauses::timeout(handshake_timeout, self.handshake(tcp, &peer));
             let accepted = handshake.await.unwrap_or_else(|_| {
@@ -58,17 +58,26 @@ impl Tls {
             });
             return accepted.inspect_err(|error| self.complain(peer.address, error));
         }
-        let is_allowed = self.mode_for(peer.address.ip()) == Mode::Allow;
-        if is_allowed || (self.plain_from_here && peer.is_local) {
+        if self.allows_plaintext_from(&peer) {
             return Ok((Stream::plain(tcp), peer));
         }
         let rejection = tokio::time::timeout(REJECTION_TIMEOUT, refuse_plain_text(tcp));
         if let Ok(Err(error)) = rejection.await {
             tracing::debug!(%error, "the client did not read the rejection");
         }
-        let error = NotAccepted::Refused("it uses plaintext, but --tls is require".to_owned());
+        let error = NotAccepted::Refused("it uses plaintext, and has no opening".to_owned());
         self.complain(peer.address, &error);
         Err(error)
+    }
+
+    /// Decides whether a new connection comes from the wide opening.
+    fn peer(&self, address: SocketAddr, local: SocketAddr) -> Peer {
+        let mut peer = Peer::plain(address, local.ip(), self.mode_from(address.ip()));
+        if !peer.is_open() && self.shared.openings.borrow().is_of_user(address, local) {
+            peer.mode = self.open_mode();
+            peer.is_open_by_user = true;
+        }
+        peer
     }
 
     async fn handshake(&self, tcp: TcpStream, peer: &Peer) -> Result<(Stream, Peer), NotAccepted> {

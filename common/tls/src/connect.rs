@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -49,7 +50,8 @@ pub struct Connector {
 struct Servers {
     /// The settings with which the sessions were created.
     settings: Option<Arc<Settings>>,
-    sessions: BTreeMap<String, Arc<ClientConfig>>,
+    /// The key also says whether any server is accepted, which changes with the openings.
+    sessions: BTreeMap<(String, bool), Arc<ClientConfig>>,
     plain: BTreeMap<String, Instant>,
 }
 
@@ -114,8 +116,12 @@ impl Connector {
     /// Fails if the server is unreachable or has the wrong identity.
     pub async fn connect(self, to: Uri) -> Result<Stream, BoxError> {
         let address = to.authority().map_or_else(String::new, ToString::to_string);
-        let language = self.language(&to, &address)?;
+        if self.tls.mode() == Mode::Off && to.scheme() == Some(&Scheme::HTTPS) {
+            let text = format!("https://{address} requires TLS, but --tls is off");
+            return Err(io::Error::other(text).into());
+        }
         let tcp = self.dial(&to, &address).await?;
+        let language = self.language(&to, &address, tcp.peer_addr()?.ip());
         if language == Language::Plain {
             return Ok(Stream::plain(tcp));
         }
@@ -172,31 +178,24 @@ impl Connector {
             was_verified.then(|| trust.remember(Side::Server, chain, &first))
         });
         let shared = Arc::clone(&self.tls.shared);
-        let needs_certificate = shared.mode == Mode::Require && !settings.has_certificate();
+        let needs_certificate = self.tls.mode() == Mode::Require && !settings.has_certificate();
         let guard = chain.map(|chain| ClientGuard::new(&shared, chain, needs_certificate));
         Ok(Stream::called(stream, address.to_owned(), shared, guard))
     }
 
-    fn language(&self, to: &Uri, address: &str) -> io::Result<Language> {
-        let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
-        let mode = host
-            .parse()
-            .map_or(self.tls.mode(), |ip| self.tls.mode_for(ip));
+    fn language(&self, to: &Uri, address: &str, host: IpAddr) -> Language {
         let link = matches!(self.expected, Expected::Role(_));
-        match (mode, to.scheme() == Some(&Scheme::HTTPS)) {
-            (Mode::Off, true) => Err(io::Error::other(format!(
-                "https://{address} requires TLS, but --tls is off"
-            ))),
-            (_, true) | (Mode::Require, _) => Ok(Language::Tls),
-            (Mode::Allow, false) if self.only_tls => Ok(Language::Tls),
+        match (self.tls.mode_to(host), to.scheme() == Some(&Scheme::HTTPS)) {
+            (_, true) | (Mode::Require, _) => Language::Tls,
+            (Mode::Allow, false) if self.only_tls => Language::Tls,
             // A client that is configured with CAs must not fall back to an unauthenticated server.
             (Mode::Allow, false) if !link && self.tls.settings().trust.has_authorities() => {
-                Ok(Language::Tls)
+                Language::Tls
             }
             (Mode::Allow, false) if link && !self.servers.lock().is_plain(address) => {
-                Ok(Language::Either)
+                Language::Either
             }
-            (Mode::Off | Mode::Allow, false) => Ok(Language::Plain),
+            (Mode::Off | Mode::Allow, false) => Language::Plain,
         }
     }
 
@@ -213,8 +212,8 @@ impl Connector {
             servers.sessions.clear();
             servers.settings = Some(Arc::clone(settings));
         }
-        // The protocol for an address changes only with the mode.
-        if let Some(config) = servers.sessions.get(address) {
+        let key = (address.to_owned(), language == Language::Either);
+        if let Some(config) = servers.sessions.get(&key) {
             return Ok(Arc::clone(config));
         }
         let config = settings.client(self.expected, language == Language::Either)?;
@@ -223,7 +222,7 @@ impl Connector {
             servers.sessions.clear();
         }
         let kept = Arc::clone(&config);
-        servers.sessions.insert(address.to_owned(), kept);
+        servers.sessions.insert(key, kept);
         Ok(config)
     }
 }

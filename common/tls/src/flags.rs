@@ -1,22 +1,33 @@
 //! The flags of masters, agents and gateways.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use caprock_process::supervise;
 use clap::Args;
+use ipnet::IpNet;
+use tokio::sync::watch;
 
 use crate::files::{Files, FilesError};
 use crate::handle::{Mode, Tls, TlsError};
 use crate::roles::Roles;
+use crate::sources::{Sources, parse_network};
 
 /// The TLS flags of a process.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Flags {
-    /// TLS mode: off (plaintext), allow (TLS where the peer supports it) or require (TLS only;
-    /// masters, agents and gateways must present a certificate for their role)
-    #[arg(long, default_value = "allow", value_name = "off|allow|require")]
-    #[arg(help_heading = "TLS")]
-    pub tls: Mode,
+    /// Networks that may use plaintext and need no credentials. Without --acls they may do
+    /// everything, such as running commands as root
+    #[arg(long, value_delimiter = ',', value_parser = parse_network)]
+    #[arg(value_name = "CIDR,...", help_heading = "TLS")]
+    pub open: Vec<IpNet>,
+    /// IDs of the Unix users whose loopback connections are treated like those from --open
+    #[arg(long, value_delimiter = ',', value_name = "UID,...", hide = true)]
+    pub open_to_users: Vec<u32>,
+    /// TLS mode: require (ignore --open), allow (also connect to servers without TLS) or off (no
+    /// TLS at all). By default, TLS is required outside --open
+    #[arg(long, value_name = "off|allow|require", help_heading = "TLS")]
+    pub tls: Option<Mode>,
     /// PEM file with a certificate from your own PKI and its intermediate certificates; reloaded
     /// when it changes
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
@@ -43,19 +54,31 @@ pub enum StartError {
 }
 
 impl Flags {
+    /// Returns whether these flags have a wide opening that `--tls require` does not cancel.
+    pub fn is_open(&self) -> bool {
+        self.tls != Some(Mode::Require) && !(self.open.is_empty() && self.open_to_users.is_empty())
+    }
+
+    /// Returns [`Tls::mode`] of a process that starts with these flags.
+    pub fn mode(&self) -> Mode {
+        match self.tls {
+            Some(mode) => mode,
+            None if self.is_open() => Mode::Allow,
+            None => Mode::Require,
+        }
+    }
+
     /// Sets up TLS from these flags. It starts watching the files, so it needs a runtime.
     ///
     /// # Errors
     /// Fails if a file cannot be read or used. The error names the file.
     pub fn start(&self) -> Result<Tls, StartError> {
-        let tls = Tls::new(self.tls)?;
-        if self.tls != Mode::Require {
-            tracing::warn!(
-                manual = caprock_process::manual::locate("docs/operating/security.md"),
-                "any client that can reach this port can act as a master, agent or gateway; to \
-                 prevent this, use join tokens and `--tls require`"
-            );
-        }
+        let sources = Sources {
+            open: self.open.clone(),
+            users: self.open_to_users.clone(),
+            narrow: Vec::new(),
+        };
+        let tls = Tls::with_sources(self.tls, Arc::new(watch::Sender::new(sources)))?;
         let files = Files {
             certificate: self.tls_cert.clone(),
             key: self.tls_key.clone(),

@@ -21,6 +21,7 @@ use crate::explain::Complaints;
 use crate::identity::{Identity, Role};
 use crate::material::{Material, OwnCertificate};
 use crate::peer::Peer;
+use crate::sources::{self, Sources};
 use crate::trust::{Clients, Expected, Servers, Trust};
 use crate::validity::Validity;
 
@@ -32,15 +33,15 @@ const SESSIONS: usize = 8;
 /// Timers do not follow a step of the wall clock, so expiry is also checked at this interval.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// Whether a process uses and requires TLS.
+/// Whether a process, or one of its connections, uses and requires TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mode {
     /// Plaintext only.
     Off,
     /// TLS with peers that support it, and plaintext with the others.
-    #[default]
     Allow,
     /// TLS only, and only with processes of the same cluster.
+    #[default]
     Require,
 }
 
@@ -95,11 +96,15 @@ pub struct Tls {
     pub(crate) plain_from_here: bool,
     /// Networks whose hosts may use plaintext in any mode.
     plain_networks: Arc<[IpNet]>,
+    /// Whether connections to the sources of narrow openings may use plaintext.
+    plain_to_narrow: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Shared {
-    pub(crate) mode: Mode,
+    /// The value of `--tls`.
+    flag: Option<Mode>,
+    pub(crate) openings: Arc<watch::Sender<Sources>>,
     /// The material from files, and the material from the cluster.
     sources: Mutex<(Material, Material)>,
     pub(crate) now: watch::Sender<Arc<Settings>>,
@@ -118,15 +123,38 @@ pub(crate) struct Settings {
 
 impl Tls {
     /// Sets up TLS with a self-signed certificate. Until it is replaced, connections are encrypted
-    /// but not authenticated.
+    /// but not authenticated. Every source is open, unless the mode is [`Mode::Require`]; masters,
+    /// agents and gateways use [`crate::Flags::start`] instead.
     ///
     /// # Errors
     /// Fails if the system provides no random numbers.
     pub fn new(mode: Mode) -> Result<Self, TlsError> {
+        Self::with_sources(Some(mode), Arc::new(watch::Sender::new(Sources::all())))
+    }
+
+    /// Sets up TLS without this process's certificates, but with its mode and its openings.
+    ///
+    /// # Errors
+    /// Fails like [`Self::new`].
+    pub fn without_certificates(&self) -> Result<Self, TlsError> {
+        Self::with_sources(self.shared.flag, Arc::clone(&self.shared.openings))
+    }
+
+    pub(crate) fn with_sources(
+        flag: Option<Mode>,
+        openings: Arc<watch::Sender<Sources>>,
+    ) -> Result<Self, TlsError> {
+        if flag == Some(Mode::Require) {
+            openings.send_modify(|sources| {
+                sources.open.clear();
+                sources.users.clear();
+            });
+        }
         let settings = Settings::new(&Material::default())?;
         Ok(Self {
             shared: Arc::new(Shared {
-                mode,
+                flag,
+                openings,
                 sources: Mutex::default(),
                 now: watch::Sender::new(Arc::new(settings)),
                 file_validity: watch::Sender::new(None),
@@ -134,6 +162,7 @@ impl Tls {
             }),
             plain_from_here: false,
             plain_networks: Arc::default(),
+            plain_to_narrow: false,
         })
     }
 
@@ -156,19 +185,94 @@ impl Tls {
         }
     }
 
-    /// Returns the mode that decides whether a connection with this host may use plaintext.
-    pub(crate) fn mode_for(&self, host: IpAddr) -> Mode {
-        let host = host.to_canonical();
-        let is_listed = self.plain_networks.iter().any(|it| it.contains(&host));
-        match self.mode() {
-            Mode::Require if is_listed => Mode::Allow,
+    /// Lets connections to the sources of narrow openings use plaintext, such as the responses to a
+    /// Mesos agent.
+    #[must_use]
+    pub fn with_plaintext_to_narrow_sources(self) -> Self {
+        Self {
+            plain_to_narrow: true,
+            ..self
+        }
+    }
+
+    /// Replaces the networks of the wide opening, unless `--tls require` cancels it. Connections
+    /// that this affects are closed.
+    pub fn set_open(&self, networks: &[IpNet]) {
+        if self.shared.flag != Some(Mode::Require) {
+            let replace = |sources: &mut Sources| {
+                std::mem::replace(&mut sources.open, networks.to_vec()) != networks
+            };
+            self.shared.openings.send_if_modified(replace);
+        }
+    }
+
+    /// Returns the networks of the wide opening.
+    pub fn open_networks(&self) -> Vec<IpNet> {
+        self.shared.openings.borrow().open.clone()
+    }
+
+    /// Returns whether any source is open.
+    pub fn has_wide_opening(&self) -> bool {
+        self.shared.openings.borrow().has_wide_opening()
+    }
+
+    /// Replaces the sources of narrow openings. They may use plaintext, but their [`Peer`] is not
+    /// open, so the server must restrict their requests. The plaintext connections of a removed
+    /// source are closed.
+    pub fn set_narrow_sources(&self, networks: &[IpNet]) {
+        let replace = |sources: &mut Sources| {
+            std::mem::replace(&mut sources.narrow, networks.to_vec()) != networks
+        };
+        self.shared.openings.send_if_modified(replace);
+    }
+
+    /// Returns the mode for connections from this address, whichever user makes them.
+    pub fn mode_from(&self, host: IpAddr) -> Mode {
+        if sources::contains(&self.shared.openings.borrow().open, host) {
+            self.open_mode()
+        } else {
+            Mode::Require
+        }
+    }
+
+    /// Returns the mode of an open peer.
+    pub fn open_mode(&self) -> Mode {
+        self.shared.flag.unwrap_or(Mode::Allow)
+    }
+
+    /// Returns whether this peer may use plaintext.
+    pub(crate) fn allows_plaintext_from(&self, peer: &Peer) -> bool {
+        let host = peer.address.ip();
+        peer.is_open()
+            || (self.plain_from_here && peer.is_local)
+            || sources::contains(&self.plain_networks, host)
+            || sources::contains(&self.shared.openings.borrow().narrow, host)
+    }
+
+    /// Returns the mode for a connection to this host.
+    pub(crate) fn mode_to(&self, host: IpAddr) -> Mode {
+        let (mode, has_certificate) = (self.mode(), self.settings().has_certificate());
+        let openings = self.shared.openings.borrow();
+        let is_listed = sources::contains(&self.plain_networks, host)
+            || (self.plain_to_narrow && sources::contains(&openings.narrow, host));
+        // A process that has joined without a token cannot verify a server, wherever it is.
+        let is_outside = self.shared.flag.is_none() && has_certificate && !openings.covers(host);
+        match mode {
+            Mode::Off => Mode::Off,
+            _ if is_listed => Mode::Allow,
+            _ if is_outside => Mode::Require,
             mode => mode,
         }
     }
 
-    /// Returns the TLS mode.
+    /// Returns the mode of the process: that of `--tls`, or else [`Mode::Require`] unless it has a
+    /// wide opening. It says nothing about a request; ask [`Peer::is_open`] for that.
     pub fn mode(&self) -> Mode {
-        self.shared.mode
+        match self.shared.flag {
+            Some(mode) => mode,
+            None if self.has_wide_opening() => Mode::Allow,
+            None => Mode::Require,
+        }
     }
 
     /// Returns the identity in this process's certificate.
@@ -229,9 +333,32 @@ impl Tls {
         Ok(())
     }
 
-    /// Returns, with the reason, when the certificate of this peer is revoked or expires, or when
-    /// its CA is retired.
+    /// Returns, with the reason, when the connection of this peer must be closed: its certificate
+    /// is revoked or expires, its CA is retired, or the opening of its source changes.
     pub async fn distrusted(&self, peer: &Peer) -> &'static str {
+        tokio::select! {
+            reason = self.certificate_distrusted(peer) => reason,
+            () = self.opening_changed(peer) => "the opening of its source has changed",
+        }
+    }
+
+    async fn opening_changed(&self, peer: &Peer) {
+        // Reconnecting would interrupt Raft and the agents' sessions, which need no opening.
+        let role = peer.identity().map(Identity::role);
+        if peer.is_open_by_user || matches!(role, Some(Role::Master | Role::Agent)) {
+            return std::future::pending().await;
+        }
+        let mut openings = self.shared.openings.subscribe();
+        while self.mode_from(peer.address.ip()) == peer.mode
+            && (peer.is_encrypted || self.allows_plaintext_from(peer))
+        {
+            if openings.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn certificate_distrusted(&self, peer: &Peer) -> &'static str {
         let Some(chain) = &peer.chain else {
             return std::future::pending().await;
         };

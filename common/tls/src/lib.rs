@@ -11,7 +11,8 @@
 //! Reading order: [`identity`], [`certificate`], [`material`], [`peer`]; [`flags`], [`files`] and
 //! [`roles`] are for certificates of another PKI; `trust` checks a certificate, [`handle`] has
 //! the settings of both sides, `accept` and [`connect`] use them on a connection, whose bytes go
-//! through [`stream`]. [`client`] has the HTTP client and the gRPC channels.
+//! through [`stream`]. [`client`] has the HTTP client and the gRPC channels. `sources` has
+//! the peers that need no TLS.
 
 mod accept;
 pub mod certificate;
@@ -25,6 +26,7 @@ pub mod identity;
 pub mod material;
 pub mod peer;
 pub mod roles;
+mod sources;
 pub mod stream;
 #[cfg(test)]
 mod tests;
@@ -42,6 +44,7 @@ pub use ipnet::IpNet;
 pub use material::{Material, OwnCertificate};
 pub use peer::{NotAllowed, Peer};
 pub use roles::Roles;
+pub use sources::{BadNetwork, parse_network};
 pub use stream::Stream;
 pub use trust::VerifiedChain;
 pub use validity::Validity;

@@ -20,8 +20,10 @@ pub struct Peer {
     pub certificate: Option<Arc<Certificate>>,
     /// The chain of that certificate.
     pub chain: Option<Arc<VerifiedChain>>,
-    /// The TLS mode of this process.
+    /// The mode that applies to it: [`Mode::Require`], unless it comes from the wide opening.
     pub mode: Mode,
+    /// Whether it is open only because of the Unix user who owns its socket.
+    pub is_open_by_user: bool,
 }
 
 /// The reason why a peer's request is denied. Both sides see the message.
@@ -46,7 +48,20 @@ impl Peer {
             certificate: None,
             chain: None,
             mode,
+            is_open_by_user: false,
         }
+    }
+
+    /// Returns whether it comes from the wide opening, so that it needs neither TLS nor an
+    /// identity.
+    pub fn is_open(&self) -> bool {
+        self.mode != Mode::Require
+    }
+
+    /// Returns whether a request with this `Host` must be refused. The browser of an open user
+    /// also connects for web pages whose name resolves to this machine.
+    pub fn is_misdirected(&self, host: &str) -> bool {
+        self.is_open_by_user && !host.is_empty() && !crate::sources::is_loopback_host(host)
     }
 
     /// Returns its authenticated identity in the cluster.
@@ -68,14 +83,14 @@ impl Peer {
         }
     }
 
-    /// Checks that it has one of these roles. A peer without a role passes unless TLS is required.
+    /// Checks that it has one of these roles. A peer without a role passes only if it is open.
     ///
     /// # Errors
     /// Fails if it has another role, or has none when one is required.
     pub fn check_role(&self, roles: &[Role]) -> Result<(), NotAllowed> {
         match self.identity() {
             Some(identity) if roles.contains(&identity.role()) => Ok(()),
-            None if self.mode != Mode::Require => Ok(()),
+            None if self.is_open() => Ok(()),
             Some(identity) => Err(NotAllowed::Role {
                 who: identity.to_string(),
                 allowed: list(roles),

@@ -64,7 +64,7 @@ impl Authenticator {
         let passwords = Passwords::read(config.credentials.as_deref(), needs_passwords)
             .context("--credentials")?;
         caprock_process::doubtful_files::tolerate("--credentials", passwords.current().mistakes());
-        let requires_tls = config.tls.tls == Mode::Require;
+        let requires_tls = config.tls.mode() == Mode::Require;
         let enabled = flags.into_iter();
         let enabled = enabled.filter_map(|(flag, is_set)| (is_set || requires_tls).then_some(flag));
         let this = Self {
@@ -306,7 +306,7 @@ mod tests {
     fn mesos_agents_must_authenticate_where_tls_is_required() {
         let mut config = MasterConfig::default();
         for (mode, is_accepted) in [(Mode::Allow, true), (Mode::Require, false)] {
-            config.tls.tls = mode;
+            config.tls.tls = Some(mode);
             let principal = Authenticator::new(&config).unwrap().mesos_agent("");
             assert_eq!(principal.is_ok(), is_accepted);
         }

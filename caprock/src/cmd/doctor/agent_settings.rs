@@ -48,8 +48,8 @@ pub fn take_agent_defaults(flags: &mut DoctorFlags, connection: &mut Connection)
     };
     flags.query.target.masters = masters;
     let stored = CertificateDir::new(agent.work_dir.join("tls")).authorities();
-    let mut authorities = [stored].into_iter().chain(agent.tls.tls_ca);
-    if connection.login.ca_file.is_none() && agent.tls.tls != Mode::Off {
+    let mut authorities = [stored].into_iter().chain(agent.tls.tls_ca.clone());
+    if connection.login.ca_file.is_none() && agent.tls.mode() != Mode::Off {
         connection.login.ca_file = authorities.find(|it| it.exists());
     }
 }

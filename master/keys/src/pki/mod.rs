@@ -104,7 +104,7 @@ struct State {
 
 /// Returns whether a master with these flags gets its certificate from the cluster's own CA.
 pub fn is_managed(config: &MasterConfig) -> bool {
-    config.tls.tls != Mode::Off && config.tls.tls_cert.is_none()
+    config.tls.mode() != Mode::Off && config.tls.tls_cert.is_none()
 }
 
 impl Keystore {

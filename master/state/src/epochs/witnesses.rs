@@ -58,7 +58,7 @@ impl Witness {
     pub fn new(published: Arc<Published>, tls: Tls) -> anyhow::Result<Self> {
         Ok(Self {
             published,
-            anonymous: Tls::new(tls.mode())?,
+            anonymous: tls.without_certificates()?,
             tls,
             newer: Mutex::default(),
             led: Mutex::default(),

@@ -158,7 +158,7 @@ impl Standing {
         let (lenient, channels) = state.to_previous.get_or_insert_with(|| {
             let own = options.tls.as_ref();
             // Without random numbers the usual connector still reaches the members not revoked.
-            let lenient = own.and_then(|own| Tls::new(own.mode()).ok());
+            let lenient = own.and_then(|own| own.without_certificates().ok());
             let lease = Duration::from_millis(options.lease_ms());
             let channels = Channels::new(lease, lenient.as_ref().or(own), options.world.clone());
             (lenient, Arc::new(channels))
