@@ -40,6 +40,7 @@ pub mod lending;
 pub mod log_line;
 pub mod marks;
 pub mod offer_delay;
+pub mod opening;
 pub mod operation;
 pub mod outage;
 pub mod owner;

@@ -83,6 +83,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::DeleteSecret(delete) => secrets::delete(registry, delete),
         Command::ResealSecrets(reseal) => Ok(secrets::reseal(registry, moment, reseal)),
         Command::ChangeTeam(change) => teams::change(registry, change),
+        Command::ChangeOpenings(change) => registry.change_openings(change),
         Command::RevokeUser(user) => registry.revoke_user(user),
         Command::RestoreUser(user) => registry.restore_user(user),
         Command::EndLogin(login) => Ok(registry.end_login(now, login)),

@@ -74,6 +74,7 @@ impl Registry {
         );
         compare("role", both, Self::role_map, Clone::clone, &mut lines);
         compare("secret", both, Self::secret_map, Clone::clone, &mut lines);
+        compare("access", both, Self::opening_map, Clone::clone, &mut lines);
         compare("team", both, Self::team_map, Clone::clone, &mut lines);
         compare("user", both, Self::revoked_map, Clone::clone, &mut lines);
         compare("logout", both, Self::logout_map, Clone::clone, &mut lines);
@@ -111,6 +112,12 @@ impl Registry {
         let secrets = self.secrets();
         let fields = secrets.map(|it| (it.name.clone(), Arc::new(vec![text("record", it)])));
         fields.collect()
+    }
+
+    fn opening_map(&self) -> BTreeMap<String, Arc<Fields>> {
+        let record = self.openings.to_record();
+        let fields = record.map(|it| ("openings".to_owned(), Arc::new(vec![text("record", &it)])));
+        fields.into_iter().collect()
     }
 
     fn team_map(&self) -> BTreeMap<String, Arc<Fields>> {

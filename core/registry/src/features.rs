@@ -43,6 +43,8 @@ impl Feature {
 
 features! {
     12 => {
+        /// Narrow openings admit programs without credentials, and gateways vouch only for those.
+        Openings,
         /// A logout ends the tokens or the certificate of a login.
         Logout,
         /// The record of a run counts how often a machine has crashed under its task.

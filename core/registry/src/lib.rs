@@ -52,6 +52,7 @@ mod limits;
 mod logouts;
 mod maintenance;
 mod migration;
+mod openings;
 mod operation;
 mod outcome;
 mod owners;

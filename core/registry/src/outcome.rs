@@ -208,6 +208,9 @@ pub enum Rejection {
     /// A change of a team conflicts with the teams or their objects.
     #[error("{0}")]
     Team(String),
+    /// An opening is invalid, or does not exist.
+    #[error("{0}")]
+    Opening(String),
     /// A user cannot be revoked or restored.
     #[error("{0}")]
     User(String),

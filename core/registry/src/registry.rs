@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::opening::Openings;
 use caprock_model::team::Teams;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Role, TaskId};
 use caprock_proto::caprock::registry::entry::Command;
@@ -50,6 +51,7 @@ pub struct Registry {
     pub(crate) weights: Map<Role, f64>,
     pub(crate) jobs: JobRecords,
     pub(crate) secrets: Secrets,
+    pub(crate) openings: Arc<Openings>,
     pub(crate) teams: Arc<Teams>,
     pub(crate) revoked_users: RevokedUsers,
     pub(crate) ended_tokens: EndedTokens,
@@ -91,6 +93,7 @@ impl Registry {
             weights: Map::new_sync(),
             jobs: JobRecords::new_sync(),
             secrets: Secrets::new_sync(),
+            openings: Arc::default(),
             teams: Arc::default(),
             revoked_users: RevokedUsers::new_sync(),
             ended_tokens: EndedTokens::new_sync(),

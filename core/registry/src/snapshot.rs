@@ -60,6 +60,7 @@ impl Registry {
             (self.revision != 0).then(|| encode(Chunk::Revision(self.revision))),
             self.history_limits.map(Chunk::HistoryLimits).map(encode),
             (self.maintenance.to_record().map(Chunk::Maintenance)).map(encode),
+            self.openings.to_record().map(Chunk::Openings).map(encode),
             self.migration_record().map(Chunk::Migration).map(encode),
             self.quarantine()
                 .map(|it| encode(Chunk::Hold(it.to_record()))),

@@ -19,6 +19,18 @@ const OLDEST_FIELDS: &str = include_str!("oldest_revision.txt");
 
 /// The later additions, each with its feature, such as `(Feature::Name, "Entry.name = 210")`.
 const ADDED: &[(Feature, &str)] = &[
+    (Feature::Openings, "Entry.change_openings = 240"),
+    (Feature::Openings, "ChangeOpenings.source = 1"),
+    (Feature::Openings, "ChangeOpenings.purposes = 2"),
+    (Feature::Openings, "ChangeOpenings.principal = 3"),
+    (Feature::Openings, "ChangeOpenings.close = 4"),
+    (Feature::Openings, "SnapshotChunk.openings = 240"),
+    (Feature::Openings, "OpeningsRecord.openings = 1"),
+    (Feature::Openings, "OpeningsRecord.earlier_gateways = 2"),
+    (Feature::Openings, "OpeningsRecord.earlier_principals = 3"),
+    (Feature::Openings, "OpeningRecord.source = 1"),
+    (Feature::Openings, "OpeningRecord.purpose = 2"),
+    (Feature::Openings, "OpeningRecord.principal = 3"),
     (Feature::Logout, "Entry.end_login = 210"),
     (Feature::Logout, "EndLogin.principal = 1"),
     (Feature::Logout, "EndLogin.tokens = 2"),
@@ -136,7 +148,9 @@ fn every_addition_is_withheld_from_older_members() {
             tried += 1;
         }
     }
-    assert!(tried >= ADDED.len() / 2, "only {tried} entries were built");
+    let is_of_entries = |name: &&str| !name.contains("Record.") && !name.starts_with("Snapshot");
+    let expected = ADDED.iter().map(|it| it.1).filter(is_of_entries).count();
+    assert!(tried >= expected, "only {tried} entries were built");
 }
 
 #[test]

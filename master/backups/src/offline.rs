@@ -287,6 +287,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         Chunk::Job(_) => "records of jobs",
         Chunk::Secret(_) => "secrets",
         Chunk::Team(_) => "teams",
+        Chunk::Openings(_) => "tables of openings",
         Chunk::RevokedUser(_) => "revoked users",
         Chunk::EndedTokens(_) => "logouts",
         Chunk::JoinToken(_) => "join tokens",

@@ -16,6 +16,7 @@ pub enum Kind {
     Maintenance,
     Member,
     Migration,
+    Opening,
     Quota,
     Reservation,
     Restore,

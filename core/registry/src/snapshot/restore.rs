@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use caprock_model::opening::Openings;
 use caprock_model::{AgentId, FrameworkId, Millis};
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 use caprock_proto::caprock::registry::{
@@ -141,6 +142,9 @@ impl Restorer {
             Chunk::Audit(record) => self.registry.restore_audit_record(record.clone()),
             Chunk::Secret(record) => self.registry.put_secret(record),
             Chunk::Team(record) => Arc::make_mut(&mut self.registry.teams).insert(record),
+            Chunk::Openings(record) => {
+                self.registry.openings = Arc::new(Openings::from_record(record));
+            }
             Chunk::RevokedUser(record) => self.registry.put_revoked_user(record),
             Chunk::EndedTokens(record) => self.registry.put_ended_tokens(record.clone()),
             Chunk::Job(record) => self.registry.put_job_record(record),

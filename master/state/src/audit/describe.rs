@@ -9,8 +9,8 @@ use caprock_model::{DurationMs, Resources, format_duration, team};
 use caprock_proto::caprock::registry::accept_step::Step;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
-    AgentDescription, ChangeTeam, CreateJoinToken, IdentityRole, Import, IssueCertificate, Launch,
-    TeamSettings,
+    AgentDescription, ChangeOpenings, ChangeTeam, CreateJoinToken, IdentityRole, Import,
+    IssueCertificate, Launch, TeamSettings,
 };
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::quota::QuotaConfig;
@@ -90,6 +90,7 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         }
         Command::DeleteSecret(delete) => (Kind::Secret, format!("deleted {}", delete.name)),
         Command::ChangeTeam(it) => (Kind::Team, team_change(it)),
+        Command::ChangeOpenings(it) => (Kind::Opening, opening(it)),
         Command::RevokeUser(it) => (Kind::User, format!("revoked {}", it.principal)),
         Command::RestoreUser(it) => (Kind::User, format!("restored {}", it.principal)),
         Command::EndLogin(it) => (Kind::User, format!("logged out {}", it.principal)),
@@ -125,6 +126,18 @@ pub(super) fn team_of(command: &Command) -> Option<&str> {
         Command::ChangeTeam(call) => team::stored(&call.name),
         _ => None,
     }
+}
+
+fn opening(call: &ChangeOpenings) -> String {
+    let verb = if call.close { "closed" } else { "opened" };
+    let mut text = format!("{verb} {}", call.source);
+    if !call.purposes.is_empty() {
+        text = format!("{text} for {}", call.purposes.join(","));
+    }
+    if !call.principal.is_empty() {
+        text = format!("{text} as {}", call.principal);
+    }
+    text
 }
 
 fn join_token(create: &CreateJoinToken) -> Change {
