@@ -124,7 +124,7 @@ pub struct Quota {
 }
 
 /// The allocation options. All but the seed stay the same between cycles.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Options {
     /// An offer must contain at least one of these (`--min_allocatable_resources`). If it is empty,
     /// there is no minimum.

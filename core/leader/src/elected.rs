@@ -36,11 +36,7 @@ impl LeaderState {
         self.resume_maintenance(cx);
         self.departures.note_step(cx);
         self.recover_frameworks(cx);
-        // Every entry carries changed limits, but an idle cluster writes none.
-        let history = cx.registry.history_limits();
-        if history.is_some_and(|stored| stored != cx.config.history) {
-            self.propose_barrier(cx);
-        }
+        self.write_history_limits(cx);
         cx.wake(
             cx.now + cx.config.allocation_interval,
             TimerKey::AllocateAll,

@@ -12,6 +12,7 @@ use caprock_proto::mesos::v1::{MasterInfo, Offer, scheduler};
 use caprock_registry::{LogIndex, Outcome};
 
 use crate::claims::JobCall;
+use crate::config::Config;
 
 /// A Raft term. Every election starts a new one.
 pub type Term = u64;
@@ -125,6 +126,8 @@ pub enum Input {
     /// This member is no longer the leader, or cannot prove that it is. All sessions are closed.
     /// The shell then repeats `AgentConnected` for the streams that stay open.
     Deposed,
+    /// The settings have changed. Followers receive this too.
+    Configured(Box<Config>),
     /// A SUBSCRIBE call. The shell has chosen the session and stream ID, and responds with 200 and
     /// the stream only after [`crate::Reply::Stream`].
     Subscribe {

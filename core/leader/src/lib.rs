@@ -29,6 +29,7 @@
 //! | `claims` | the supply that the job runner sees, its claims, and its turns on agents |
 //! | `operator` | the operator API calls that modify state |
 //! | `standby` | the state that a follower keeps ready for its election |
+//! | `configure` | changes of the settings during a term |
 //! | `migration` | imports from a Mesos cluster, and the wait for its agents |
 //!
 //! `call` validates a scheduler call and dispatches it. Modules that need only part of the state
@@ -41,6 +42,7 @@ mod bulk;
 mod call;
 mod claims;
 pub mod config;
+mod configure;
 mod context;
 mod effect;
 mod elected;
@@ -103,7 +105,9 @@ use state::LeaderState;
 /// Makes the cluster's decisions while this member is the leader, and prepares to otherwise.
 #[derive(Debug)]
 pub struct Leader {
+    /// The settings in effect. During a term they may differ from `wanted`; see `configure`.
     config: Config,
+    wanted: Config,
     /// The counters since the election.
     metrics: Counters,
     state: Option<Box<LeaderState>>,
@@ -116,6 +120,7 @@ impl Leader {
     pub fn new(config: Config) -> Self {
         Self {
             standby: Standby::new(&config),
+            wanted: config.clone(),
             config,
             metrics: Counters::default(),
             state: None,
@@ -143,6 +148,11 @@ impl Leader {
     /// Performs the first half of a step. Consecutive status updates taken before one
     /// [`flush`](Self::flush) share a log entry.
     pub fn take(&mut self, registry: &Registry, now: Millis, input: Input, out: &mut Effects) {
+        match input {
+            Input::Configured(config) => return self.configure(registry, now, *config, out),
+            Input::Elected { .. } => self.config.clone_from(&self.wanted),
+            _ => {}
+        }
         let (leadership, standby, mut cx) = self.begin(registry, now, out);
         match input {
             Input::Elected { term, master } => {
@@ -161,6 +171,21 @@ impl Leader {
                     refuse(&mut cx, &input);
                 }
             },
+        }
+    }
+
+    fn configure(&mut self, registry: &Registry, now: Millis, wanted: Config, out: &mut Effects) {
+        let config = if self.leads() {
+            configure::within_term(&self.config, &wanted)
+        } else {
+            wanted.clone()
+        };
+        self.wanted = wanted;
+        let before = std::mem::replace(&mut self.config, config);
+        let (leadership, standby, mut cx) = self.begin(registry, now, out);
+        standby.configure(cx.config);
+        if let Some(state) = leadership {
+            state.configured(&mut cx, &before);
         }
     }
 
@@ -246,7 +271,7 @@ impl LeaderState {
             self.task_handler().flush_updates(cx);
         }
         match input {
-            Input::Elected { .. } | Input::Deposed => {}
+            Input::Elected { .. } | Input::Deposed | Input::Configured(_) => {}
             Input::Subscribe {
                 request,
                 caller,
@@ -370,6 +395,7 @@ fn refuse(cx: &mut StepContext<'_>, input: &Input) {
         | Input::Operator { request, .. } => cx.reply(*request, unavailable),
         Input::Elected { .. }
         | Input::Deposed
+        | Input::Configured(_)
         | Input::SessionClosed(_)
         | Input::SchedulerLeft(_)
         | Input::AgentConnected { .. }

@@ -39,6 +39,10 @@ impl Standby {
         }
     }
 
+    pub fn configure(&mut self, config: &Config) {
+        self.state.allocation.configure(config);
+    }
+
     /// Applies the changes of the registry since the last call.
     pub fn follow(&mut self, config: &Config, registry: &Registry) {
         let state = &mut *self.state;

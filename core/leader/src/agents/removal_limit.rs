@@ -5,11 +5,11 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use caprock_model::log_line::LogLine;
-use caprock_model::{AgentId, Millis};
+use caprock_model::{AgentId, DurationMs, Millis};
 
 use crate::agents::removal_reason::RemovalReason;
 use crate::agents::{Peer, Presence};
-use crate::config::Config;
+use crate::config::{Config, RateLimit};
 use crate::context::StepContext;
 use crate::faults::{self, Fault};
 use crate::input::TimerKey;
@@ -38,6 +38,20 @@ impl RemovalLimit {
     pub fn alarm(&self) -> Option<usize> {
         self.alarm
     }
+
+    /// Shortens the wait for the next turn if the rate has risen.
+    pub fn follow_rate(&mut self, cx: &mut StepContext<'_>) {
+        self.next_at = self.next_at.min(cx.now + interval(cx.config));
+        if !self.queue.is_empty() {
+            cx.wake(self.next_at.max(cx.now), TimerKey::GiveUpAgent);
+        }
+    }
+}
+
+/// Returns the time between two agents of the queue. The queue can outlast its limit.
+fn interval(config: &Config) -> DurationMs {
+    let limit = config.agent_removal_rate_limit;
+    limit.map_or(DurationMs::ZERO, RateLimit::interval)
 }
 
 /// Returns whether a queued agent is still missing.
@@ -83,9 +97,6 @@ impl LeaderState {
 
     /// Marks the next queued agent unreachable if the rate limit allows it.
     pub(crate) fn remove_next_missing_agent(&mut self, cx: &mut StepContext<'_>) {
-        let Some(limit) = cx.config.agent_removal_rate_limit else {
-            return;
-        };
         if cx.now < self.removal_limit.next_at {
             return cx.wake(self.removal_limit.next_at, TimerKey::GiveUpAgent);
         }
@@ -109,7 +120,7 @@ impl LeaderState {
                 continue;
             }
             self.mark_unreachable(cx, &agent, reason);
-            self.removal_limit.next_at = cx.now + limit.interval();
+            self.removal_limit.next_at = cx.now + interval(cx.config);
             break;
         }
         if !self.removal_limit.queue.is_empty() {

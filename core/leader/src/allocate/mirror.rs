@@ -56,6 +56,8 @@ pub(super) struct Mirror {
     pub constraints: Constraints,
     pub supply: Arc<Supply>,
     options: Options,
+    /// Whether `allocator` and `supply` were built with other options.
+    is_outdated: bool,
     /// The position up to which registry changes have been processed.
     mark: JournalMark,
     revivals: u64,
@@ -81,6 +83,7 @@ impl Mirror {
                 ..Supply::default()
             }),
             options,
+            is_outdated: false,
             mark: JournalMark::default(),
             revivals: 0,
             schedule: Arc::default(),
@@ -91,6 +94,11 @@ impl Mirror {
             ruled: BTreeSet::new(),
             changed_roles: BTreeSet::new(),
         }
+    }
+
+    pub fn configure(&mut self, options: Options) {
+        self.is_outdated |= self.options != options;
+        self.options = options;
     }
 
     /// Returns whether any framework wants offers.
@@ -109,7 +117,7 @@ impl Mirror {
     pub fn refresh(&mut self, cluster: &Cluster<'_>, mut touched: Touched, now: Option<Millis>) {
         let changes = cluster.registry.changes_since(self.mark);
         let mut rules_changed = true;
-        match changes {
+        match changes.filter(|_| !self.is_outdated) {
             Some(changes) => {
                 rules_changed = changes.rules;
                 touched.peers.extend(changes.agents);

@@ -75,17 +75,21 @@ pub(crate) struct Policy {
     keeping: Keeping,
 }
 
+fn options_of(config: &Config) -> Options {
+    Options {
+        min_allocatable: config.min_allocatable_resources.clone(),
+        filter_gpu_resources: config.filter_gpu_resources,
+        excluded_from_shares: config.excluded_from_shares.clone(),
+        role_sorter: config.role_sorter,
+        framework_sorter: config.framework_sorter,
+        placement: config.placement.clone(),
+        ..Options::default()
+    }
+}
+
 impl Allocation {
     pub fn new(config: &Config) -> Self {
-        let options = Options {
-            min_allocatable: config.min_allocatable_resources.clone(),
-            filter_gpu_resources: config.filter_gpu_resources,
-            excluded_from_shares: config.excluded_from_shares.clone(),
-            role_sorter: config.role_sorter,
-            framework_sorter: config.framework_sorter,
-            placement: config.placement.clone(),
-            ..Options::default()
-        };
+        let options = options_of(config);
         Self {
             dirty: BTreeSet::new(),
             everything: false,
@@ -105,6 +109,12 @@ impl Allocation {
             jobs: WaitingJobs::default(),
             seed: 0,
         }
+    }
+
+    /// Sets the options. If they have changed, the next refresh builds the allocator again.
+    pub fn configure(&mut self, config: &Config) {
+        self.policy.options = options_of(config);
+        self.mirror.configure(self.policy.options.clone());
     }
 
     pub fn set_seed(&mut self, seed: u64) {

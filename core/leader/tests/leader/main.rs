@@ -30,6 +30,7 @@ mod quota;
 mod reconciliation;
 mod reconnects;
 mod service_drains;
+mod settings;
 mod shared_volumes;
 mod sizes;
 mod slices;
