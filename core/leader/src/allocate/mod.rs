@@ -28,7 +28,7 @@ use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Quantities, Resour
 use caprock_registry::Registry;
 
 use crate::agents::Agents;
-use crate::claims::keeping::Keeping;
+use crate::claims::keeping::{Keeping, has_job_volumes};
 use crate::claims::waiting::WaitingJobs;
 use crate::claims::{Demand, InstancePlaces, Supply};
 use crate::config::Config;
@@ -158,9 +158,10 @@ impl Allocation {
         places: InstancePlaces,
     ) -> Vec<AgentId> {
         let mut changed = self.policy.keeping.replace(places);
-        // The places of a removed agent may have been kept on the one that has its volumes now.
+        // The places of a removed agent are kept on the one that has its volumes now.
         if changed.iter().any(|id| cx.registry.agent(id).is_none()) {
-            changed.extend(self.supply().kept.keys().cloned());
+            let heirs = cx.registry.agents().filter(|it| has_job_volumes(it));
+            changed.extend(heirs.map(|it| it.id.clone()));
             changed.sort();
             changed.dedup();
         }

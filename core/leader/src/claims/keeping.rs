@@ -127,7 +127,7 @@ impl Keeping {
     }
 }
 
-fn has_job_volumes(agent: &Agent) -> bool {
+pub(crate) fn has_job_volumes(agent: &Agent) -> bool {
     agent.total.iter().any(Resource::is_job_volume)
 }
 

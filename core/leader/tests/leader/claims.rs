@@ -377,7 +377,13 @@ fn place_on_a_removed_agent_is_kept_on_the_one_that_brings_its_volume() {
         "reservations":[{"type":"DYNAMIC","role":"jobs"}],
         "disk":{"persistence":{"id":"jobs.db.0.data"},
         "volume":{"container_path":"data","mode":"RW"}}}]"#;
-    for (machine, offered) in [("back", 1.0), ("other", 4.0)] {
+    // The runner may state the place only after the agent has returned.
+    let cases = [
+        ("back", false, 1.0),
+        ("back", true, 1.0),
+        ("other", false, 4.0),
+    ];
+    for (machine, is_late, offered) in cases {
         let mut cluster = Cluster::new(0);
         let held = Resources::parse("cpus:3", "*").unwrap();
         let place = InstancePlace {
@@ -386,7 +392,10 @@ fn place_on_a_removed_agent_is_kept_on_the_one_that_brings_its_volume() {
         };
         let places = BTreeMap::from([((1, 0), place)]).into();
         let places = InstancePlaces::default().insert("removed".into(), places);
-        assert_eq!(cluster.send(JobCall::Keep(places), true), Reply::Accepted);
+        let keep = JobCall::Keep(places);
+        if !is_late {
+            assert_eq!(cluster.send(keep.clone(), true), Reply::Accepted);
+        }
         cluster.framework();
         let rest = Resources::parse("cpus:4;mem:1024;disk:90;ports:[1-10]", "*").unwrap();
         let mut total = rest.to_protos();
@@ -396,6 +405,9 @@ fn place_on_a_removed_agent_is_kept_on_the_one_that_brings_its_volume() {
             ..cluster.harness.attach(machine, "", AGENT)
         };
         cluster.harness.connect(attach);
+        if is_late {
+            assert_eq!(cluster.send(keep, true), Reply::Accepted);
+        }
         assert_eq!(cluster.offered_after(3_000), offered);
 
         let call = JobCall::Keep(InstancePlaces::default());
