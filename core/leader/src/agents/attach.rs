@@ -128,7 +128,11 @@ impl LeaderState {
                 let line = LogLine::warn("another agent is still attached at this address");
                 return cx.log(line.agent(&previous).detail(&attach.address));
             }
+            // The removal is committed first. Once this agent is admitted, nothing would repeat a
+            // removal that has failed, and single writers would wait for the previous agent.
             self.remove_agent(cx, &previous, RemovalReason::Replaced);
+            self.agents.peer_or_new(&previous).deferred = Some((session, Box::new(attach)));
+            return;
         }
         if let Some(agent) = id_to_adopt_as(&attach).filter(|_| !is_mesos(&attach)) {
             return self.reattach(cx, session, &agent, attach);

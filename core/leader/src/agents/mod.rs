@@ -74,7 +74,7 @@ pub(crate) struct Peer {
     pub is_new: bool,
     /// The number of pending attachments, including those of closed streams.
     pub attachments: u32,
-    /// An Attach message that arrived while the agent's removal was pending.
+    /// An Attach message that waits for the agent's removal: its own, or that of its successor.
     pub deferred: Option<(AgentSessionId, Box<Attach>)>,
     /// The agent's operations at the time its removal was proposed.
     pub leaving_operations: Map<OperationUuid, Arc<Operation>>,

@@ -223,12 +223,22 @@ impl LeaderState {
             return;
         };
         peer.removing = false;
-        if let Some((session, attach)) = peer.deferred.take() {
-            self.attach(cx, session, *attach);
-        } else if !pending.was_reachable && peer.attaching.is_none() {
-            // The agent becomes unreachable again.
-            self.agents.remove(agent);
-            return;
+        let is_attaching = peer.attaching.is_some();
+        match peer.deferred.take() {
+            Some((session, attach)) if !matches!(pending.reason, RemovalReason::Replaced) => {
+                self.attach(cx, session, *attach);
+            }
+            successor => {
+                // Attaching it at once would propose the same removal again, without a pause.
+                if let Some((session, _)) = successor {
+                    self.ask_again(cx, session);
+                }
+                if !pending.was_reachable && !is_attaching {
+                    // The agent becomes unreachable again.
+                    self.agents.remove(agent);
+                    return;
+                }
+            }
         }
         self.allocation.mark_dirty(cx, agent);
     }

@@ -269,6 +269,28 @@ fn tasks_of_a_gone_agent_are_reported_as_gone() {
 }
 
 #[test]
+fn successor_at_an_address_is_admitted_only_after_the_removal_of_the_previous_agent() {
+    let (mut harness, agent, _) = running(&[Capability::PartitionAware]);
+    let previous = harness.only_agent();
+    harness.step(Input::AgentDisconnected(agent));
+    let successor = |harness: &mut Harness| {
+        let mut attach = harness.attach("a", "", AGENT);
+        attach.registration_id = "successor".to_owned();
+        harness.connect(attach);
+    };
+    harness.held = Some(VecDeque::new());
+    successor(&mut harness);
+    let (proposal, _) = harness.held.as_mut().unwrap().pop_front().unwrap();
+    let result = Err(ProposalFailure::NotCommitted);
+    harness.step(Input::Applied { proposal, result });
+    assert_eq!(harness.held.take().unwrap().len(), 0, "nothing is admitted");
+
+    successor(&mut harness);
+    assert_eq!(harness.registry.agents().count(), 1);
+    assert_ne!(harness.only_agent(), previous);
+}
+
+#[test]
 fn gone_agent_is_not_offered_even_if_the_proposal_result_was_lost() {
     let (mut harness, _, scheduler) = running(&[Capability::PartitionAware]);
     let id = harness.only_agent();
