@@ -332,6 +332,9 @@ pub fn advice(problem: AccessProblem) -> String {
         Some(name) => format!("`caprock login --context {name}`"),
         None => "`caprock login`".to_owned(),
     };
+    let lacks_ca = connection.login.ca_file.is_none()
+        && connection.context.is_none()
+        && (connection.login.principal.is_some() || crate::bearer::is_used());
     match (problem, crate::operator::principal()) {
         (AccessProblem::Unauthenticated, _) if crate::bearer::is_of_login() => {
             format!("your login is no longer valid; run {login}")
@@ -357,6 +360,10 @@ pub fn advice(problem: AccessProblem) -> String {
         (AccessProblem::TlsRequired, None) => {
             format!("not logged in; run {login}, or pass --ca-file, --principal and --secret-file")
         }
+        (AccessProblem::Certificate, _) if lacks_ca => format!(
+            "a password or a token is sent only to verified masters; name their CA with --ca-file \
+             or CAPROCK_CA_FILE, or run {login}"
+        ),
         (AccessProblem::Certificate, _) => {
             format!("not logged in to this cluster; run {login}, or check --context and --ca-file")
         }

@@ -41,11 +41,8 @@ impl Tokens {
         token.context("cannot read the token of this task")
     }
 
-    /// Returns the CAs of the masters, if they require TLS.
+    /// Returns the CAs of the masters. There are none if the masters have TLS off.
     pub fn authorities(&self) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-        if !masters().iter().any(|it| it.starts_with("https://")) {
-            return Ok(Vec::new());
-        }
         let path = self.0.join("ca.pem");
         let read = CertificateDer::pem_file_iter(&path).and_then(Iterator::collect);
         read.with_context(|| format!("cannot read {}", path.display()))

@@ -2,6 +2,7 @@
 //! login` stored. On a master's machine, commands for tokens and certificates may also use the
 //! master's certificate.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
@@ -217,8 +218,8 @@ where
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Password {
     ForVerifiedServers,
-    /// As for `caprock quorum add`, which also works in a cluster without TLS.
-    ForAnyServer,
+    /// Also those of this machine, where `caprock quorum add` works without a CA.
+    ForLocalServers,
 }
 
 /// Does the same as [`ask`], with a choice about the password.
@@ -240,7 +241,10 @@ where
     };
     let tls = tls(own.as_ref())?;
     // Without a CA these calls accept any server, so a password would be sent to an unverified one.
-    let is_trusted = !tls.material().authorities.is_empty() || password == Password::ForAnyServer;
+    let is_loopback = |it: &String| it.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
+    let is_local = target.masters.known().iter().all(is_loopback);
+    let is_trusted = !tls.material().authorities.is_empty()
+        || (password == Password::ForLocalServers && is_local);
     let call = |client, request: Q| match is_trusted {
         true => call(client, authenticated(Request::new(request))),
         false => call(client, Request::new(request)),

@@ -272,7 +272,7 @@ async fn connect_within(address: &str, limit: Duration) -> Result<Client, Client
     let endpoint = Endpoint::from_shared(tls::url(address, ""))
         .map_err(|_| ClientError::BadAddress(address.to_owned()))?
         .timeout(limit);
-    let channel = tls::connector()
+    let channel = credentials::connector()
         .with_timeout(CONNECT_TIMEOUT)
         .channel(endpoint)
         .await

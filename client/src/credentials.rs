@@ -1,12 +1,14 @@
-//! The password or the token that all clients of this process send.
+//! The password or the token that all clients of this process send. They go to another machine only
+//! over TLS, to a verified server.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use caprock_tls::Connector;
 use http::{HeaderMap, HeaderValue, header};
 use parking_lot::RwLock;
 use tonic::metadata::MetadataValue;
 
-use crate::epochs;
+use crate::{epochs, tls};
 
 static SHARED: RwLock<Option<HeaderValue>> = RwLock::new(None);
 
@@ -37,6 +39,14 @@ pub fn share_token(token: &str) -> Result<(), BadToken> {
     value.set_sensitive(true);
     *SHARED.write() = Some(value);
     Ok(())
+}
+
+/// Returns the connector for requests that have the shared credentials, if there are any.
+pub(crate) fn connector() -> Connector {
+    match shared() {
+        Some(_) => tls::connector().for_credentials(),
+        None => tls::connector(),
+    }
 }
 
 fn shared() -> Option<HeaderValue> {

@@ -46,7 +46,7 @@ impl Executor {
     /// Creates an executor of the agent at `host:port`.
     pub fn new(agent: String, framework_id: &str, executor_id: &str) -> Self {
         Executor {
-            http: Http::default(),
+            http: Http::of_executor(),
             agent,
             executor_id: executor_id.into(),
             framework_id: framework_id.into(),

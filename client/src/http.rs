@@ -43,19 +43,34 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone)]
 pub struct Http {
     client: HttpClient,
+    /// The connections for requests with a password or a token.
+    for_credentials: HttpClient,
 }
 
 impl Default for Http {
     fn default() -> Self {
-        Self::with_connector(tls::connector())
+        // Probes carry no credentials, but must reach a master in the way that its requests do.
+        Self::with_connector(crate::credentials::connector())
     }
 }
 
 impl Http {
     /// Creates a pool with other certificates than those of [`tls::share`].
     pub fn with_connector(connector: Connector) -> Self {
-        let client = HttpClient::new(connector);
-        Http { client }
+        Http {
+            client: HttpClient::new(connector.clone()),
+            for_credentials: HttpClient::new(connector.for_credentials()),
+        }
+    }
+
+    /// Creates the pool of an executor. Its agent is on the same machine, although in a container
+    /// it has another address.
+    pub(crate) fn of_executor() -> Self {
+        let client = HttpClient::new(tls::connector());
+        Http {
+            for_credentials: client.clone(),
+            client,
+        }
     }
 
     /// Sends a protobuf body with POST. Returns the response, whatever its status, and the address
@@ -117,7 +132,11 @@ impl Http {
             .body(request.body)
             .map_err(|_| ClientError::BadAddress(address.to_owned()))?;
         *built.headers_mut() = request.headers;
-        let response = self.client.send(built).await;
+        let client = match built.headers().contains_key(header::AUTHORIZATION) {
+            true => &self.for_credentials,
+            false => &self.client,
+        };
+        let response = client.send(built).await;
         let response = response.map_err(|error| broken(address, &error))?;
         crate::epochs::note(address, response.headers());
         Ok(response)

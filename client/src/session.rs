@@ -132,7 +132,7 @@ impl Session {
             .body(StreamedBody::new(Records(body)));
         if let Ok(mut request) = request {
             crate::credentials::add_to(request.headers_mut());
-            let client = HttpClient::new(tls::connector());
+            let client = HttpClient::new(crate::credentials::connector());
             let (agent, rejections) = (self.agent.clone(), self.rejections.0.clone());
             tokio::spawn(async move {
                 // Report only access denials. Other failures can simply mean that the command has

@@ -1,5 +1,6 @@
 //! The TLS configuration of this process's clients. They use plaintext for `host:port`, and TLS if
-//! an address starts with `https://` or trusted CAs are configured.
+//! an address starts with `https://`, trusted CAs are configured, or a password or a token goes to
+//! another machine.
 
 use std::sync::OnceLock;
 

@@ -4,11 +4,20 @@ import asyncio
 from collections.abc import Iterator
 from pathlib import Path
 
+import httpx
 import pytest
 from cluster import running_cluster, wait_until
 from frameworks import FRAMEWORK, is_subscribed
 
-from caprock import AsyncOperator, AsyncScheduler, CaprockError, Operator, Refused, Unreachable
+from caprock import (
+    AsyncOperator,
+    AsyncScheduler,
+    CaprockError,
+    Operator,
+    Refused,
+    Unreachable,
+    transport,
+)
 from mesos import MesosClient
 
 
@@ -89,3 +98,28 @@ def test_error_names_the_unusable_file(tmp_path: Path) -> None:
         Operator("localhost:1", ca_file=tmp_path / "missing.pem")
     with pytest.raises(CaprockError, match="cert_file"):
         Operator("localhost:1", key_file=tmp_path / "key.pem")
+
+
+@pytest.mark.parametrize(
+    ("url", "headers", "scheme"),
+    [
+        ("http://192.0.2.7:5050/jobs", {"Authorization": "Bearer t"}, "https"),
+        ("http://192.0.2.7:5050/jobs", {}, "http"),
+        ("http://127.0.0.2:5050/jobs", {"Authorization": "Bearer t"}, "http"),
+        ("http://[::1]:5050/jobs", {"Authorization": "Basic YTpi"}, "http"),
+        ("http://192.0.2.7:5051/api/v1/executor", {"Authorization": "Bearer t"}, "http"),
+    ],
+)
+def test_credentials_leave_the_machine_only_over_tls(
+    url: str, headers: dict[str, str], scheme: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sent = []
+
+    def note(_: httpx.HTTPTransport, request: httpx.Request) -> httpx.Response:
+        sent.append(request.url)
+        return httpx.Response(200)
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", note)
+    with transport.client(1, None) as client:
+        client.get(url, headers=headers)
+    assert sent == [httpx.URL(url).copy_with(scheme=scheme)]

@@ -87,6 +87,7 @@ mod quorum_faults;
 mod quota;
 mod readiness;
 mod recovery;
+mod remote_credentials;
 mod repeated_kills;
 mod replication;
 mod reservations;

@@ -158,7 +158,7 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
     block_on(older_master::refuse(&target.masters))??;
     let create =
         |mut client: IdentitiesClient<_>, ask| async move { client.create_token(ask).await };
-    let answer = operator::ask_with(target, &request, Password::ForAnyServer, create)?;
+    let answer = operator::ask_with(target, &request, Password::ForLocalServers, create)?;
     let created = Created {
         token: answer.token,
         row: answer.record.map(TokenRow::from),

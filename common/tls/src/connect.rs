@@ -41,6 +41,7 @@ pub struct Connector {
     expected: Expected,
     timeout: Duration,
     only_tls: bool,
+    carries_credentials: bool,
     falls_back_on_any_error: bool,
     servers: Arc<Mutex<Servers>>,
 }
@@ -71,6 +72,7 @@ impl Connector {
             expected,
             timeout: TIMEOUT,
             only_tls: false,
+            carries_credentials: false,
             falls_back_on_any_error: false,
             servers: Arc::default(),
         }
@@ -94,6 +96,14 @@ impl Connector {
     #[must_use]
     pub fn with_fallback_on_any_error(mut self) -> Self {
         self.falls_back_on_any_error = true;
+        self
+    }
+
+    /// Makes connections for passwords and tokens: a server on another machine must use TLS, and is
+    /// verified.
+    #[must_use]
+    pub fn for_credentials(mut self) -> Self {
+        self.carries_credentials = true;
         self
     }
 
@@ -121,7 +131,10 @@ impl Connector {
             return Err(io::Error::other(text).into());
         }
         let tcp = self.dial(&to, &address).await?;
-        let language = self.language(&to, &address, tcp.peer_addr()?.ip());
+        let mut language = self.language(&to, &address, tcp.peer_addr()?.ip());
+        if self.carries_credentials && !is_within_this_machine(&tcp)? {
+            language = Language::Tls;
+        }
         if language == Language::Plain {
             return Ok(Stream::plain(tcp));
         }
@@ -212,6 +225,7 @@ impl Connector {
             servers.sessions.clear();
             servers.settings = Some(Arc::clone(settings));
         }
+        // Settings that accept any server must never be used for one that has to be verified.
         let key = (address.to_owned(), language == Language::Either);
         if let Some(config) = servers.sessions.get(&key) {
             return Ok(Arc::clone(config));
@@ -225,6 +239,11 @@ impl Connector {
         servers.sessions.insert(key, kept);
         Ok(config)
     }
+}
+
+fn is_within_this_machine(tcp: &TcpStream) -> io::Result<bool> {
+    let server = tcp.peer_addr()?.ip().to_canonical();
+    Ok(server.is_loopback() || server == tcp.local_addr()?.ip().to_canonical())
 }
 
 impl Servers {

@@ -6,6 +6,8 @@ keeps the name in its Host header and for TLS.
 
 import asyncio
 import contextlib
+import ipaddress
+import socket
 import ssl
 import threading
 from collections.abc import Callable, Generator, Iterator
@@ -17,6 +19,7 @@ from .steps import Pending, Wait
 
 # The extension of a request that selects one of the servers behind its name.
 SELECTED_IP = "caprock_ip"
+EXECUTOR_PATH = "/api/v1/executor"
 
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout)
 
@@ -88,7 +91,7 @@ class _Attempts:
 
     def __iter__(self) -> Iterator[Wait | httpx.Request]:
         if resolver.is_ip(self._name):
-            yield self._request
+            yield _protected(self._request)
             return
         selected = self._request.extensions.get(SELECTED_IP)
         if selected:
@@ -143,7 +146,7 @@ class _Attempts:
                 raise
             self._error = error
         else:
-            if request is not self._request and not self._request.extensions.get(SELECTED_IP):
+            if not (resolver.is_ip(self._name) or self._request.extensions.get(SELECTED_IP)):
                 resolver.SHARED.prefer(self._name, request.url.host)
 
     def failure(self) -> httpx.TransportError:
@@ -151,13 +154,38 @@ class _Attempts:
 
     def _to(self, address: str) -> httpx.Request:
         original = self._request
-        return httpx.Request(
+        request = httpx.Request(
             original.method,
             original.url.copy_with(host=address),
             headers=original.headers,
             stream=original.stream,
             extensions={**original.extensions, "sni_hostname": self._name},
         )
+        return _protected(request)
+
+
+def _protected(request: httpx.Request) -> httpx.Request:
+    """Switches to TLS if a password or a token would go to another machine in plaintext."""
+    url = request.url
+    is_exposed = url.scheme == "http" and "Authorization" in request.headers
+    # An executor's agent is on the same machine, although in a container it has another address.
+    if is_exposed and url.path != EXECUTOR_PATH and not _is_this_machine(url.host):
+        request.url = url.copy_with(scheme="https", port=url.port or 80)
+    return request
+
+
+def _is_this_machine(ip: str) -> bool:
+    address = ipaddress.ip_address(ip)
+    if address.is_loopback:
+        return True
+    # Connecting a datagram socket sends nothing, but selects the address of this side.
+    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.connect((ip, 1))
+            return ipaddress.ip_address(probe.getsockname()[0]) == address
+    except OSError:  # there is no route, which the request will report
+        return False
 
 
 def _is_of_tls(error: BaseException | None) -> bool:

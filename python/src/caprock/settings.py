@@ -70,8 +70,9 @@ def find(
     tokens = (
         os.getenv("CAPROCK_TOKENS") if masters is None and _are_among(addresses, of_task) else None
     )
-    if tokens and ca_file is None and of_task[0].startswith("https:"):
-        ca_file = Path(tokens, "ca.pem")
+    # The file is empty if the masters have TLS off.
+    if tokens and ca_file is None and os.path.isfile(of_masters := Path(tokens, "ca.pem")):
+        ca_file = of_masters if of_masters.stat().st_size else None
     task_token = Path(tokens, "token") if tokens and not (credentials or cert_file) else None
 
     def settings(tls: Tls, password: tuple[str, str] | None = credentials) -> Settings:

@@ -99,7 +99,7 @@ def request(
         seconds = SILENCE_SECONDS if wanted.is_held else RACE_SECONDS
         return build(headers=headers, timeout=_timeout(seconds))
     # Only masters accept the token, so an executor does not send it to its agent.
-    is_for_master = not url.endswith("/api/v1/executor")
+    is_for_master = not url.endswith(connections.EXECUTOR_PATH)
     current_token = bearer.token if tls is None else tls.token
     if "Authorization" not in headers and is_for_master and (token := current_token()):
         headers["Authorization"] = f"Bearer {token}"
