@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use caprock_proto::mesos::v1::AgentInfo;
+use caprock_proto::mesos::v1::{AgentInfo, Attribute};
 
 /// Stands for any attribute. It finds the features of Slurm, which have values but no names.
 const ANY_ATTRIBUTE: &str = "*";
@@ -21,7 +21,7 @@ pub(crate) struct Constraint {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid constraint '{0}': expected 'ATTRIBUTE == VALUE' or 'ATTRIBUTE != VALUE', such as \
-     'rack == r1, r2' or 'hostname != db-*'"
+     'rack == r1, r2' or 'hostname != db-*'; write * for a space in a value"
 )]
 pub(crate) struct InvalidConstraint(String);
 
@@ -151,20 +151,26 @@ pub fn attribute<'a>(agent: &'a AgentInfo, name: &str) -> Option<Cow<'a, str>> {
         return Some(Cow::Borrowed(&agent.hostname));
     }
     let mut named = agent.attributes.iter().filter(|it| it.name == name);
-    named.find_map(|attribute| {
-        let text = attribute.text.as_ref().map(|it| Cow::Borrowed(&*it.value));
-        text.or_else(|| Some(Cow::Owned(attribute.scalar?.value.to_string())))
-    })
+    named.find_map(single_value)
 }
 
-/// Returns the value of [`attribute`], or each of the agent's partitions.
+fn single_value(attribute: &Attribute) -> Option<Cow<'_, str>> {
+    let text = attribute.text.as_ref().map(|it| Cow::Borrowed(&*it.value));
+    text.or_else(|| Some(Cow::Owned(attribute.scalar?.value.to_string())))
+}
+
+/// Returns all values that an agent has under a name: it may repeat an attribute, or list several
+/// partitions.
 pub fn values<'a>(agent: &'a AgentInfo, name: &str) -> impl Iterator<Item = Cow<'a, str>> {
-    let find = || agent.attributes.iter().find(|it| it.name == PARTITION);
-    let partitions = (name == PARTITION).then(find).flatten();
-    let set = partitions.and_then(|it| it.set.as_ref());
-    let items = set.map_or(&[][..], |it| &it.item[..]).iter();
-    let items = items.map(|it| Cow::Borrowed(it.as_str()));
-    attribute(agent, name).into_iter().chain(items)
+    let hostname = (name == HOSTNAME).then_some(Cow::Borrowed(agent.hostname.as_str()));
+    let named = (agent.attributes.iter()).filter(move |it| it.name == name && name != HOSTNAME);
+    let values = named.flat_map(|attribute| {
+        let partitions = attribute.set.iter().filter(|_| attribute.name == PARTITION);
+        let items = partitions.flat_map(|it| &it.item);
+        let items = items.map(|it| Cow::Borrowed(it.as_str()));
+        single_value(attribute).into_iter().chain(items)
+    });
+    hostname.into_iter().chain(values)
 }
 
 #[cfg(test)]
@@ -201,6 +207,14 @@ mod tests {
             let matches = Constraint::parse(text).unwrap().matches(&agent);
             assert_eq!(matches, expected, "{text}");
         }
+    }
+
+    #[test]
+    fn every_value_of_a_repeated_attribute_counts() {
+        let agent = agent("rack:r1;rack:r2;gpu:Tesla T4");
+        let matches = |text: &str| Constraint::parse(text).unwrap().matches(&agent);
+        assert!(matches("rack == r1") && matches("rack == r2") && matches("* == r2"));
+        assert!(!matches("rack != r2") && matches("gpu == Tesla*T4"));
     }
 
     #[test]
