@@ -4,6 +4,7 @@
 //! Reading order: `verdict` (the result), [`evaluate`], then one file for each group of checks.
 
 mod agents;
+mod backups;
 mod mismatch;
 mod names;
 mod quarantine;
@@ -24,7 +25,7 @@ pub use mismatch::Mismatch;
 pub use quarantine::Quarantined;
 pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use seats::describe_seat;
-pub use upkeep::{Backup, Certificates, Migration, StateSize};
+pub use upkeep::{Certificates, Migration, StateSize};
 pub use verdict::{Alarm, Check, Problem, Status, Verdict};
 pub use work::{OFFER_HELD_MS, RECENT_MS, Work, is_degraded, is_troubled};
 
@@ -39,7 +40,6 @@ pub struct Facts {
     pub agents: Option<Agents>,
     pub capacity: Option<Capacity>,
     pub work: Option<Work>,
-    pub backup: Option<Backup>,
     pub migration: Migration,
     pub quarantined: Quarantined,
     pub state: Option<StateSize>,
@@ -56,7 +56,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         facts.capacity.as_ref().map(Capacity::check),
         agents.and_then(Agents::check_of_hidden_volumes),
         facts.work.as_ref().map(|it| it.check(now_ms)),
-        facts.backup.as_ref().map(|it| it.check(now_ms)),
+        backups::check(members.clone()),
         settings::check(members.clone()),
         names::check(members),
         facts.migration.check(),

@@ -1,5 +1,6 @@
 //! Each test changes the facts of a healthy cluster.
 
+mod backups;
 mod kinds;
 mod reference;
 mod seats;
@@ -7,7 +8,7 @@ mod seats;
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Counts, State, Summary};
 use caprock_model::Millis;
-use caprock_proto::caprock::admin::{Member, QuorumStatusResponse, Replication};
+use caprock_proto::caprock::admin::{BackupStatus, Member, QuorumStatusResponse, Replication};
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
 
 use super::Status::{Critical, Ok, Unknown, Warning};
@@ -27,6 +28,7 @@ fn healthy() -> Facts {
         members: (1..=3).map(member).collect(),
         serving: true,
         failure_tolerance: Some(1),
+        backup: Some(BackupStatus::default()),
         ..QuorumStatusResponse::default()
     };
     Facts {
@@ -39,7 +41,6 @@ fn healthy() -> Facts {
             states: [(AgentState::Active, 2)].into(),
             ..Agents::default()
         }),
-        backup: Some(Backup::default()),
         ..Facts::default()
     }
 }
@@ -378,24 +379,6 @@ fn untroubled_jobs_count_without_being_listed() {
     });
     let check = verdict.checks.iter().find(|it| it.name == "jobs").unwrap();
     assert!(check.detail.starts_with("3 running, 7 queued"), "{check:?}");
-}
-
-#[test]
-fn backup_is_overdue_after_two_intervals() {
-    for (age_ms, uptime_ms, status, kinds) in [
-        (200, 999, Ok, ""),
-        (201, 200, Warning, "snapshots_overdue"),
-        (201, 201, Warning, "snapshots_overdue!"),
-    ] {
-        expect(status, kinds, |it| {
-            it.backup = Some(Backup {
-                member: 1,
-                interval_ms: 100,
-                last_ms: NOW_MS - age_ms,
-                uptime_ms,
-            });
-        });
-    }
 }
 
 #[test]

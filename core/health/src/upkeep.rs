@@ -1,4 +1,4 @@
-//! The checks of backups, the migration from Mesos, the size of the state and certificates.
+//! The checks of the migration from Mesos, the size of the state and certificates.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use caprock_proto::caprock::admin::Validity;
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
 use jiff::Timestamp;
 
-use crate::Status::{Critical, Off, Ok, Warning};
+use crate::Status::{Critical, Ok, Warning};
 use crate::{Check, Problem};
 
 /// The number of owners that the check of the state names.
@@ -17,49 +17,10 @@ const HOLDERS_NAMED: usize = 3;
 /// The earliest warning about a certificate that does not renew itself.
 const EXPIRY_NOTICE_MAX_MS: i64 = 14 * 86_400_000;
 
-fn utc(ms: i64) -> String {
+pub(crate) fn utc(ms: i64) -> String {
     match Timestamp::from_millisecond(ms).ok() {
         Some(time) => time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
         None => format!("{ms} ms after 1970"),
-    }
-}
-
-/// The scheduled snapshots of one member.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Backup {
-    pub member: u64,
-    /// 0 if no snapshots are scheduled.
-    pub interval_ms: i64,
-    /// The last one that was written, and copied by `--snapshot-command` if that is set, or 0.
-    pub last_ms: i64,
-    pub uptime_ms: i64,
-}
-
-impl Backup {
-    pub(crate) fn check(&self, now_ms: i64) -> Check {
-        let detail = match (self.interval_ms, self.last_ms) {
-            (0, _) => {
-                let detail = "no backup is configured: set --snapshot-dir on the masters";
-                return Check::new("backup", Off, detail);
-            }
-            (_, 0) => "no scheduled snapshot has succeeded".to_owned(),
-            (_, last_ms) => format!("last scheduled snapshot {}", utc(last_ms)),
-        };
-        let mut check = Check::new("backup", Ok, detail);
-        let limit_ms = self.interval_ms.saturating_mul(2);
-        if now_ms - self.last_ms > limit_ms {
-            let member = self.member;
-            let message =
-                format!("no scheduled snapshot of member {member} has succeeded for two intervals");
-            let problem = Problem::new("snapshots_overdue", Warning, message);
-            // A member that has just started is about to write one, which is not worth an event.
-            check.mention("overdue: search the leader's log for `scheduled snapshot failed`");
-            check.add(match self.uptime_ms > limit_ms {
-                true => problem.with_alarm(),
-                false => problem,
-            });
-        }
-        check
     }
 }
 

@@ -74,6 +74,14 @@ impl Contents {
         }
     }
 
+    /// Verifies and summarizes the records of a file, without rebuilding its registry.
+    pub(crate) fn of_records(file: &SnapshotFile) -> anyhow::Result<Self> {
+        let mut contents = Self::empty();
+        let verified = snapshot_file::verify(&file.chunks, |chunk| contents.add(chunk))?;
+        contents.digest = verified.digest.to_string();
+        Ok(contents)
+    }
+
     fn add(&mut self, chunk: Chunk) {
         let noun = noun(&chunk);
         if let Some((_, count)) = self.counts.iter_mut().find(|(it, _)| Some(*it) == noun) {

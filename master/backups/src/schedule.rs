@@ -1,36 +1,39 @@
 //! Scheduled snapshots: writes the file that `caprock snapshot save` writes to `--snapshot-dir`.
 //!
-//! Every master with that flag writes its own files, so a backup does not depend on which member
+//! Every master with a directory writes its own files, so a backup does not depend on which member
 //! leads. The directory holds all state, so a restart does not reset the schedule. With
 //! `--snapshot-command`, a snapshot counts as a backup only after `command` has copied it.
 
 mod command;
+mod status;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use caprock_master_keys::keyring::{BackupKeys, KeyError};
 use caprock_master_keys::pki::Pki;
 use caprock_master_keys::pki::restore::{key_file_of, save_key};
-use caprock_master_keys::secrets::{SecretStore, keys_for_backup};
 use caprock_master_state::config::{BackupFlags, MasterConfig};
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
-use caprock_pki::IdentityError;
+use caprock_pki::{IdentityError, UnlockKey};
 use caprock_process::atomic_file::{self, Survives};
-use caprock_process::metrics::Values;
 use caprock_process::version::CAPROCK_VERSION;
 use caprock_raft_store::{FileError, ProposeError, SnapshotFile};
 use futures::TryStreamExt;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
+
+use crate::offline::Contents;
+pub use status::Backups;
 
 /// The longest time between two checks of the schedule, and before a retry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -52,8 +55,10 @@ enum BackupError {
     Io(#[from] io::Error),
     #[error("the written file failed verification: {0}")]
     Verify(#[from] FileError),
-    #[error("the snapshot was written without its keys: {0}")]
-    Key(#[from] IdentityError),
+    #[error("the snapshot was written without the key of its CA: {0}")]
+    Key(KeyError),
+    #[error("cannot write the snapshot's key file: {0}")]
+    KeyFile(#[from] IdentityError),
     #[error("the write was interrupted: {0}")]
     Interrupted(#[from] tokio::task::JoinError),
     #[error("--snapshot-command failed for {}: {error}", file.display())]
@@ -61,34 +66,6 @@ enum BackupError {
         file: PathBuf,
         error: command::CommandError,
     },
-}
-
-/// The results of scheduled snapshots, for metrics.
-#[derive(Debug, Default)]
-pub struct Backups {
-    last_written_secs: AtomicI64,
-    /// The time of the last snapshot that was written, and copied if there is a command.
-    last_success_secs: AtomicI64,
-    failures: AtomicU64,
-}
-
-impl Backups {
-    pub fn counters(&self, values: &mut Values) {
-        let failures = self.failures.load(Ordering::Relaxed);
-        values.set("caprock/snapshots/failures", failures as f64);
-    }
-
-    pub fn gauges(&self, flags: &BackupFlags, values: &mut Values) {
-        let last_success = self.last_success_secs.load(Ordering::Relaxed);
-        values.set("caprock/snapshots/last_success_secs", last_success as f64);
-        let interval_secs = flags.interval_ms() as f64 / 1e3;
-        values.set("caprock/snapshots/interval_secs", interval_secs);
-    }
-
-    /// Returns the time of the last scheduled snapshot, or 0.
-    pub fn last_success_ms(&self) -> i64 {
-        self.last_success_secs.load(Ordering::Relaxed) * 1000
-    }
 }
 
 /// The snapshot files of one member of one cluster. Other files in the directory are never touched.
@@ -146,21 +123,46 @@ impl Series {
         text.parse().ok().filter(|time| *time <= now_secs)
     }
 
-    /// Writes and verifies a file before it gets its final name.
-    fn write(&self, at: Timestamp, pieces: &[Bytes]) -> Result<PathBuf, BackupError> {
+    /// Writes and verifies a file before it gets its final name. Its keys are saved first, so that
+    /// a crash never leaves a snapshot that cannot be restored.
+    async fn write(
+        &self,
+        at: Timestamp,
+        pieces: Vec<Bytes>,
+        keys: &BackupKeys<'_>,
+    ) -> Result<(PathBuf, Option<KeyError>), BackupError> {
+        let series = self.clone();
+        let contents = tokio::task::spawn_blocking(move || series.write_partial(&pieces)).await??;
+        let (keys, missing) = keys_of(contents, keys).await;
+        let series = self.clone();
+        let path = tokio::task::spawn_blocking(move || series.complete(at, keys)).await??;
+        Ok((path, missing))
+    }
+
+    fn partial(&self) -> PathBuf {
+        self.dir.join(format!(".{}partial", self.prefix))
+    }
+
+    fn write_partial(&self, pieces: &[Bytes]) -> Result<Contents, BackupError> {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(&self.dir)?;
-        let partial = self.dir.join(format!(".{}partial", self.prefix));
-        let name = format!("{}{}{EXTENSION}", self.prefix, at.strftime(TIME_FORMAT));
-        let path = self.dir.join(name);
+        let partial = self.partial();
         // A crash may have left a partial file behind.
         remove_if_present(&partial)?;
         let written = write_verified(&partial, pieces);
         if written.is_err() {
             remove_if_present(&partial)?;
         }
-        written?;
-        fs::rename(&partial, &path)?;
+        written
+    }
+
+    fn complete(&self, at: Timestamp, keys: Vec<UnlockKey>) -> Result<PathBuf, BackupError> {
+        let name = format!("{}{}{EXTENSION}", self.prefix, at.strftime(TIME_FORMAT));
+        let path = self.dir.join(name);
+        for key in keys {
+            save_key(key, &key_file_of(&path))?;
+        }
+        fs::rename(self.partial(), &path)?;
         File::open(&self.dir)?.sync_all()?;
         Ok(path)
     }
@@ -180,7 +182,7 @@ impl Series {
     }
 }
 
-fn write_verified(path: &Path, pieces: &[Bytes]) -> Result<(), BackupError> {
+fn write_verified(path: &Path, pieces: &[Bytes]) -> Result<Contents, BackupError> {
     let mut options = OpenOptions::new();
     let mut file = options
         .write(true)
@@ -191,8 +193,27 @@ fn write_verified(path: &Path, pieces: &[Bytes]) -> Result<(), BackupError> {
         file.write_all(piece)?;
     }
     file.sync_all()?;
-    SnapshotFile::read(path)?;
-    Ok(())
+    Contents::of_records(&SnapshotFile::read(path)?).map_err(BackupError::Read)
+}
+
+/// Returns the keys that a snapshot needs, and why that of its CA is missing. The registry cannot
+/// name them, because a rotation may have changed it since the snapshot.
+async fn keys_of(contents: Contents, keys: &BackupKeys<'_>) -> (Vec<UnlockKey>, Option<KeyError>) {
+    let mut found = Vec::new();
+    for id in contents.secret_key_ids {
+        match keys.of_secrets(id).await {
+            Ok(key) => found.extend(key),
+            // A key that every master has lost must not prevent backups.
+            Err(error) => tracing::warn!(%error, "a backup lacks the key of a secret"),
+        }
+    }
+    let Some(sealed) = contents.sealed_ca_key else {
+        return (found, None);
+    };
+    match keys.of_ca(sealed).await {
+        Ok(key) => ([found, Vec::from_iter(key)].concat(), None),
+        Err(error) => (found, Some(error)),
+    }
 }
 
 fn remove_if_present(path: &Path) -> io::Result<()> {
@@ -210,42 +231,51 @@ pub struct BackupTask {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub pki: Arc<Pki>,
-    pub secrets: Arc<SecretStore>,
     pub backups: Arc<Backups>,
 }
 
 /// Writes snapshots on schedule until the task is aborted.
 pub(crate) async fn run(task: Arc<BackupTask>) {
-    let flags = &task.config.backups;
-    let Some(dir) = &flags.snapshot_dir else {
-        return;
-    };
-    let interval = Duration::from_millis(flags.snapshot_interval_ms);
     let mut key_deadline = None;
     loop {
-        let Some(cluster_id) = task.store.cluster_id() else {
-            tokio::time::sleep(READY_POLL).await;
-            continue;
-        };
-        let series = Series::new(dir, &cluster_id, task.member.id);
-        let report = |error: BackupError| {
-            task.backups.failures.fetch_add(1, Ordering::Relaxed);
-            tracing::error!(dir = %dir.display(), %error, "scheduled snapshot failed");
-            interval
-        };
-        let saved = save_if_due(&task, series.clone(), interval, &mut key_deadline).await;
-        let mut pause = saved.unwrap_or_else(report);
-        let began = Instant::now();
-        if let Some(command) = &flags.snapshot_command {
-            let limit = interval.max(COMMAND_TIMEOUT_MIN);
-            if let Err(error) = copy_newest(&task.backups, series, command, limit).await {
-                // The next attempt is for this snapshot within a minute, or for the next one.
-                pause = report(error);
+        let config = Arc::clone(&task.config);
+        task.backups.follow(&config);
+        let pause = match (config.snapshot_dir(), task.store.cluster_id()) {
+            (Some(dir), Some(cluster_id)) => {
+                let series = Series::new(&dir, &cluster_id, task.member.id);
+                back_up(&task, &config.backups, series, &mut key_deadline).await
             }
-        }
-        let pause = pause.saturating_sub(began.elapsed());
+            (Some(_), None) => READY_POLL,
+            (None, _) => CHECK_INTERVAL,
+        };
         tokio::time::sleep(pause.min(CHECK_INTERVAL)).await;
     }
+}
+
+/// Writes and copies a snapshot if one is due. Returns how long to wait before the next call.
+async fn back_up(
+    task: &BackupTask,
+    flags: &BackupFlags,
+    series: Series,
+    key_deadline: &mut Option<Instant>,
+) -> Duration {
+    let interval = Duration::from_millis(flags.snapshot_interval_ms);
+    let report = |error: BackupError| {
+        task.backups.failures.fetch_add(1, Ordering::Relaxed);
+        tracing::error!(dir = %series.dir.display(), %error, "scheduled snapshot failed");
+        interval
+    };
+    let saved = save_if_due(task, flags, series.clone(), key_deadline).await;
+    let mut pause = saved.unwrap_or_else(report);
+    let began = Instant::now();
+    if let Some(command) = &flags.snapshot_command {
+        let limit = interval.max(COMMAND_TIMEOUT_MIN);
+        if let Err(error) = copy_newest(&task.backups, series.clone(), command, limit).await {
+            // The next attempt is for this snapshot within a minute, or for the next one.
+            pause = report(error);
+        }
+    }
+    pause.saturating_sub(began.elapsed())
 }
 
 /// Runs the command for the newest snapshot, unless it has succeeded for that one already.
@@ -258,10 +288,10 @@ async fn copy_newest(
     let (now, receipt) = (Timestamp::now().as_second(), series.receipt());
     let found = tokio::task::spawn_blocking(move || (series.copied(now), series.newest(now)));
     let (copied, newest) = found.await?;
-    let last_success = &backups.last_success_secs;
-    let known = Some(last_success.load(Ordering::Relaxed)).filter(|at| *at <= now);
+    let last_copied = &backups.last_copied_secs;
+    let known = Some(last_copied.load(Ordering::Relaxed)).filter(|at| *at <= now);
     let copied = copied.max(known).unwrap_or(0);
-    last_success.store(copied, Ordering::Relaxed);
+    last_copied.store(copied, Ordering::Relaxed);
     let Some((time, path)) = newest?.filter(|(time, _)| *time > copied) else {
         return Ok(());
     };
@@ -272,7 +302,7 @@ async fn copy_newest(
         let ran = command::run(command, &file, limit).await;
         ran.map_err(|error| BackupError::Command { file, error })?;
     }
-    last_success.store(time, Ordering::Relaxed);
+    last_copied.store(time, Ordering::Relaxed);
     tracing::info!(path = %path.display(), "scheduled snapshot copied");
     let store = move || {
         let text = time.to_string();
@@ -290,18 +320,13 @@ fn lacks_ca_key(task: &BackupTask) -> bool {
 /// Returns how long to wait before the next call.
 async fn save_if_due(
     task: &BackupTask,
+    flags: &BackupFlags,
     series: Series,
-    interval: Duration,
     key_deadline: &mut Option<Instant>,
 ) -> Result<Duration, BackupError> {
     let now = Timestamp::now();
     let last_written = &task.backups.last_written_secs;
-    let note_written = |time| {
-        last_written.store(time, Ordering::Relaxed);
-        if task.config.backups.snapshot_command.is_none() {
-            (task.backups.last_success_secs).store(time, Ordering::Relaxed);
-        }
-    };
+    let interval = Duration::from_millis(flags.snapshot_interval_ms);
     let listed = series.clone();
     let newest = tokio::task::spawn_blocking(move || {
         let newest = listed.newest(now.as_second())?.map(|(time, _)| time);
@@ -311,7 +336,7 @@ async fn save_if_due(
     // The file may be gone, because another program may have moved it.
     let written = Some(last_written.load(Ordering::Relaxed)).filter(|at| *at <= now.as_second());
     let newest = newest.max(written).unwrap_or(0);
-    note_written(newest);
+    last_written.store(newest, Ordering::Relaxed);
     let age = Duration::from_secs((now.as_second() - newest).unsigned_abs());
     if age < interval {
         return Ok(interval - age);
@@ -327,34 +352,16 @@ async fn save_if_due(
     }
     let version = CAPROCK_VERSION.to_owned();
     let saved_at_ms = now.as_millisecond();
-    // The secrets may be re-encrypted before or after the snapshot is taken.
-    let key_ids = task.published.registry().secret_key_ids();
-    let mut secret_keys = keys_for_backup(&task.secrets, &key_ids).await;
+    let keys = task.pki.keys.begin_backup();
     let pieces = task.store.save_snapshot(true, saved_at_ms, version);
     let pieces = pieces.await?.try_collect::<Vec<Bytes>>().await;
     let pieces = pieces.map_err(BackupError::Read)?;
-    let writer = series.clone();
-    let path = tokio::task::spawn_blocking(move || writer.write(now, &pieces)).await??;
-    note_written(now.as_second());
+    let (path, missing) = series.write(now, pieces, &keys).await?;
+    last_written.store(now.as_second(), Ordering::Relaxed);
     tracing::info!(path = %path.display(), "scheduled snapshot written");
-    let retain = task.config.backups.snapshot_retain;
-    let registry = task.published.registry_to_keep();
-    let new_ids = &registry.secret_key_ids() - &key_ids;
-    let ca = registry.pki().authorities().last();
-    let key = ca.map(|ca| task.pki.keystore.key_for_backup(&ca.sealed_key));
-    secret_keys.extend(keys_for_backup(&task.secrets, &new_ids).await);
-    let finish = move || -> Result<(), BackupError> {
-        series.prune(retain, &path)?;
-        for key in secret_keys {
-            save_key(key, &key_file_of(&path))?;
-        }
-        if let Some(key) = key.transpose()?.flatten() {
-            save_key(key, &key_file_of(&path))?;
-        }
-        Ok(())
-    };
-    tokio::task::spawn_blocking(finish).await??;
-    Ok(Duration::ZERO)
+    let retain = flags.snapshot_retain;
+    tokio::task::spawn_blocking(move || series.prune(retain, &path)).await??;
+    missing.map_or(Ok(Duration::ZERO), |error| Err(BackupError::Key(error)))
 }
 
 #[cfg(test)]
@@ -422,7 +429,7 @@ mod tests {
             let (backups, series) = (Backups::default(), Series::new(dir.path(), "c", 1));
             let copied = copy_newest(&backups, series, command, COMMAND_TIMEOUT_MIN).await;
             assert_eq!(copied.is_ok(), expected > 0, "{copied:?}");
-            assert_eq!(backups.last_success_ms(), expected * 1000);
+            assert_eq!(backups.last_copied_secs.load(Ordering::Relaxed), expected);
         }
         let logged = fs::read_to_string(log).unwrap();
         assert_eq!(logged, format!("{name}.key\n{name}\n"));
@@ -433,7 +440,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let series = Series::new(dir.path(), "c", 1);
         fs::write(dir.path().join(".caprock-c-m1-partial"), "from a crash").unwrap();
-        let written = series.write(Timestamp::UNIX_EPOCH, &[Bytes::from_static(b"garbage")]);
+        let written = series.write_partial(&[Bytes::from_static(b"garbage")]);
         assert!(
             matches!(written, Err(BackupError::Verify(_))),
             "{written:?}"

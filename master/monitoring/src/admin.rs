@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_master_access::admission::{Admission, Kind, Permit};
+use caprock_master_backups::Backups;
 use caprock_master_keys::secrets::{self, SecretStore};
 use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};
@@ -45,6 +46,7 @@ pub struct AdminService {
     pub health: Arc<Health>,
     pub leader_health: Arc<LeaderHealth>,
     pub secrets: Arc<SecretStore>,
+    pub backups: Arc<Backups>,
     /// The flags whose files the last reload has refused.
     pub refused_files: arc_swap::ArcSwap<Vec<String>>,
 }
@@ -94,6 +96,7 @@ impl AdminService {
             doubtful_files: caprock_process::doubtful_files::flags(),
             issuer_failures: self.secrets.access.authenticator.logins.failures(),
             file_certificate: file_certificate::validity(&self.tls),
+            backup: Some(self.backups.status()),
             log_revision: Some(LogRevision {
                 current: revision,
                 committed: revision != 0,

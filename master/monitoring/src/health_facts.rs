@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use caprock_health::{
-    Agents, Backup, Certificates, Facts, Migration, Quorum, StateSize, Work, is_troubled,
+    Agents, Certificates, Facts, Migration, Quorum, StateSize, Work, is_troubled,
 };
 use caprock_jobs::view::Summary;
 use caprock_master_access::reads::Snapshot;
-use caprock_master_backups::Backups;
 use caprock_master_driver::agent_versions::AgentVersions;
 use caprock_master_driver::jobs::JobsHandle;
 use caprock_master_driver::takeover::{self, Takeover};
@@ -19,7 +18,7 @@ use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events::alarms::differing_states;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
-use caprock_model::{Confinement, Millis, team};
+use caprock_model::{Confinement, team};
 use caprock_process::clock;
 use caprock_proto::caprock::admin::{QuorumStatusRequest, QuorumStatusResponse};
 use caprock_raft_store::{Finding, NotReady};
@@ -43,13 +42,11 @@ const FOLLOWERS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct HealthSources {
     pub config: Arc<MasterConfig>,
-    pub started_at: Millis,
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub admin: Arc<AdminService>,
     pub agent_versions: Arc<AgentVersions>,
     pub jobs: JobsHandle,
-    pub backups: Arc<Backups>,
     pub takeover: Arc<Takeover>,
     pub verdicts: Arc<Verdicts>,
     pub sample: ArcSwap<Sample>,
@@ -84,12 +81,6 @@ impl HealthSources {
                 fsync_max_ms: config.leader_max_fsync_ms,
                 snapshot_damage: damage.map(|(_, error)| error),
             },
-            backup: Some(Backup {
-                member,
-                interval_ms: config.backups.interval_ms(),
-                last_ms: self.backups.last_success_ms(),
-                uptime_ms: clock::now().since(self.started_at).0,
-            }),
             ..Facts::default()
         };
         if !leads {

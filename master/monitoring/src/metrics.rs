@@ -216,7 +216,7 @@ fn gauges(from: &MetricSources, caller: &Caller) -> Values {
     process(from, &mut values);
     log(from, &mut values);
     health(from, &mut values);
-    from.backups.gauges(&from.config.backups, &mut values);
+    from.backups.gauges(&mut values);
     host::gauges(&mut values);
     open_files::gauges(&mut values);
     values.set("caprock/certificate_end_secs", from.tls.certificate_end());

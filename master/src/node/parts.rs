@@ -170,10 +170,10 @@ pub(super) async fn assemble(
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        refused_files = ArcSwap::default()
+        backups, refused_files = ArcSwap::default()
     };
     let health_sources = part! {
-        HealthSources: config, started_at, store, published, admin, jobs, backups, takeover,
+        HealthSources: config, store, published, admin, jobs, takeover,
         agent_versions, verdicts, sample = ArcSwap::default(), followers = ArcSwap::default()
     };
     let metrics = part! {
@@ -217,7 +217,7 @@ pub(super) async fn assemble(
     };
 
     // These parts run in the background.
-    let backup_task = part! { BackupTask: config, member, store, published, pki, secrets, backups };
+    let backup_task = part! { BackupTask: config, member, store, published, pki, backups };
     let checker = part! { Checker: config, member, store, published, tls, verdicts };
     let job_runner = part! {
         RunnerContext: config, store, published, tls, driver, jobs, framework_metrics

@@ -163,9 +163,10 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "snapshots_overdue",
-        "No scheduled snapshot of the leader has succeeded for two intervals.",
-        "Search its log for `scheduled snapshot failed`. Check the permissions and the free space \
-         of `--snapshot-dir`, and `--snapshot-command`.",
+        "No master has made a scheduled snapshot for two intervals, or `--snapshot-command` has \
+         copied none.",
+        "Search the masters' logs for `scheduled snapshot failed`. Check the permissions and the \
+         free space of `--snapshot-dir`, and the command.",
     ),
     kind(
         "state_half_full",

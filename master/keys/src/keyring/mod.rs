@@ -11,6 +11,7 @@
 //! master fetches the keys that its registry needs, and deletes the others. A master that lacks one
 //! is not usable.
 
+mod backup;
 mod keep;
 mod local;
 mod needs;
@@ -23,6 +24,7 @@ use caprock_master_state::machine::RegistryStore;
 use caprock_pki::IdentityError;
 use caprock_tls::Tls;
 
+pub use backup::BackupKeys;
 pub(crate) use keep::keep;
 pub use local::key_id;
 pub(crate) use local::{Keyring, SECRETS_FILE, Wanted};

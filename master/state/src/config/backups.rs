@@ -10,7 +10,8 @@ use super::milliseconds;
 /// The flags of scheduled snapshots.
 #[derive(Debug, Clone, Args)]
 pub struct BackupFlags {
-    /// Directory for scheduled snapshots; without it, none are written
+    /// Directory for scheduled snapshots. Without it, none are written, unless the cluster has a
+    /// --snapshot-command: then it is backups in --data-dir
     #[arg(long, value_name = "DIR", help_heading = "Backups")]
     pub snapshot_dir: Option<PathBuf>,
     /// Interval between scheduled snapshots
@@ -23,21 +24,18 @@ pub struct BackupFlags {
     pub snapshot_retain: u32,
     /// Shell command that copies a file elsewhere, run for each scheduled snapshot and its key file
     /// with the path in $SNAPSHOT_FILE; if it fails, the backup has failed
-    #[arg(
-        long,
-        value_name = "COMMAND",
-        requires = "snapshot_dir",
-        help_heading = "Backups"
-    )]
+    #[arg(long, value_name = "COMMAND", help_heading = "Backups")]
     #[arg(value_parser = command)]
     pub snapshot_command: Option<String>,
 }
 
-impl BackupFlags {
-    /// Returns the interval of scheduled snapshots, or 0 if there are none.
-    pub fn interval_ms(&self) -> i64 {
-        let interval = i64::try_from(self.snapshot_interval_ms).unwrap_or(i64::MAX);
-        self.snapshot_dir.as_ref().map_or(0, |_| interval)
+impl super::MasterConfig {
+    /// Returns the directory for scheduled snapshots, if this master writes any. The command is
+    /// the cluster's, so a master that has joined without flags must be able to run it.
+    pub fn snapshot_dir(&self) -> Option<PathBuf> {
+        let default = || self.data_dir.join("backups");
+        let has_command = self.backups.snapshot_command.is_some();
+        (self.backups.snapshot_dir.clone()).or_else(|| has_command.then(default))
     }
 }
 
