@@ -168,6 +168,7 @@ impl Forwarder {
                 HeaderValue::from_str(&peer.address.to_string()).map(|value| (CLIENT, value)),
             );
         }
+        headers::mark_source(parts, &mut headers);
         headers.remove(PRINCIPAL);
         if let Some(principal) = headers::certified_principal(parts) {
             headers.extend(HeaderValue::from_str(&principal).map(|value| (PRINCIPAL, value)));

@@ -183,6 +183,7 @@ pub(crate) async fn through_master(
     let mut headers = only(&parts.headers, &FORWARDED);
     let for_master = [header::AUTHORIZATION, header::CONTENT_ENCODING];
     headers.extend(only(&parts.headers, &for_master));
+    caprock_master_api::headers::mark_source(parts, &mut headers);
     let peer = parts.extensions.get::<caprock_tls::Peer>();
     for (header, value) in [
         (FORWARDED_BY, Some(gateway.settings.name.clone())),

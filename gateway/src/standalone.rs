@@ -194,7 +194,6 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let (drivers, _sessions) = Drivers::start(gateway.clone(), directory, advertised, true)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, None, leadership)?;
-    tokio::spawn(access::warn_if_open(gateway.clone(), config.listen));
     let stopping = gateway.clone();
     let shutdown = async move {
         shutdown.await;

@@ -18,6 +18,8 @@ pub const FORWARDED_BY: HeaderName = HeaderName::from_static("caprock-forwarded-
 pub const PRINCIPAL: HeaderName = HeaderName::from_static("caprock-principal");
 /// The address that the forwarded request came from.
 pub const CLIENT: HeaderName = HeaderName::from_static("caprock-client");
+/// `1` if the client of a forwarded request comes from the wide opening, and otherwise `0`.
+pub const OPEN: HeaderName = HeaderName::from_static("caprock-open");
 /// The CRAM-MD5 proof of a libmesos driver, or empty if it has none.
 pub const DRIVER_PROOF: HeaderName = HeaderName::from_static("caprock-driver-proof");
 /// Marks a 503 from a member that is not the leader and has not processed the request.
@@ -140,6 +142,20 @@ pub fn certified_principal(parts: &Parts) -> Option<String> {
     match forwards && parts.headers.contains_key(FORWARDED_BY) {
         true => text(&parts.headers, &PRINCIPAL).map(str::to_owned),
         false => peer.principal(),
+    }
+}
+
+/// Returns whether a request comes from the wide opening.
+pub fn is_open(parts: &Parts) -> bool {
+    parts.extensions.get::<Peer>().is_some_and(Peer::is_open)
+}
+
+/// Tells the receiver of a forwarded request whether its client is open. A request without a peer
+/// is this process's own, for which the receiver decides by the connection.
+pub fn mark_source(parts: &Parts, headers: &mut HeaderMap) {
+    headers.remove(OPEN);
+    if let Some(peer) = parts.extensions.get::<Peer>() {
+        headers.insert(OPEN, HeaderValue::from(u16::from(peer.is_open())));
     }
 }
 

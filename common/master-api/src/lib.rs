@@ -25,7 +25,3 @@ pub fn no_leader() -> Reply {
     let reply = reply::text(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER);
     problem::mark(ErrorCode::NoLeader, reply)
 }
-
-/// The advice for securing a cluster that runs commands for anonymous callers.
-pub const AUTHENTICATION_FIX: &str = "start the masters with --tls require, or with --credentials, \
-                       --authenticate-http-frameworks and --authenticate-http-readwrite";

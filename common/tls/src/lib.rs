@@ -42,7 +42,7 @@ pub use handle::{Mode, Tls, TlsError};
 pub use identity::{Identity, Role};
 pub use ipnet::IpNet;
 pub use material::{Material, OwnCertificate};
-pub use peer::{NotAllowed, Peer};
+pub use peer::{NotAllowed, Peer, is_master_principal};
 pub use roles::Roles;
 pub use sources::{BadNetwork, parse_network};
 pub use stream::Stream;

@@ -74,9 +74,10 @@ impl Peer {
     pub fn principal(&self) -> Option<String> {
         let certificate = self.certificate.as_ref()?;
         let Some(identity) = &certificate.identity else {
-            return Some(certificate.name.clone());
+            return Some(certificate.name.clone()).filter(|name| !is_master_principal(name));
         };
         match identity.role() {
+            Role::Operator if is_master_principal(identity.id()) => None,
             Role::Operator => Some(identity.id().to_owned()),
             Role::Master => Some(format!("master-{}", identity.id())),
             Role::Agent | Role::Gateway => None,
@@ -100,6 +101,13 @@ impl Peer {
             }),
         }
     }
+}
+
+/// Returns whether this is the principal of a master's certificate, which no other certificate can
+/// prove.
+pub fn is_master_principal(name: &str) -> bool {
+    let id = name.strip_prefix("master-");
+    id.is_some_and(|id| id.parse::<u64>().is_ok())
 }
 
 fn list(roles: &[Role]) -> String {
@@ -145,6 +153,15 @@ mod tests {
             error.starts_with("only masters and gateways may do this"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn only_a_master_has_the_principal_of_a_master() {
+        let principal = |identity| peer(Some(identity), Mode::Require).principal();
+        let of_master = principal("caprock://c/master/1");
+        assert!(of_master.is_some_and(|it| is_master_principal(&it)));
+        assert_eq!(principal("caprock://c/operator/master-1"), None);
+        assert!(principal("caprock://c/operator/master-of-ceremonies").is_some());
     }
 
     #[test]

@@ -13,10 +13,7 @@ pub struct Denial {
 impl Denial {
     /// Denies an action on an object of a team. `None` is the default team.
     pub fn new(principal: Option<&str>, action: Action, team: Option<&str>) -> Self {
-        let caller = match principal {
-            Some(principal) => format!("principal '{principal}'"),
-            None => "an anonymous caller".to_owned(),
-        };
+        let caller = describe(principal);
         let is_job = principal.is_some_and(|name| name.starts_with(names::JOB));
         let remedy = match team.zip(action.needed_in_team().map(permissions_name)) {
             Some((team, needed)) if is_job => format!(
@@ -34,5 +31,23 @@ impl Denial {
             ),
         };
         Self { caller, remedy }
+    }
+
+    /// Denies everything to a principal that is neither an administrator nor a member of a team.
+    pub fn without_rights(principal: Option<&str>) -> Self {
+        let remedy = format!(
+            "it has no rights in this cluster; ask an administrator to run 'caprock team add TEAM \
+             {}', or to add it to the setting 'administrators'",
+            principal.unwrap_or("PRINCIPAL")
+        );
+        let caller = describe(principal);
+        Self { caller, remedy }
+    }
+}
+
+fn describe(principal: Option<&str>) -> String {
+    match principal {
+        Some(principal) => format!("principal '{principal}'"),
+        None => "an anonymous caller".to_owned(),
     }
 }

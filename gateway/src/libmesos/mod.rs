@@ -133,6 +133,7 @@ impl Drivers {
             pid: letter.from.to_string(),
             master_pid: format!("master@{}", self.advertised.unwrap_or(dialled)),
             address: peer.address.to_string(),
+            is_closed: !peer.is_open(),
             ..SchedulerRecord::default()
         };
         let sender = (letter.from.clone(), peer.address.ip());

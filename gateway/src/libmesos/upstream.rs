@@ -36,9 +36,14 @@ fn request(record: &SchedulerRecord) -> Parts {
         proof.unwrap_or(HeaderValue::from_static("wrong")),
     );
     if let Ok(address) = record.address.parse::<SocketAddr>() {
+        let mode = if record.is_closed {
+            Mode::Require
+        } else {
+            Mode::Allow
+        };
         parts
             .extensions
-            .insert(Peer::plain(address, address.ip(), Mode::Allow));
+            .insert(Peer::plain(address, address.ip(), mode));
     }
     parts
 }

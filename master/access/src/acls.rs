@@ -1,21 +1,24 @@
-//! The current rules of a master: its ACL file, its teams and the groups of people.
+//! The current rules of a master: its ACL file or else its administrators, its teams and the groups
+//! of people.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use caprock_auth::acl::{self, Action, BadAcls, Common, Rights};
+#[cfg(test)]
+use caprock_auth::acl::Rights;
+use caprock_auth::acl::{self, Action, BadAcls, Common};
 use caprock_login::Callers;
 use caprock_master_state::published::Published;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-/// The rules of an ACL file, with the JSON that they were read from.
+/// The rules of an ACL file, with the JSON that they were read from. The default is no file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(try_from = "Map<String, Value>")]
 pub struct AclFile {
     rules: Common,
-    content: Map<String, Value>,
+    content: Option<Map<String, Value>>,
 }
 
 impl TryFrom<Map<String, Value>> for AclFile {
@@ -23,16 +26,52 @@ impl TryFrom<Map<String, Value>> for AclFile {
 
     fn try_from(content: Map<String, Value>) -> Result<Self, Self::Error> {
         let rules = serde_json::from_value(content.clone().into())?;
+        let content = Some(content);
         Ok(Self { rules, content })
     }
 }
 
-/// The ACLs of a master: its file, and the teams in its registry. If no ACLs are configured,
-/// everything is allowed.
+/// The ACLs of a cluster without a file, which allow nothing except to its administrators.
+#[derive(Debug)]
+struct DefaultAcls {
+    rules: Common,
+    content: Value,
+}
+
+impl DefaultAcls {
+    fn new(administrators: &[String]) -> Self {
+        let content = if administrators.is_empty() {
+            json!({"role_bindings": []})
+        } else {
+            json!({"role_bindings": [{"role": "admin", "principals": administrators}]})
+        };
+        let rules = serde_json::from_value(content.clone()).expect("the binding is valid");
+        Self { rules, content }
+    }
+}
+
+impl Default for DefaultAcls {
+    fn default() -> Self {
+        Self::new(&[])
+    }
+}
+
+/// The ACLs as JSON, in the form that an agent parses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AclTexts {
+    /// The ACLs for peers outside the wide opening.
+    pub closed: String,
+    /// The ACLs for open peers, or `None` if they may do everything.
+    pub open: Option<String>,
+}
+
+/// The ACLs of a master: its file, and the teams in its registry. Without a file, open peers may do
+/// everything, and other callers only what a team allows, unless they are administrators.
 #[derive(Debug, Default, Deserialize)]
 #[serde(from = "AclFile")]
 pub struct Acls {
     file: ArcSwap<AclFile>,
+    defaults: ArcSwap<DefaultAcls>,
     reloads: AtomicU64,
     published: Option<Arc<Published>>,
     callers: Arc<Callers>,
@@ -74,9 +113,27 @@ impl Acls {
         self.reloads.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Returns the JSON of the file that is in effect.
-    pub(crate) fn content(&self) -> Value {
-        self.file.load().content.clone().into()
+    /// Replaces the principals that may do everything if there is no file.
+    pub fn set_administrators(&self, names: &[String]) {
+        let defaults = DefaultAcls::new(names);
+        if defaults.content != self.defaults.load().content {
+            self.defaults.store(Arc::new(defaults));
+            self.reloads.fetch_add(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Returns whether the cluster has an ACL file.
+    pub fn has_file(&self) -> bool {
+        self.file.load().content.is_some()
+    }
+
+    /// Returns the ACLs that are in effect, without teams and groups.
+    pub fn for_agents(&self) -> AclTexts {
+        let file = self.file.load().content.clone();
+        let open = file.map(|content| Value::from(content).to_string());
+        let defaults = || self.defaults.load().content.to_string();
+        let closed = open.clone().unwrap_or_else(defaults);
+        AclTexts { closed, open }
     }
 
     /// Returns how often the file or the groups have changed, which outdates cached responses.
@@ -84,10 +141,15 @@ impl Acls {
         self.reloads.load(Ordering::SeqCst) + self.callers.changes()
     }
 
-    /// Returns the current rules. Keep them for one request only, because they do not follow later
-    /// changes.
-    pub fn common(&self) -> Common {
-        let file = &self.file.load().rules;
+    /// Returns the current rules for a peer that is or is not open. Keep them for one request only,
+    /// because they do not follow later changes.
+    pub fn rules(&self, is_open: bool) -> Common {
+        let (file, defaults) = (self.file.load(), self.defaults.load());
+        let file = if is_open || file.content.is_some() {
+            &file.rules
+        } else {
+            &defaults.rules
+        };
         let rules = match &self.published {
             Some(published) => file.with_teams(Arc::clone(published.registry().teams())),
             None => file.clone(),
@@ -95,7 +157,13 @@ impl Acls {
         rules.with_groups(self.callers.groups())
     }
 
-    /// Returns the current rights of a principal.
+    /// Returns the current rules for peers outside the wide opening.
+    pub fn common(&self) -> Common {
+        self.rules(false)
+    }
+
+    /// Returns the current rights of a principal outside the wide opening.
+    #[cfg(test)]
     pub(crate) fn rights(&self, principal: Option<&str>) -> Rights {
         Rights::new(self.common(), principal)
     }
@@ -190,8 +258,38 @@ mod tests {
     }
 
     #[test]
+    fn without_a_file_only_administrators_and_open_peers_have_rights() {
+        let acls = Acls::new(None).unwrap();
+        let allowed = |is_open, principal| {
+            let (rules, actions) = (acls.rules(is_open), Action::ALL.iter().copied());
+            Vec::from_iter(actions.filter(|it| rules.allows(*it, principal, Some("root"))))
+        };
+        assert_eq!(allowed(true, None), Action::ALL);
+        assert_eq!(allowed(false, Some("ops")), [Action::UsePriorities]);
+        acls.set_administrators(&["ops".to_owned()]);
+        assert_eq!(allowed(false, Some("ops")), Action::ALL);
+        assert_eq!(allowed(false, Some("vera")), [Action::UsePriorities]);
+        assert_eq!(allowed(true, None), Action::ALL);
+        assert!(acls.may_register_agent(Some("node-1")));
+        let texts = acls.for_agents();
+        assert!(texts.closed.contains("ops") && texts.open.is_none());
+    }
+
+    #[test]
+    fn file_replaces_the_administrators_and_applies_to_open_peers() {
+        let acls: Acls = serde_json::from_str(r#"{"permissive": false}"#).unwrap();
+        acls.set_administrators(&["ops".to_owned()]);
+        for is_open in [true, false] {
+            let rules = acls.rules(is_open);
+            assert!(!rules.allows(Action::RunTasks, Some("ops"), None));
+        }
+        let texts = acls.for_agents();
+        assert_eq!(texts.open, Some(texts.closed));
+    }
+
+    #[test]
     fn permissive_setting_applies_if_no_entry_matches() {
-        assert!(Acls::new(None).unwrap().may_register(None, "x"));
+        assert!(Acls::new(Some("{}")).unwrap().may_register(None, "x"));
         let strict: Acls = serde_json::from_str(r#"{"permissive": false}"#).unwrap();
         assert!(!strict.may_register(Some("alice"), "x"));
         assert!(Acls::new(Some("{\"register_frameworks\": 3}")).is_err());

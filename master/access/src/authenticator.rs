@@ -3,18 +3,17 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use caprock_auth::credentials::{self, Passwords};
-use caprock_auth::policy::{self, Flag, Realm};
+use caprock_auth::policy::{Flag, Realm};
 use caprock_auth::{logout, names};
 use caprock_http::{Reply, reply};
 use caprock_libprocess::cram_md5;
 use caprock_login::{Logins, Refusal};
-use caprock_master_api::headers::{DRIVER_PROOF, certified_principal};
+use caprock_master_api::headers::{DRIVER_PROOF, certified_principal, is_open};
 use caprock_master_state::audit::Run;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::published::Published;
-use caprock_tls::Mode;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
@@ -43,9 +42,9 @@ impl From<Refusal> for Bearer {
 pub struct Authenticator {
     pub passwords: Passwords,
     pub logins: Logins,
+    /// The realms in which even open peers must authenticate.
     enabled: Vec<Flag>,
     authenticates_agents: bool,
-    requires_tls: bool,
     published: Option<Arc<Published>>,
 }
 
@@ -64,25 +63,14 @@ impl Authenticator {
         let passwords = Passwords::read(config.credentials.as_deref(), needs_passwords)
             .context("--credentials")?;
         caprock_process::doubtful_files::tolerate("--credentials", passwords.current().mistakes());
-        let requires_tls = config.tls.mode() == Mode::Require;
-        let enabled = flags.into_iter();
-        let enabled = enabled.filter_map(|(flag, is_set)| (is_set || requires_tls).then_some(flag));
+        let enabled = flags.into_iter().filter(|(_, is_set)| *is_set);
         let this = Self {
             passwords,
             logins: Logins::default(),
-            enabled: enabled.collect(),
+            enabled: enabled.map(|(flag, _)| flag).collect(),
             authenticates_agents: config.authenticate_agents,
-            requires_tls,
             published: None,
         };
-        ensure!(
-            config.oidc.is_none() || this.requires(Realm::Identity),
-            caprock_process::invalid_setting::InvalidSetting(
-                "--oidc has no effect while nobody has to authenticate: add --tls require, or the \
-                 --authenticate-http flags"
-                    .into()
-            )
-        );
         this.logins.load(config.oidc.as_deref()).context("--oidc")?;
         Ok(this)
     }
@@ -138,24 +126,6 @@ impl Authenticator {
         })
     }
 
-    /// Warns if anonymous callers can launch tasks. ACLs do not prevent that, because a framework
-    /// that does not authenticate can claim any principal.
-    pub fn warn_if_open(&self, config: &MasterConfig) {
-        if !self.requires(Realm::Scheduler) {
-            policy::warn_of_anonymous_commands(
-                config.listen,
-                config.root_submissions,
-                caprock_master_api::AUTHENTICATION_FIX,
-            );
-        }
-        if self.logins.has_provider() && config.acls.is_none() {
-            tracing::warn!(
-                "--oidc without --acls: people have only the rights of their teams, but every \
-                 certificate, password and pipeline is an administrator's"
-            );
-        }
-    }
-
     /// Returns whether this is the secret of the principal.
     pub fn knows(&self, principal: &str, secret: &str) -> bool {
         self.passwords.current().has(principal, secret)
@@ -172,9 +142,17 @@ impl Authenticator {
         passwords.secret(principal).map(str::to_owned)
     }
 
-    /// Returns whether the requests of a realm need a principal.
-    pub fn requires(&self, realm: Realm) -> bool {
-        realm.required_by(&self.enabled).is_some()
+    /// Returns whether this request needs a principal in a realm.
+    pub fn requires(&self, realm: Realm, parts: &Parts) -> bool {
+        self.required_by(realm, parts).is_some()
+    }
+
+    fn required_by(&self, realm: Realm, parts: &Parts) -> Option<Flag> {
+        if is_open(parts) {
+            realm.required_by(&self.enabled)
+        } else {
+            realm.flags().first().copied()
+        }
     }
 
     /// Returns the principal that a token, a password or a certificate proves.
@@ -190,8 +168,8 @@ impl Authenticator {
         by_password.or_else(|| certified_principal(parts).filter(|name| !names::is_external(name)))
     }
 
-    /// Returns the principal of an HTTP request. As in Mesos, there is none if the realm needs
-    /// none.
+    /// Returns the principal of an HTTP request. As in Mesos, an open peer has none if the realm
+    /// needs none.
     ///
     /// # Errors
     /// Returns a 401 response for missing or wrong credentials.
@@ -199,9 +177,9 @@ impl Authenticator {
         if let Some(proof) = parts.headers.get(DRIVER_PROOF)
             && realm == Realm::Scheduler
         {
-            return self.authenticate_driver(&String::from_utf8_lossy(proof.as_bytes()));
+            return self.authenticate_driver(&String::from_utf8_lossy(proof.as_bytes()), parts);
         }
-        let Some(flag) = realm.required_by(&self.enabled) else {
+        let Some(flag) = self.required_by(realm, parts) else {
             return Ok(None);
         };
         let principal = self.identify(parts);
@@ -214,12 +192,12 @@ impl Authenticator {
     ///
     /// # Errors
     /// Fails if the proof is wrong, or it is missing although agents must authenticate.
-    pub fn mesos_agent(&self, proof: &str) -> Result<Option<String>, &'static str> {
+    pub fn mesos_agent(&self, proof: &str, is_open: bool) -> Result<Option<String>, &'static str> {
         let is_optional = !self.authenticates_agents;
         // Without agent authentication, any agent's certificate would be enough to pose as a Mesos
         // agent.
-        if is_optional && self.requires_tls {
-            return Err("with --tls require, Mesos agents need --authenticate-agents");
+        if is_optional && !is_open {
+            return Err("outside an opening, Mesos agents need --authenticate-agents");
         }
         let passwords = self.passwords.current();
         match cram_md5::principal(&passwords, proof) {
@@ -234,8 +212,12 @@ impl Authenticator {
 
     /// Returns the principal of a driver's proof. As in Mesos, a wrong secret is rejected even if
     /// none is required.
-    fn authenticate_driver(&self, proof: &str) -> Result<Option<String>, Box<Reply>> {
-        let is_required = self.requires(Realm::Driver);
+    fn authenticate_driver(
+        &self,
+        proof: &str,
+        parts: &Parts,
+    ) -> Result<Option<String>, Box<Reply>> {
+        let is_required = self.requires(Realm::Driver, parts);
         let passwords = self.passwords.current();
         match cram_md5::principal(&passwords, proof) {
             Some(principal) => Ok(Some(principal.to_owned())),
@@ -272,10 +254,30 @@ fn unauthorized(flag: Flag) -> Box<Reply> {
 
 #[cfg(test)]
 mod tests {
+    use caprock_tls::{Mode, Peer};
+
     use super::*;
 
     fn anonymous() -> Parts {
-        http::Request::new(()).into_parts().0
+        from_peer(Mode::Allow)
+    }
+
+    fn from_peer(mode: Mode) -> Parts {
+        let (mut parts, ()) = http::Request::new(()).into_parts();
+        let own = std::net::IpAddr::from([10, 0, 0, 1]);
+        let peer = Peer::plain((own, 4000).into(), own, mode);
+        parts.extensions.insert(peer);
+        parts
+    }
+
+    #[test]
+    fn peer_outside_the_opening_needs_a_principal_in_every_realm_but_the_public_one() {
+        let authenticator = Authenticator::new(&MasterConfig::default()).unwrap();
+        for realm in Realm::ALL {
+            let closed = authenticator.authenticate(realm, &from_peer(Mode::Require));
+            assert_eq!(closed.is_ok(), realm == Realm::Public, "{realm:?}");
+            assert!(authenticator.authenticate(realm, &anonymous()).is_ok());
+        }
     }
 
     fn authenticator() -> Authenticator {
@@ -303,12 +305,11 @@ mod tests {
     }
 
     #[test]
-    fn mesos_agents_must_authenticate_where_tls_is_required() {
+    fn mesos_agents_must_authenticate_outside_the_opening() {
         let mut config = MasterConfig::default();
-        for (mode, is_accepted) in [(Mode::Allow, true), (Mode::Require, false)] {
-            config.tls.tls = Some(mode);
-            let principal = Authenticator::new(&config).unwrap().mesos_agent("");
-            assert_eq!(principal.is_ok(), is_accepted);
+        for is_open in [true, false] {
+            let authenticator = Authenticator::new(&config).unwrap();
+            assert_eq!(authenticator.mesos_agent("", is_open).is_ok(), is_open);
         }
         config.plaintext_mesos_agents = vec!["10.0.0.0/8".parse().unwrap()];
         assert!(config.validate().is_err());
@@ -326,12 +327,12 @@ mod tests {
     }
 
     #[test]
-    fn provider_needs_authentication_but_no_passwords() {
+    fn provider_needs_no_passwords() {
         let mut config = MasterConfig {
             oidc: Some("{}".to_owned()),
             ..MasterConfig::default()
         };
-        assert!(Authenticator::new(&config).is_err());
+        Authenticator::new(&config).unwrap();
         config.authenticate_http_readwrite = true;
         Authenticator::new(&config).unwrap();
     }
@@ -340,7 +341,7 @@ mod tests {
     fn certificate_cannot_prove_a_name_of_the_provider() {
         for (name, is_accepted) in [("ann", true), ("oidc:ann", false), ("group:ops", false)] {
             let own = std::net::IpAddr::from([10, 0, 0, 1]);
-            let mut peer = caprock_tls::Peer::plain((own, 4000).into(), own, Mode::Require);
+            let mut peer = Peer::plain((own, 4000).into(), own, Mode::Require);
             let certificate = caprock_tls::Certificate {
                 identity: None,
                 name: name.to_owned(),

@@ -236,6 +236,7 @@ mod tests {
         assert!(!may(&acls, None, drain(false)));
         let gone = || OperatorChange::MarkAgentGone(call::MarkAgentGone::default());
         assert!(!may(&acls, Some("bob"), gone()));
-        assert!(may(&Arc::default(), None, gone()));
+        assert!(!may(&Arc::default(), None, gone()));
+        assert!(may(&Arc::new(Acls::new(Some("{}")).unwrap()), None, gone()));
     }
 }

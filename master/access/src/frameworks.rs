@@ -18,12 +18,14 @@ impl Acls {
     pub fn authorize_call(
         &self,
         registry: &Registry,
+        is_open: bool,
         call: &mut Call,
         sender: &mut caprock_leader::Caller,
     ) -> Result<(), Invalid> {
         let find = |id: Option<&FrameworkId>| Some(&*registry.framework(&id?.into())?.info);
         let rights = |info: &FrameworkInfo| {
-            self.rights(info.principal.as_deref().or(sender.principal.as_deref()))
+            let principal = info.principal.as_deref().or(sender.principal.as_deref());
+            Rights::new(self.rules(is_open), principal)
         };
         if let Some(subscribe) = &mut call.subscribe {
             let info = &mut subscribe.framework_info;
@@ -51,8 +53,18 @@ impl Acls {
     }
 
     /// Returns whether this principal could still subscribe the framework.
-    pub fn may_keep_framework(&self, principal: Option<&str>, info: &FrameworkInfo) -> bool {
-        admitted_team(&self.rights(principal), Some(info), info).is_ok()
+    pub fn may_keep_framework(
+        &self,
+        is_open: bool,
+        principal: Option<&str>,
+        info: &FrameworkInfo,
+    ) -> bool {
+        admitted_team(
+            &Rights::new(self.rules(is_open), principal),
+            Some(info),
+            info,
+        )
+        .is_ok()
     }
 }
 

@@ -41,7 +41,7 @@ mod table;
 mod users;
 mod viewer;
 
-pub use acls::{AclFile, Acls};
+pub use acls::{AclFile, AclTexts, Acls};
 pub use authenticator::{Authenticator, Bearer};
 pub use caller::Caller;
 pub use changes::{Approved, SecretName};
@@ -49,7 +49,7 @@ pub use secrets::disown_references;
 pub use selection::{Selection, check_exists};
 pub use service::AccessService;
 pub use table::{
-    Access, check_agent, check_call, check_grpc, check_mesos_agent, check_peer, check_registration,
-    is_own,
+    Access, adopt_source, check_agent, check_call, check_grpc, check_mesos_agent, check_peer,
+    check_registration, is_own,
 };
 pub use viewer::Viewer;

@@ -9,7 +9,9 @@ use caprock_master_api::headers::DRIVER_PROOF;
 use caprock_master_state::published::Published;
 use caprock_model::FrameworkId;
 use http::HeaderMap;
+use http::request::Parts;
 
+use crate::caller::is_unrestricted;
 use crate::{Acls, Authenticator};
 
 /// The access with which an operator's request began.
@@ -18,6 +20,7 @@ pub struct Grant<'a> {
     authenticator: &'a Arc<Authenticator>,
     acls: &'a Arc<Acls>,
     standing: Standing,
+    is_unrestricted: bool,
     /// The digest of the request's token.
     token: Option<String>,
 }
@@ -27,13 +30,16 @@ impl<'a> Grant<'a> {
         authenticator: &'a Arc<Authenticator>,
         acls: &'a Arc<Acls>,
         principal: Option<String>,
-        headers: &HeaderMap,
+        parts: &Parts,
     ) -> Self {
+        let (headers, is_unrestricted) =
+            (&parts.headers, is_unrestricted(principal.as_deref(), parts));
         let passwords = authenticator.passwords.current();
         Self {
             authenticator,
             acls,
-            standing: Standing::new(principal, headers, acls.common(), passwords),
+            standing: Standing::new(principal, headers, acls.rules(is_unrestricted), passwords),
+            is_unrestricted,
             token: logout::digest_of(headers),
         }
     }
@@ -41,7 +47,7 @@ impl<'a> Grant<'a> {
     /// Completes when the caller has lost a permission or its password, or its token is invalid.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + use<> {
         let (authenticator, acls) = (Arc::clone(self.authenticator), Arc::clone(self.acls));
-        let mut standing = self.standing.clone();
+        let (mut standing, is_unrestricted) = (self.standing.clone(), self.is_unrestricted);
         let login = standing
             .principal()
             .map(str::to_owned)
@@ -49,7 +55,10 @@ impl<'a> Grant<'a> {
         async move {
             while !authenticator.has_expired(standing.principal())
                 && (login.iter()).all(|(name, it)| authenticator.check_logged_in(name, it).is_ok())
-                && !standing.is_lost(acls.common(), &authenticator.passwords.current())
+                && !standing.is_lost(
+                    acls.rules(is_unrestricted),
+                    &authenticator.passwords.current(),
+                )
             {
                 tokio::time::sleep(CHECK_INTERVAL).await;
             }
@@ -65,6 +74,8 @@ pub struct Tenure {
     pub acls: Arc<Acls>,
     pub published: Arc<Published>,
     pub principal: Option<String>,
+    /// Whether the scheduler comes from the wide opening.
+    pub is_open: bool,
 }
 
 impl Tenure {
@@ -106,7 +117,11 @@ impl Tenure {
                 .principal
                 .as_ref()
                 .or(self.principal.as_ref());
-            (self.acls).may_keep_framework(principal.map(String::as_str), &framework.info)
+            (self.acls).may_keep_framework(
+                self.is_open,
+                principal.map(String::as_str),
+                &framework.info,
+            )
         })
     }
 }

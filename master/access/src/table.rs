@@ -3,6 +3,7 @@
 //! `listen` calls [`check_peer`] for HTTP and [`check_grpc`] for gRPC. `http::server` applies the
 //! rule of each route, and [`check_call`] that of each call of the operator API.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
@@ -10,14 +11,14 @@ use caprock_auth::policy;
 use caprock_http::{Reply, accept};
 use caprock_login::Refusal;
 use caprock_master_api::headers::{
-    DRIVER_PROOF, FORWARDED_BY, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
+    self, CLIENT, DRIVER_PROOF, FORWARDED_BY, OPEN, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
 };
 use caprock_master_api::table;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::published::Published;
 use caprock_model::AgentId;
 use caprock_tls::Tls;
-use caprock_tls::{Identity, NotAllowed, Peer, Role};
+use caprock_tls::{Identity, Mode, NotAllowed, Peer, Role};
 use http::Request;
 use http::request::Parts;
 use tonic::Status;
@@ -51,6 +52,34 @@ pub fn check_peer<B>(request: &Request<B>) -> Result<(), NotAllowed> {
         Some(peer) if is_forwarded => peer.check_role(&[Role::Master, Role::Gateway]),
         _ => Ok(()),
     }
+}
+
+/// Makes the peer of a forwarded request open only if its client is. Otherwise the follower's
+/// address would decide, and a client could gain or lose rights by calling a follower.
+pub fn adopt_source(tls: &Tls, parts: &mut Parts) {
+    let text = |name: &http::HeaderName| headers::text(&parts.headers, name);
+    let Some(claim) = text(&OPEN).filter(|_| parts.headers.contains_key(FORWARDED_BY)) else {
+        return;
+    };
+    let is_claimed = claim == "1";
+    let client = text(&CLIENT).and_then(|it| it.parse::<SocketAddr>().ok());
+    let Some(peer) = parts.extensions.get_mut::<Peer>() else {
+        return;
+    };
+    let is_open = if peer.identity().map(Identity::role) == Some(Role::Master) {
+        is_claimed && tls.has_wide_opening()
+    } else {
+        // A gateway need not know the opening. A client on its machine has the same source as it.
+        let is_inside = |client: SocketAddr| {
+            client.ip().to_canonical().is_loopback() || tls.mode_from(client.ip()) != Mode::Require
+        };
+        peer.is_open() && (is_claimed || (!peer.is_open_by_user && client.is_some_and(is_inside)))
+    };
+    peer.mode = if is_open {
+        tls.open_mode()
+    } else {
+        Mode::Require
+    };
 }
 
 /// Applies the table to a gRPC request, and returns the caller's principal.
@@ -100,10 +129,10 @@ pub fn check_grpc(access: &Access, parts: &Parts) -> Result<Option<String>, Stat
     if peer.identity().map(Identity::role) == Some(Role::Master) {
         return Ok(peer.principal());
     }
-    if principal.is_none() && access.authenticator.requires(method.rule.realm) {
+    if principal.is_none() && access.authenticator.requires(method.rule.realm, parts) {
         return Err(log_in());
     }
-    let acls = &access.acls.common();
+    let acls = &access.acls.rules(peer.is_open());
     let authorized = method.rule.authorize(acls, principal.as_deref(), path);
     authorized.map_err(|denied| deny(denied.to_string()))?;
     Ok(principal)
@@ -130,7 +159,7 @@ pub fn check_registration(access: &Access, peer: Option<&Peer>) -> Result<(), St
     let principal = peer.and_then(Peer::identity).map(Identity::id);
     let refused = if principal.is_none() && access.config.authenticate_agents {
         "the masters have --authenticate-agents, so a Caprock agent needs a certificate: start \
-         the masters and the agent with --tls allow, and the agent with a join token"
+         the agent with a join token, and start neither with --tls off"
             .to_owned()
     } else if access.acls.may_register_agent(principal) {
         return Ok(());
@@ -149,10 +178,10 @@ pub fn check_registration(access: &Access, peer: Option<&Peer>) -> Result<(), St
 ///
 /// # Errors
 /// Returns the reason why the agent may not register.
-pub fn check_mesos_agent(access: &Access, proof: &str) -> anyhow::Result<()> {
+pub fn check_mesos_agent(access: &Access, proof: &str, is_open: bool) -> anyhow::Result<()> {
     let principal = access
         .authenticator
-        .mesos_agent(proof)
+        .mesos_agent(proof, is_open)
         .map_err(|reason| anyhow!(reason))?;
     if access.acls.may_register_agent(principal.as_deref()) {
         return Ok(());
@@ -205,7 +234,7 @@ mod tests {
     use std::time::SystemTime;
 
     use caprock_master_api::headers::certified_principal;
-    use caprock_tls::{Certificate, Mode, Serial};
+    use caprock_tls::{Certificate, Flags, Serial};
 
     use super::*;
 
@@ -248,6 +277,35 @@ mod tests {
                 }
                 assert_eq!(passes(None).is_ok(), mode == Mode::Allow, "{header:?}");
             }
+        }
+    }
+
+    #[test]
+    fn forwarded_request_is_open_only_if_its_client_is() {
+        let flags = Flags {
+            open: vec!["10.0.0.0/8".parse().unwrap()],
+            ..Flags::default()
+        };
+        let (open, closed) = (flags.start().unwrap(), Flags::default().start().unwrap());
+        let (master, gateway) = (Some(Role::Master), Some(Role::Gateway));
+        let (inside, outside) = ("10.0.0.9:1", "192.0.2.1:1");
+        for (tls, role, mode, claim, client, expected) in [
+            (&open, master, Mode::Allow, "0", inside, false),
+            (&open, master, Mode::Require, "1", inside, true),
+            (&closed, master, Mode::Require, "1", inside, false),
+            (&open, gateway, Mode::Require, "1", inside, false),
+            (&open, gateway, Mode::Allow, "0", outside, false),
+            (&open, gateway, Mode::Allow, "1", outside, true),
+            (&open, None, Mode::Allow, "0", inside, true),
+            (&open, None, Mode::Allow, "0", "127.0.0.1:1", true),
+        ] {
+            let request = request("/state", ("caprock-forwarded-by", "x"), peer(role, mode));
+            let (mut parts, ()) = request.into_parts();
+            parts.headers.insert(OPEN, claim.parse().unwrap());
+            parts.headers.insert(CLIENT, client.parse().unwrap());
+            adopt_source(tls, &mut parts);
+            let case = format!("{role:?}, {mode}, {claim}, {client}");
+            assert_eq!(headers::is_open(&parts), expected, "{case}");
         }
     }
 

@@ -113,7 +113,9 @@ impl MesosAgentSession for AgentService {
         let proof = proof
             .and_then(|proof| proof.to_bytes().ok())
             .unwrap_or_default();
-        access::check_mesos_agent(&self.access, &String::from_utf8_lossy(&proof))
+        // The master that the agent is connected to has checked its source.
+        let may_be_open = self.access.tls.has_wide_opening();
+        access::check_mesos_agent(&self.access, &String::from_utf8_lossy(&proof), may_be_open)
             .map_err(|error| Status::permission_denied(error.to_string()))?;
         if self.takeover.awaits_import() {
             let text = "Mesos agents are accepted after `caprock migrate import`; to do without an \

@@ -30,7 +30,12 @@ pub(crate) fn check_new_token(
     let is_master = peer.identity().map(Identity::role) == Some(Role::Master);
     let principal = Some(principal).filter(|it| !it.is_empty());
     let action = caprock_auth::acl::Action::ManageMembers;
-    if !is_master && !access.acls.common().allows(action, principal, None) {
+    if !is_master
+        && !access
+            .acls
+            .rules(peer.is_open())
+            .allows(action, principal, None)
+    {
         return Err(Status::permission_denied(format!(
             "this token changes the members, and the masters' --acls deny {action} to {}",
             principal.unwrap_or("an anonymous user")

@@ -220,7 +220,7 @@ async fn pass_to_leader(
         api.requests.received(metric);
     }
     api.framework_metrics.count_call(&call);
-    authorize(api, &mut call, &mut caller)?;
+    authorize(api, &parts, &mut call, &mut caller)?;
     if kind == call::Type::Subscribe && call.subscribe.is_some() {
         caller.attempt = attempt::number(&parts.headers)?;
         caller.delay = attempt::delay(&parts.headers).filter(|_| caller.through_gateway);
@@ -327,6 +327,7 @@ async fn subscribe(
         acls: Arc::clone(&api.acls),
         published: Arc::clone(&api.published),
         principal: caller.principal.clone(),
+        is_open: headers::is_open(&parts),
     };
     let answer = api.driver.subscribe(caller, framework_id, subscribe).await;
     drop(slot);
@@ -383,8 +384,14 @@ fn admit(api: &SchedulerApi, caller: &Caller, call: &Call) -> Result<OpenCall, B
 }
 
 /// Applies the ACLs to a call.
-fn authorize(api: &SchedulerApi, call: &mut Call, caller: &mut Caller) -> Result<(), Box<Reply>> {
-    let authorized = (api.acls).authorize_call(&api.published.registry(), call, caller);
+fn authorize(
+    api: &SchedulerApi,
+    parts: &Parts,
+    call: &mut Call,
+    caller: &mut Caller,
+) -> Result<(), Box<Reply>> {
+    let (registry, is_open) = (api.published.registry(), headers::is_open(parts));
+    let authorized = (api.acls).authorize_call(&registry, is_open, call, caller);
     authorized.map_err(|error| Box::new(reply::text(StatusCode::FORBIDDEN, error.0)))
 }
 

@@ -45,7 +45,7 @@ impl Server {
         };
         let grant = route.signature.streams.then(|| {
             let (authenticator, acls) = (&self.authenticator, &self.acls);
-            Grant::new(authenticator, acls, principal.clone(), &parts.headers)
+            Grant::new(authenticator, acls, principal.clone(), &parts)
         });
         let answer = self.forward_or_accept(found, principal, parts, body);
         let answer = answer.boxed().await?;
@@ -62,7 +62,7 @@ impl Server {
         parts: &mut Parts,
     ) -> Answer<Option<String>> {
         if route.tokens != TokenAccess::AnyTask
-            || !self.authenticator.requires(route.row.rule.realm)
+            || !self.authenticator.requires(route.row.rule.realm, parts)
         {
             return Ok(None);
         }
@@ -148,7 +148,11 @@ impl Server {
             return Err(refused);
         }
         let row = &route.row;
-        (self.acls.caller(principal.as_deref(), &parts)).check_rule(row.rule, row.path)?;
+        let caller = self.acls.caller(principal.as_deref(), &parts);
+        if route.tokens != TokenAccess::AnyPerson {
+            caller.check_known(row.rule)?;
+        }
+        caller.check_rule(row.rule, row.path)?;
         // The body is read before admission, so that a slow sender holds no slot.
         let body = body::read(&parts.headers, body, limits).await?;
         api::refuse_conditions(route, &parts)?;

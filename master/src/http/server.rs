@@ -11,7 +11,7 @@ use caprock_http::server::Pipeline;
 use caprock_http::{Reply, body, cutoff, reply};
 use caprock_master_access::leadership::{self, Decision, Proof};
 use caprock_master_access::revocation::Grant;
-use caprock_master_access::{Acls, Authenticator, Caller};
+use caprock_master_access::{Acls, Authenticator, Caller, adopt_source};
 use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::{FORWARDED_BY, adopt_standard_key};
 use caprock_master_api::route::{self, Endpoint, NoRoute, Route};
@@ -73,6 +73,7 @@ impl Server {
         let in_flight = self.requests.begin();
         let (mut parts, body) = request.into_parts();
         adopt_standard_key(&mut parts.headers);
+        adopt_source(&self.secrets.access.tls, &mut parts);
         let is_from_console = console::password_login::is_from_console(&parts.headers);
         console::password_login::resolve(&self.authenticator, &self.published, &mut parts.headers);
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
@@ -143,7 +144,7 @@ impl Server {
             _ => return None,
         };
         let (authenticator, acls) = (&self.authenticator, &self.acls);
-        Some(Grant::new(authenticator, acls, principal, &parts.headers))
+        Some(Grant::new(authenticator, acls, principal, parts))
     }
 
     /// Answers an authenticated request. `of_method` is the row for its method, or the 405.
@@ -250,6 +251,7 @@ impl Server {
         parts: &Parts,
     ) -> Result<Caller, Box<Reply>> {
         let caller = self.acls.caller(principal, parts);
+        caller.check_known(route.rule)?;
         caller.check_rule(route.rule, route.path)?;
         Ok(caller)
     }

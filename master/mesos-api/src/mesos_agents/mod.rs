@@ -156,7 +156,7 @@ impl MesosAgents {
             return Ok(());
         }
         let proof = is_registration
-            .then(|| self.proof_of(&sender))
+            .then(|| self.proof_of(&sender, peer.is_open()))
             .transpose()?;
         let message = self.decode(name, &letter)?;
         if let Some(proof) = proof.filter(|_| inbox.is_none()) {
@@ -171,9 +171,9 @@ impl MesosAgents {
     }
 
     /// Returns the proof of an agent's principal, after checking that the agent may register.
-    fn proof_of(&self, sender: &Sender) -> Result<String, Box<Reply>> {
+    fn proof_of(&self, sender: &Sender, is_open: bool) -> Result<String, Box<Reply>> {
         let proof = self.proofs.lock().get(sender).cloned().unwrap_or_default();
-        let checked = caprock_master_access::check_mesos_agent(&self.host.access, &proof);
+        let checked = caprock_master_access::check_mesos_agent(&self.host.access, &proof, is_open);
         let refusal = |text| reply::text(StatusCode::FORBIDDEN, format!("{}: {text}", sender.0));
         checked.map_err(refusal)?;
         Ok(proof)

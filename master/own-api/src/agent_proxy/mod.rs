@@ -37,7 +37,6 @@ use caprock_proto::caprock::access::SessionRecord;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::{MediaType, recordio};
-use caprock_tls::Mode;
 use caprock_tls::Tls;
 use futures::future::BoxFuture;
 use http::header;
@@ -173,6 +172,7 @@ pub async fn networks_of(
 ) -> Option<Vec<String>> {
     let (mut parts, ()) = http::Request::new(()).into_parts();
     parts.headers = relay::only(&original.headers, &[header::AUTHORIZATION]);
+    parts.extensions.clone_from(&original.extensions);
     let request = Proxied {
         proxy,
         parts: &parts,
@@ -409,10 +409,11 @@ impl Proxied<'_> {
         }
         let requester = Requester::current().for_agent(self.caller.principal());
         requester.add_to(&mut headers);
+        headers::mark_source(self.parts, &mut headers);
         // An agent without a certificate cannot verify the master and checks the password itself.
-        // Where TLS is required, passwords never reach an agent. Tokens never do.
+        // Only the password of an open peer reaches an agent. Tokens never do.
         let has_token = credentials::token(&self.parts.headers, "bearer").is_some();
-        if self.proxy.tls.mode() != Mode::Require && !has_token {
+        if headers::is_open(self.parts) && !has_token {
             headers.extend(relay::only(&self.parts.headers, &[header::AUTHORIZATION]));
         }
         let (address, endpoint) = (address_of(self.proxy, self.agent)?, self.endpoint);

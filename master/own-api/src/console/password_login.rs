@@ -43,7 +43,7 @@ pub(crate) async fn show(
     let authenticator = &console.authenticator;
     Ok(respond(json!({
         "principal": authenticator.identify(&parts),
-        "login_required": authenticator.requires(Realm::Query),
+        "login_required": authenticator.requires(Realm::Query, &parts),
         "has_passwords": authenticator.has_passwords(),
         "has_provider": authenticator.logins.has_provider(),
     })))

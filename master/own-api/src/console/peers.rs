@@ -6,7 +6,7 @@ use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use caprock_gateway::relay;
 use caprock_http::reply;
-use caprock_master_api::headers::{FORWARDED_BY, PRINCIPAL, certified_principal};
+use caprock_master_api::headers::{FORWARDED_BY, PRINCIPAL, certified_principal, mark_source};
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
@@ -26,6 +26,7 @@ pub(super) async fn get(
     timeout: Duration,
 ) -> anyhow::Result<Bytes> {
     let mut headers = relay::only(&caller.headers, &[AUTHORIZATION]);
+    mark_source(caller, &mut headers);
     let name = format!("member-{}", console.member.id);
     for (header, value) in [
         (FORWARDED_BY, Some(name)),
