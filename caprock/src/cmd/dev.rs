@@ -140,9 +140,11 @@ fn plan(
     certificates: Option<&Certificates>,
 ) -> anyhow::Result<Vec<(SocketAddr, Spec)>> {
     let launcher = Launcher::new(std::env::current_exe()?, dir);
-    let tls_flags = |role| {
-        let flags = certificates.map(|it| ["--tls=require".to_owned(), it.join_flag(role)]);
-        flags.into_iter().flatten()
+    let own = rustix::process::geteuid().as_raw();
+    let owners = owners(own, std::env::var("SUDO_UID").ok().as_deref());
+    let tls_flags = |role| match certificates {
+        Some(certificates) => vec!["--tls=require".to_owned(), certificates.join_flag(role)],
+        None => vec![format!("--open-to-users={owners}")],
     };
     let mut plan = Vec::new();
     for (address, master) in masters.iter().zip(launcher.masters(masters, masters)) {
@@ -164,6 +166,15 @@ fn plan(
             .with_context(|| format!("port {port} for {name} is in use; choose another --port"))?;
     }
     Ok(plan)
+}
+
+/// Returns the IDs of the users who may use the cluster without a login: the one that it runs as,
+/// and the one who has started it with sudo.
+fn owners(own: u32, sudo_user: Option<&str>) -> String {
+    match sudo_user.and_then(|id| id.parse::<u32>().ok()) {
+        Some(invoker) if own == 0 && invoker != 0 => format!("{own},{invoker}"),
+        _ => own.to_string(),
+    }
 }
 
 fn start_all(plan: &[(SocketAddr, Spec)], members: &mut Vec<Member>) -> anyhow::Result<()> {
@@ -281,6 +292,13 @@ async fn stop(members: &mut [Member]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn user_of_sudo_owns_only_a_cluster_of_root() {
+        assert_eq!(owners(1000, None), "1000");
+        assert_eq!(owners(0, Some("1000")), "0,1000");
+        assert_eq!(owners(999, Some("1000")), "999");
+    }
 
     #[test]
     fn number_of_masters_must_match_the_data_directory() {
