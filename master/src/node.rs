@@ -131,7 +131,7 @@ async fn run_until_disk_full(
         .with_context(|| format!("cannot listen on {}", config.listen))?;
     config.listen = listener.local_addr()?;
     let dns = discovery::dns::Sockets::bind(&config.dns).await?;
-    let tls = config.tls.start()?;
+    let tls = config.tls.start_master()?;
     // This follows the checks of the settings and the port, so that a mistake adds no member.
     if config.id == 0 {
         tokio::select! {

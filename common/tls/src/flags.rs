@@ -51,6 +51,11 @@ pub enum StartError {
     Files(#[from] FilesError),
     #[error(transparent)]
     Tls(#[from] TlsError),
+    #[error(
+        "--tls {0} has no effect without --open: remove it, or name the networks that may use \
+         this master without TLS and credentials, as in --open 10.0.0.0/8"
+    )]
+    NothingOpen(Mode),
 }
 
 impl Flags {
@@ -66,6 +71,23 @@ impl Flags {
             None if self.is_open() => Mode::Allow,
             None => Mode::Require,
         }
+    }
+
+    /// Sets up TLS for a master, like [`Self::start`].
+    ///
+    /// # Errors
+    /// Also fails if `--tls` allows plaintext, but no source may use it.
+    pub fn start_master(&self) -> Result<Tls, StartError> {
+        if self.mode() != Mode::Require && !self.is_open() {
+            return Err(StartError::NothingOpen(self.mode()));
+        }
+        // The opening can be removed at run time, and the master's own links must then follow.
+        let tls = self.tls.filter(|mode| *mode != Mode::Allow);
+        Self {
+            tls,
+            ..self.clone()
+        }
+        .start()
     }
 
     /// Sets up TLS from these flags. It starts watching the files, so it needs a runtime.

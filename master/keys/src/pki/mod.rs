@@ -234,11 +234,10 @@ impl Keystore {
             _ if config.initial_members().len() == 1 => NewCluster::new(FORMING)?,
             _ if can_reissue => return Ok(None),
             _ => bail!(
-                "--tls is require, but this master has no certificate. For a new cluster run \
-                 `caprock token create --new-cluster` once, for an existing one `caprock token \
+                "this master has no certificate, so it cannot join the others. For a new cluster \
+                 run `caprock token create --new-cluster` once, for an existing one `caprock token \
                  create` with --voter, --replace or --role master, and start this master with the \
-                 token in --join-token-file. Masters that ran without TLS start with --tls allow \
-                 first"
+                 token in --join-token-file. In a trusted network, --open needs no token"
             ),
         };
         let own = cluster.certificate(self.member)?;
