@@ -52,7 +52,7 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
         .ok()
         .flatten();
     let Some(path) = path else {
-        return with_shown_flags(&command, &matches);
+        return with_shown_flags(&command, &matches, &[]);
     };
     let invalid = |error| Failure::File(Permanent(error).into());
     let text = source::read_file(path)
@@ -67,7 +67,7 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
         .clone()
         .try_get_matches_from(&arguments)
         .map_err(Failure::Usage)?;
-    with_shown_flags(&command, &matches)
+    with_shown_flags(&command, &matches, &settings::keys(&text))
 }
 
 /// Empties the commands other than the one that the first argument names, if it names one.
@@ -83,9 +83,21 @@ fn only_chosen(root: clap::Command, arguments: &[OsString]) -> clap::Command {
     })
 }
 
-/// Builds the command, and gives a master or an agent the content of its `/flags`.
-fn with_shown_flags(command: &clap::Command, matches: &clap::ArgMatches) -> Result<Cli, Failure> {
+/// Builds the command, and gives a master or an agent the content of its `/flags`. A master also
+/// learns which settings of the cluster it gives.
+fn with_shown_flags(
+    command: &clap::Command,
+    matches: &clap::ArgMatches,
+    keys_of_file: &[String],
+) -> Result<Cli, Failure> {
     let mut cli = Cli::from_arg_matches(matches).map_err(Failure::Usage)?;
+    if let cli::Command::Master(flags) = &mut cli.command
+        && let Some((name, matches)) = matches.subcommand()
+        && let Some(command) = command.find_subcommand(name)
+    {
+        let is_in_file = |flag: &str| keys_of_file.iter().any(|key| key == flag);
+        flags.settings.given = caprock_master::settings::given(command, matches, is_in_file);
+    }
     let shown = match &mut cli.command {
         cli::Command::Master(flags) => &mut flags.settings.shown_flags,
         cli::Command::Agent(flags) => &mut flags.settings.shown_flags,

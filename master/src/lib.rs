@@ -29,5 +29,5 @@ pub use caprock_master_joining as joining;
 pub use caprock_master_keys::pki;
 pub use caprock_master_own_api::routes::{api_reference, openapi};
 pub use caprock_master_state::config::{FollowerMode, MasterConfig, MemberId};
-pub use caprock_master_state::{config, epochs, events};
+pub use caprock_master_state::{config, epochs, events, settings};
 pub use node::{is_permanent, run};

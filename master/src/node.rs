@@ -22,7 +22,7 @@ use caprock_master_state::events;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::{self, MemberInfo};
 use caprock_process::own_address::Published;
-use caprock_process::{invalid_setting, open_files, supervise};
+use caprock_process::{doubtful_files, invalid_setting, open_files, supervise};
 use caprock_raft_store::{OpenError, wait_for_free_space};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
@@ -123,6 +123,7 @@ async fn run_until_disk_full(
     hangups: &mut Signal,
     mut shutdown: impl Future<Output = ()> + Unpin,
 ) -> anyhow::Result<()> {
+    let mistakes = config.read_files()?;
     let mut leader_config = leader_config(config).map_err(invalid_setting::mark)?;
     let authenticator = Authenticator::new(config)?;
     let acls = Acls::new(config.acls.as_deref())?;
@@ -162,6 +163,9 @@ async fn run_until_disk_full(
     )
     .await?;
 
+    for (flag, mistakes) in &mistakes {
+        doubtful_files::tolerate(flag, mistakes);
+    }
     let advertised = libmesos::advertised(config.advertise.as_deref(), own.ip());
     let (drivers, driver_sessions) = Drivers::start(
         master.gateway.clone(),

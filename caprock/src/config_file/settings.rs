@@ -51,6 +51,15 @@ pub(super) fn apply(mut command: Command, file: &str) -> anyhow::Result<Command>
     Ok(command)
 }
 
+/// Returns the flags that a file sets. [`apply`] has accepted the file.
+pub(super) fn keys(file: &str) -> Vec<String> {
+    let table = DeTable::parse(file).map(Spanned::into_inner);
+    let entries = table.iter().flatten();
+    let set = entries.filter(|(_, value)| value.get_ref().as_str() != Some(""));
+    set.map(|(key, _)| key.get_ref().replace('_', "-"))
+        .collect()
+}
+
 /// Finds the flags that are set in two spellings. TOML itself refuses a key that is spelled alike.
 fn repeated_flags(table: &DeTable<'_>) -> Vec<String> {
     let mut spellings = BTreeMap::new();

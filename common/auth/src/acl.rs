@@ -45,13 +45,20 @@ fn with_mistakes<T: DeserializeOwned + Default>(
         return Ok((T::default(), Vec::new()));
     };
     let text = source::read(value).map_err(BadAcls::Unreadable)?;
+    let mistakes = mistakes_in(&text)?;
+    let acls = serde_json::from_str(&text).map_err(BadAcls::Json)?;
+    Ok((acls, mistakes))
+}
+
+/// Describes the parts of an ACL file that its parser would ignore.
+pub fn mistakes_in(text: &str) -> Result<Vec<String>, BadAcls> {
     if text.trim().is_empty() {
         return Err(BadAcls::Empty);
     }
-    let unknown = unknown_keys(&text).map_err(BadAcls::Json)?.into_iter();
-    let mut mistakes = json_keys::repeated(&text);
+    let unknown = unknown_keys(text).map_err(BadAcls::Json)?.into_iter();
+    let mut mistakes = json_keys::repeated(text);
     mistakes.extend(unknown.map(|key| format!("unknown key '{key}'; correct or remove it")));
-    let file: Value = serde_json::from_str(&text).map_err(BadAcls::Json)?;
+    let file: Value = serde_json::from_str(text).map_err(BadAcls::Json)?;
     for action in Action::ALL {
         let entries = file[action.name()].as_array().into_iter().flatten();
         for (index, entry) in entries.enumerate() {
@@ -59,8 +66,7 @@ fn with_mistakes<T: DeserializeOwned + Default>(
             mistakes.extend(ignored_in(entry).map(place));
         }
     }
-    let acls = serde_json::from_str(&text).map_err(BadAcls::Json)?;
-    Ok((acls, mistakes))
+    Ok(mistakes)
 }
 
 /// Describes a part of an entry that the parser ignores. With `value` for `values`, a ban would

@@ -30,7 +30,9 @@ pub(crate) struct Config {
     pub provider: Option<Provider>,
     pipelines: Vec<Pipeline>,
     ca_file: Option<PathBuf>,
-    /// The content of `ca_file`.
+    /// Certificates in PEM, instead of `ca_file`.
+    ca: Option<String>,
+    /// The certificates of `ca`.
     #[serde(skip)]
     pub authorities: Vec<CertificateDer<'static>>,
     /// What the parser has ignored.
@@ -47,7 +49,7 @@ pub(crate) struct Provider {
     pub client_id: String,
     #[serde(skip_serializing)]
     client_secret_file: Option<PathBuf>,
-    #[serde(skip)]
+    #[serde(default, skip_serializing)]
     pub client_secret: Option<Secret>,
     pub name_claim: Option<String>,
     pub groups_claim: Option<String>,
@@ -69,7 +71,8 @@ pub(crate) struct Provider {
     pub max_age: Option<u64>,
 }
 
-#[derive(Clone, PartialEq)]
+#[derive(Clone, PartialEq, Deserialize)]
+#[serde(transparent)]
 pub(crate) struct Secret(pub String);
 
 impl std::fmt::Debug for Secret {
@@ -122,26 +125,40 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D:
 
 impl Config {
     pub fn read(flag: &str) -> anyhow::Result<Self> {
-        let text = source::read(flag)?;
+        Self::parse(&source::read(flag)?, true)
+    }
+
+    pub fn parse(text: &str, may_read_files: bool) -> anyhow::Result<Self> {
         let advice = "the file is empty; write {} to trust no issuer";
         ensure!(!text.trim().is_empty(), advice);
-        let mut config: Self = serde_saphyr::from_str(&text)
+        let mut config: Self = serde_saphyr::from_str(text)
             .map_err(|error| anyhow!(error.render_with_formatter(&UserMessageFormatter)))?;
         config.validate()?;
         let strict = serde_saphyr::options! { reject_unsupported_tags: true };
-        if let Err(error) = serde_saphyr::from_str_with_options::<Self>(&text, strict) {
+        if let Err(error) = serde_saphyr::from_str_with_options::<Self>(text, strict) {
             let line = error.location().map_or(1, |it| it.line());
             config.mistakes.push(format!(
                 "the YAML tag in line {line} is ignored: remove it, or write a value that starts \
                  with '!' in quotes"
             ));
         }
+        let mut providers = config.provider.iter();
+        let has_secret_file = providers.any(|it| it.client_secret_file.is_some());
+        ensure!(
+            may_read_files || !(has_secret_file || config.ca_file.is_some()),
+            "a request cannot name files: give their contents as client_secret and ca"
+        );
+        let mut name = "ca".to_owned();
         if let Some(file) = &config.ca_file {
-            let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-            let name = file.display();
-            config.authorities = read.with_context(|| format!("cannot read ca_file {name}"))?;
+            name = format!("ca_file {}", file.display());
+            let pem = source::read_file(file).with_context(|| format!("cannot read {name}"))?;
+            config.ca = Some(pem);
+        }
+        if let Some(pem) = &config.ca {
+            let read: Result<_, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+            config.authorities = read.with_context(|| format!("cannot read {name}"))?;
             let is_empty = config.authorities.is_empty();
-            ensure!(!is_empty, "ca_file {name} has no certificate in PEM");
+            ensure!(!is_empty, "{name} has no certificate in PEM");
         }
         if let Some(provider) = &mut config.provider
             && let Some(file) = &provider.client_secret_file
@@ -196,6 +213,20 @@ impl Config {
             "pipelines": self.pipelines,
             "authorities": authorities,
         })
+    }
+
+    /// Returns the settings as JSON that [`Self::parse`] accepts, and that names no file.
+    pub fn to_json(&self) -> Value {
+        let provider = self.provider.as_ref().map(|provider| {
+            let mut fields = json!(provider);
+            fields["client_secret"] = json!(provider.client_secret.as_ref().map(|it| &it.0));
+            fields["max_age"] = json!(provider.max_age.map(|it| format!("{it}secs")));
+            if let Some(fields) = fields.as_object_mut() {
+                fields.retain(|_, value| !value.is_null());
+            }
+            fields
+        });
+        json!({"provider": provider, "pipelines": self.pipelines, "ca": self.ca})
     }
 
     pub fn issuers(&self) -> BTreeSet<&str> {

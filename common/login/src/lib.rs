@@ -68,6 +68,13 @@ impl From<Rejected> for Refusal {
     }
 }
 
+/// Converts the text of an `--oidc` file to JSON that has the contents of the files that it names.
+/// Also returns the mistakes that the parser has ignored.
+pub fn self_contained(text: &str, may_read_files: bool) -> anyhow::Result<(String, Vec<String>)> {
+    let config = Config::parse(text, may_read_files)?;
+    Ok((config.to_json().to_string(), config.mistakes))
+}
+
 /// The file of `--oidc`, and the issuers that it names, by URL.
 #[derive(Debug, Default)]
 struct Settings {

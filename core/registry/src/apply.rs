@@ -82,6 +82,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::PutSecret(put) => secrets::put(registry, moment, put),
         Command::DeleteSecret(delete) => secrets::delete(registry, delete),
         Command::ResealSecrets(reseal) => Ok(secrets::reseal(registry, moment, reseal)),
+        Command::ChangeSettings(change) => registry.change_settings(moment.index, change),
         Command::ChangeTeam(change) => teams::change(registry, change),
         Command::ChangeOpenings(change) => registry.change_openings(change),
         Command::RevokeUser(user) => registry.revoke_user(user),

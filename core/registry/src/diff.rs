@@ -24,6 +24,7 @@ impl Registry {
             vec![
                 text("id", &registry.cluster_id),
                 text("revision", &registry.revision),
+                text("settings", &registry.settings),
                 migration,
                 history,
                 quarantine,

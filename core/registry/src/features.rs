@@ -45,6 +45,8 @@ features! {
     12 => {
         /// Narrow openings admit programs without credentials, and gateways vouch only for those.
         Openings,
+        /// The settings of the cluster are part of the state.
+        Settings,
         /// A logout ends the tokens or the certificate of a login.
         Logout,
         /// The record of a run counts how often a machine has crashed under its task.

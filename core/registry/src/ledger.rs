@@ -217,7 +217,7 @@ impl Registry {
 
     fn size_of_secrets(&self) -> Map<String, usize> {
         let mut sizes = Map::new_sync();
-        for secret in self.secrets() {
+        for secret in self.owned_secrets() {
             let owner = account::of_secret(&secret.name, &secret.principal).into_owned();
             let size = RECORD_BYTES + secret.name.len() + secret.sealed.len();
             let earlier = sizes.get(&owner).copied().unwrap_or(0);

@@ -65,6 +65,7 @@ mod removed;
 mod retention;
 mod revoked_users;
 mod secrets;
+pub mod settings;
 mod snapshot;
 mod summary;
 mod task;

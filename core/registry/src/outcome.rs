@@ -205,6 +205,9 @@ pub enum Rejection {
     #[error("Secret '{0}' is unknown")]
     UnknownSecret(String),
 
+    #[error("The settings have changed meanwhile: try again")]
+    SettingsChanged,
+
     /// A change of a team conflicts with the teams or their objects.
     #[error("{0}")]
     Team(String),

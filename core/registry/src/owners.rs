@@ -238,7 +238,7 @@ impl Registry {
                 None => {}
             }
         }
-        for secret in self.secrets() {
+        for secret in self.owned_secrets() {
             let owner = account::of_secret(&secret.name, &secret.principal);
             if let Some(row) = by_owner.get_mut(&*owner) {
                 row.secrets += 1;

@@ -6,7 +6,7 @@ use caprock_model::opening::Openings;
 use caprock_model::team::Teams;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Role, TaskId};
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_proto::caprock::registry::{Entry, HistoryLimits, MigrationRecord};
+use caprock_proto::caprock::registry::{Entry, HistoryLimits, MigrationRecord, SettingsRecord};
 
 use crate::Maintenance;
 use crate::audit::AuditTrail;
@@ -51,6 +51,7 @@ pub struct Registry {
     pub(crate) weights: Map<Role, f64>,
     pub(crate) jobs: JobRecords,
     pub(crate) secrets: Secrets,
+    pub(crate) settings: Arc<SettingsRecord>,
     pub(crate) openings: Arc<Openings>,
     pub(crate) teams: Arc<Teams>,
     pub(crate) revoked_users: RevokedUsers,
@@ -93,6 +94,7 @@ impl Registry {
             weights: Map::new_sync(),
             jobs: JobRecords::new_sync(),
             secrets: Secrets::new_sync(),
+            settings: Arc::default(),
             openings: Arc::default(),
             teams: Arc::default(),
             revoked_users: RevokedUsers::new_sync(),

@@ -27,6 +27,12 @@ impl Registry {
         self.secrets.values()
     }
 
+    /// Returns the secrets that an owner is charged for, which are all but the encrypted settings.
+    pub(crate) fn owned_secrets(&self) -> impl Iterator<Item = &SecretRecord> {
+        let secrets = self.secrets();
+        secrets.filter(|it| crate::settings::of_secret(&it.name).is_none())
+    }
+
     /// Returns the IDs of the keys that are needed to decrypt all secrets.
     pub fn secret_key_ids(&self) -> BTreeSet<Bytes> {
         self.secrets().map(|it| it.key_id.clone()).collect()

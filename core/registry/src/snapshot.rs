@@ -62,6 +62,7 @@ impl Registry {
             (self.maintenance.to_record().map(Chunk::Maintenance)).map(encode),
             self.openings.to_record().map(Chunk::Openings).map(encode),
             self.migration_record().map(Chunk::Migration).map(encode),
+            (self.settings.version != 0).then(|| encode(Chunk::Settings((*self.settings).clone()))),
             self.quarantine()
                 .map(|it| encode(Chunk::Hold(it.to_record()))),
         ];

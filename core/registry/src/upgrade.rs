@@ -64,6 +64,7 @@ pub fn to_revision(_entry: &mut Entry, _revision: u32) {}
 pub fn needed_revision(entry: &Entry) -> u32 {
     match entry.command {
         Some(Command::ChangeOpenings(_)) => Feature::Openings.revision(),
+        Some(Command::ChangeSettings(_)) => Feature::Settings.revision(),
         Some(Command::EndLogin(_)) => Feature::Logout.revision(),
         _ => 0,
     }

@@ -304,6 +304,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         | Chunk::Trailer(_)
         | Chunk::HistoryLimits(_)
         | Chunk::Revision(_)
+        | Chunk::Settings(_)
         | Chunk::Maintenance(_)
         | Chunk::Migration(_)
         | Chunk::Hold(_)

@@ -47,6 +47,7 @@ use caprock_master_state::machine::{RegistryMachine, RegistryStore};
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
 use caprock_master_state::requests::Requests;
+use caprock_master_state::settings::Effective;
 use caprock_process::clock;
 use caprock_raft_store::{Options, Store};
 use caprock_tls::{Role as Peer, Tls};
@@ -112,7 +113,8 @@ pub(super) async fn assemble(
     let config = Arc::new(config);
     let admission = Arc::new(Admission::new(&config)?);
     let keyring = Arc::clone(&keystore.keyring);
-    let published = Arc::new(Published::new(shown(&config)));
+    let settings = Effective::new(Arc::clone(&config), Some(keyring.clone()));
+    let published = Arc::new(Published::new(shown(&config)).with_settings(settings));
     let authenticator = Arc::new(authenticator.with_revocations_of(&published));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
     let acls = Arc::new(acls.with_teams_of(&published));

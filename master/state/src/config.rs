@@ -21,6 +21,7 @@ use clap::{ArgAction, Args, FromArgMatches};
 pub use backups::BackupFlags;
 pub use caprock_gateway::zookeeper::ZooKeeperFlags;
 pub use dns::DnsFlags;
+pub(crate) use dns::address as dns_address;
 pub use overload::AdmissionFlags;
 pub use sizes::SizeFlags;
 use values::{NO_QUORUM, domain, percent, quorum_or_none};
@@ -174,6 +175,12 @@ pub struct MasterConfig {
     /// secrets.
     #[arg(skip)]
     pub shown_flags: BTreeMap<String, String>,
+    /// The settings of the cluster that this master's flags give, by name.
+    #[arg(skip)]
+    pub given: BTreeMap<String, String>,
+    /// The original values of the flags that [`Self::read_files`] has replaced, by name.
+    #[arg(skip)]
+    pub files: BTreeMap<String, String>,
 
     /// Interval between cluster-wide allocation cycles; freed resources are offered immediately
     #[arg(long = "allocation-interval", default_value = "1secs", value_parser = milliseconds)]

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Reading order: [`config`] and [`member`] (the flags, and the names of this master); [`machine`]
-//! and [`published`] (the state, and what readers see of it); [`freshness`] (its age) and
+//! and [`published`] (the state, and what readers see of it); [`settings`] (the configuration that
+//! is in effect); [`freshness`] (the age of the state) and
 //! [`epochs`]; [`audit`], [`idempotency`] and [`events`] (what an entry carries besides its
 //! command). [`chores`] restarts background tasks.
 
@@ -27,3 +28,4 @@ pub mod member;
 pub mod published;
 pub mod requests;
 pub mod secret_names;
+pub mod settings;

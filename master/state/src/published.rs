@@ -17,7 +17,9 @@ use caprock_registry::{Limits, PkiState, Registry};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, broadcast, watch};
 
+use crate::config::MasterConfig;
 use crate::file_certificates::FileCertificates;
+use crate::settings::Effective;
 use change::Change;
 use timer::Timer;
 
@@ -77,6 +79,10 @@ impl Shown {
 #[derive(Debug)]
 pub struct Published {
     pub shown: Shown,
+    pub settings: Effective,
+    /// Held while the settings are derived from a registry, until that registry is the published
+    /// one.
+    deriving: Mutex<()>,
     registry: ArcSwap<Registry>,
     view: ArcSwap<LeaderView>,
     /// Wakes the job runner when the view has a supply that its waiting jobs have not seen.
@@ -116,6 +122,8 @@ impl Published {
     pub fn new(shown: Shown) -> Self {
         Self {
             shown,
+            settings: Effective::default(),
+            deriving: Mutex::default(),
             registry: ArcSwap::from_pointee(Registry::new(Limits::default())),
             view: ArcSwap::default(),
             new_supply: Notify::new(),
@@ -135,6 +143,29 @@ impl Published {
         }
     }
 
+    /// Derives the configuration with this handle, instead of from default flags.
+    #[must_use]
+    pub fn with_settings(self, settings: Effective) -> Self {
+        Self { settings, ..self }
+    }
+
+    /// Returns the configuration that is in effect, with the settings of the cluster.
+    pub fn config(&self) -> Arc<MasterConfig> {
+        self.settings.current()
+    }
+
+    /// Replaces this master's own configuration, after its files have been read again.
+    pub fn set_own_config(&self, own: MasterConfig) {
+        self.settings.set_own(own);
+        self.refresh_settings();
+    }
+
+    /// Derives the configuration again, because this master may have obtained a key.
+    pub fn refresh_settings(&self) {
+        let _deriving = self.deriving.lock();
+        self.settings.derive(&self.registry());
+    }
+
     /// Borrows the current registry. This is cheap, but the guard must be held only briefly.
     pub fn registry(&self) -> Guard<Arc<Registry>> {
         self.registry.load()
@@ -151,6 +182,10 @@ impl Published {
     }
 
     pub fn set_registry(&self, registry: Registry) {
+        let _deriving = self.deriving.lock();
+        if !Arc::ptr_eq(self.registry().settings(), registry.settings()) {
+            self.settings.derive(&registry);
+        }
         self.pki.send_if_modified(|published| {
             let changed = !Arc::ptr_eq(published, registry.pki());
             if changed {

@@ -16,9 +16,10 @@ pub fn secret_name(algorithm: Algorithm) -> &'static str {
     }
 }
 
-/// Returns whether the secret with this name holds signing keys.
-pub fn is_signing_keys(name: &str) -> bool {
+/// Returns whether the secret with this name holds signing keys or a setting of the cluster.
+pub fn is_internal(name: &str) -> bool {
     ALGORITHMS.into_iter().any(|it| secret_name(it) == name)
+        || caprock_registry::settings::of_secret(name).is_some()
 }
 
 /// Returns whether a secret holds an environment.
@@ -29,7 +30,7 @@ pub fn is_environment(name: &str) -> bool {
 /// Returns the secrets that users have set.
 pub fn of_users(registry: &Registry) -> impl Iterator<Item = &SecretRecord> {
     let secrets = registry.secrets();
-    secrets.filter(|it| !is_signing_keys(&it.name))
+    secrets.filter(|it| !is_internal(&it.name))
 }
 
 /// Returns the secrets of `caprock secret`, which are those of users without the environments.

@@ -22,6 +22,7 @@ pub enum Kind {
     Restore,
     Secret,
     Session,
+    Setting,
     Task,
     Team,
     Token,

@@ -50,6 +50,7 @@ impl Registry {
         for record in job_records {
             self.put_job_record(record);
         }
+        self.forget_submitters();
         self.quarantine = Some(Arc::new(quarantine));
         self.ledger = self.measure_all();
     }

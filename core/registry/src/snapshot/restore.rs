@@ -141,6 +141,7 @@ impl Restorer {
             Chunk::Weight(info) => self.registry.put_weight(info),
             Chunk::Audit(record) => self.registry.restore_audit_record(record.clone()),
             Chunk::Secret(record) => self.registry.put_secret(record),
+            Chunk::Settings(record) => self.registry.settings = Arc::new(record.clone()),
             Chunk::Team(record) => Arc::make_mut(&mut self.registry.teams).insert(record),
             Chunk::Openings(record) => {
                 self.registry.openings = Arc::new(Openings::from_record(record));

@@ -50,7 +50,7 @@ pub(crate) fn seal(key: &UnlockKey, name: &str, value: &[u8]) -> Result<SecretRe
     })
 }
 
-pub(super) fn open(key: &UnlockKey, record: &SecretRecord) -> Result<Bytes, SecretError> {
+pub(crate) fn open(key: &UnlockKey, record: &SecretRecord) -> Result<Bytes, SecretError> {
     let plain = key.open(&record.sealed).map_err(|_| SecretError::Corrupt)?;
     let value = plain.strip_prefix(&[record.name.as_bytes(), b"\0"].concat()[..]);
     value

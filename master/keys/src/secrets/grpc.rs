@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_master_access as access;
-use caprock_master_state::secret_names::{is_environment, is_signing_keys};
+use caprock_master_state::secret_names::{is_environment, is_internal};
 use caprock_model::AgentId;
 use caprock_model::job_task::PseudoSecret;
 use caprock_model::secrets::HasSecrets;
@@ -103,7 +103,7 @@ impl Secrets for SecretService {
             }
             // A framework can refer to any name.
             let record = registry.secret(name);
-            let record = record.filter(|_| !is_signing_keys(name));
+            let record = record.filter(|_| !is_internal(name));
             let is_job = || registry.is_job_runner(&request.framework_id.as_str().into());
             if is_environment(name) && (record.is_none() || !is_job()) {
                 let text = "the environment of the script is not available: submit it again";

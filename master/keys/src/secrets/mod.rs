@@ -96,7 +96,7 @@ pub async fn has_fingerprint(
     Ok(cipher::fingerprint(&key, value) == expected)
 }
 
-async fn propose(secrets: &SecretStore, entry: Entry) -> Result<(), SecretError> {
+pub(crate) async fn propose(secrets: &SecretStore, entry: Entry) -> Result<(), SecretError> {
     let entry = caprock_master_state::audit::encode(&secrets.store, entry);
     let rejection = secrets.store.propose(entry).await?.outcome.rejection();
     rejection.map_or(Ok(()), |text| Err(SecretError::Rejected(text)))

@@ -112,6 +112,8 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         | Command::ForgetExecutor(_)
         | Command::RecordOperation(_)
         | Command::AcknowledgeOperation(_)
+        // Its proposer adds the records, because the command does not say what has changed.
+        | Command::ChangeSettings(_)
         | Command::ResealSecrets(_)
         | Command::WriteJobs(_) => return Vec::new(),
     }]

@@ -36,7 +36,7 @@ pub struct DnsFlags {
     pub forward: Vec<SocketAddr>,
 }
 
-fn address(text: &str) -> anyhow::Result<SocketAddr> {
+pub(crate) fn address(text: &str) -> anyhow::Result<SocketAddr> {
     let without_port = |_| text.parse().map(|ip: IpAddr| (ip, DNS_PORT).into());
     let parsed = text.parse().or_else(without_port);
     parsed.map_err(|_| anyhow!("expected an IP address with an optional port, such as 10.0.0.1:53"))

@@ -1,0 +1,143 @@
+//! Tests the table of settings, and the derivation of the effective configuration.
+
+use caprock_model::Millis;
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{
+    ChangeSettings, SecretRecord, SettingRecord, SettingsRecord,
+};
+use caprock_registry::Limits;
+use caprock_registry::settings::secret_name;
+use clap::{Args, FromArgMatches};
+
+use super::*;
+
+fn master(line: &str) -> MasterConfig {
+    let command = MasterConfig::augment_args(clap::Command::new("master").no_binary_name(true));
+    let matches = command.clone().get_matches_from(line.split_whitespace());
+    let mut config = MasterConfig::from_arg_matches(&matches).unwrap();
+    config.given = given(&command, &matches, |_| false);
+    config.read_files().unwrap();
+    config
+}
+
+/// Returns a registry whose settings master 9 has founded. Its passwords are encrypted.
+fn registry(values: &[(&str, &str)]) -> Registry {
+    let record = |(name, value): &(&str, &str)| SettingRecord {
+        name: (*name).to_owned(),
+        value: Some((*value).to_owned()),
+        ..SettingRecord::default()
+    };
+    let change = Command::ChangeSettings(ChangeSettings {
+        settings: Some(SettingsRecord {
+            version: 1,
+            plain: values.iter().map(record).collect(),
+            encrypted: vec!["credentials".to_owned()],
+            founders: vec![9],
+            submitters: vec![9],
+        }),
+        sealed: vec![SecretRecord {
+            name: secret_name("credentials"),
+            ..SecretRecord::default()
+        }],
+    });
+    let mut registry = Registry::new(Limits::default());
+    let entry = caprock_registry::entry(Millis(0), change);
+    registry.apply(1, &entry).unwrap();
+    registry
+}
+
+fn effective(line: &str, values: &[(&str, &str)]) -> Effective {
+    let effective = Effective::new(Arc::new(master(line)), None);
+    effective.derive(&registry(values));
+    effective
+}
+
+#[test]
+fn every_setting_is_a_flag_and_its_default_is_valid() {
+    let command = MasterConfig::augment_args(clap::Command::new("master"));
+    for setting in TABLE {
+        let mut flags = command.get_arguments();
+        let name = setting.name;
+        assert!(flags.any(|it| it.get_long() == Some(name)), "{name}");
+        if let Some(default) = default_of(setting) {
+            check(setting, &default).unwrap();
+        }
+    }
+    assert!(TABLE.is_sorted_by_key(|it| it.name));
+}
+
+#[test]
+fn settings_of_the_cluster_replace_the_flags_of_a_joined_master() {
+    let line = "--root-submissions true --offer-timeout 5secs --hold 7secs --tls-extra-names own";
+    let stored = [("root-submissions", "false"), (EXTRA_NAMES, "shared")];
+    let config = effective(line, &stored).current();
+    assert!(!config.root_submissions);
+    assert_eq!((config.offer_timeout_ms, config.hold_ms), (None, 7_000));
+    assert_eq!(config.tls_extra_names, ["shared", "own"]);
+    assert_eq!(config.shown_flags["root_submissions"], "false");
+}
+
+#[test]
+fn flags_apply_while_the_cluster_has_no_settings() {
+    let effective = Effective::new(Arc::new(master("--root-submissions false")), None);
+    effective.derive(&Registry::new(Limits::default()));
+    assert!(!effective.current().root_submissions);
+}
+
+#[test]
+fn flag_does_not_stand_in_for_passwords_whose_key_is_missing() {
+    let line = r#"--credentials [{"principal":"a","secret":"b"}]"#;
+    let effective = effective(line, &[]);
+    assert_eq!(effective.current().credentials, None);
+    assert!(effective.locked().borrow().contains("credentials"));
+}
+
+#[test]
+fn specific_dns_address_stays_local() {
+    let stored = [("dns-listen", "0.0.0.0:53")];
+    let listens = |line| effective(line, &stored).current().dns.listen[0].to_string();
+    assert_eq!(listens("--dns-listen 10.0.0.1:54"), "10.0.0.1:54");
+    assert_eq!(listens("--dns-listen 0.0.0.0:54"), "0.0.0.0:53");
+    assert!(check(find("dns_listen").unwrap(), "10.0.0.1").is_err());
+}
+
+#[test]
+fn follower_has_each_configuration_when_the_derivation_returns() {
+    let (effective, seen) = (effective("", &[]), Arc::new(Mutex::new(Vec::<u32>::new())));
+    effective.follow(&seen, |seen, config| seen.lock().push(config.reattach_rate));
+    for _ in 0..2 {
+        effective.derive(&registry(&[("reattach-rate", "7")]));
+    }
+    assert_eq!(*seen.lock(), [2000, 7]);
+}
+
+#[test]
+fn invalid_value_is_refused_and_text_of_a_client_names_no_file() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "{}").unwrap();
+    let path = file.path().to_str().unwrap();
+    let oidc = format!(
+        "provider:\n  issuer: https://idp.test\n  client_id: c\n  max_age: 1hrs\n  \
+         client_secret_file: {path}"
+    );
+    for (name, text) in [
+        ("acls", path),
+        ("oidc", &oidc),
+        ("placement", "nowhere"),
+        ("root-submissions", "perhaps"),
+        ("agent-removal-rate-limit", "fast"),
+        ("roles", ""),
+    ] {
+        let refused = contents::of_text(find(name).unwrap(), text).is_err();
+        assert!(refused, "{name}");
+    }
+    let (oidc_file, setting) = (
+        tempfile::NamedTempFile::new().unwrap(),
+        find("oidc").unwrap(),
+    );
+    std::fs::write(oidc_file.path(), oidc).unwrap();
+    let read = contents::of_flag(setting, oidc_file.path().to_str().unwrap()).unwrap();
+    assert!(read.text.contains(r#""client_secret":"{}""#), "{read:?}");
+    let sent = contents::of_text(setting, &read.text).unwrap();
+    assert_eq!(sent.text, read.text);
+}
