@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use caprock_model::{Confinement, Resources};
 
 use crate::Status::{Critical, Ok, Unknown, Warning};
-use crate::verdict::counted;
+use crate::verdict::{counted, first_names};
 use crate::{Check, Problem, Quorum};
 
 /// The one word that describes an agent. They are counted in this order.
@@ -41,6 +41,8 @@ impl AgentState {
 pub struct Agents {
     /// The number of agents in each state.
     pub states: BTreeMap<AgentState, usize>,
+    /// The hostnames of the agents that are disconnected or unreachable, by state.
+    pub absent: BTreeMap<AgentState, Vec<String>>,
     /// The number of missing agents, while it is too large to mark any of them unreachable.
     pub mass_loss: Option<usize>,
     /// The hostname and the first condition of each agent that has one.
@@ -65,6 +67,15 @@ pub struct Agents {
 }
 
 impl Agents {
+    /// Counts an agent.
+    pub fn add(&mut self, hostname: &str, state: AgentState) {
+        *self.states.entry(state).or_default() += 1;
+        if matches!(state, AgentState::Disconnected | AgentState::Unreachable) {
+            let absent = self.absent.entry(state).or_default();
+            absent.push(hostname.to_owned());
+        }
+    }
+
     /// Describes a mass loss of agents.
     pub fn describe_mass_loss(count: usize) -> String {
         format!("{count} agents went missing at the same time")
@@ -72,10 +83,14 @@ impl Agents {
 
     pub(crate) fn check(&self, quorum: &Quorum) -> Check {
         let count = |state| self.states.get(&state).copied().unwrap_or(0);
+        let names = |state| {
+            let absent = self.absent.get(&state);
+            absent.map_or_else(String::new, |it| format!(" ({})", first_names(it)))
+        };
         let mut parts = vec![format!("{} active", count(AgentState::Active))];
         for (state, count) in self.states.iter().filter(|it| *it.1 > 0) {
             if *state != AgentState::Active {
-                parts.push(format!("{count} {}", state.name()));
+                parts.push(format!("{count} {}{}", state.name(), names(*state)));
             }
         }
         let mut check = Check::new("agents", Ok, parts.join(", "));
@@ -86,7 +101,7 @@ impl Agents {
         ] {
             if let count @ 1.. = count(state) {
                 let agents = counted(count, "agent is", "agents are");
-                let message = format!("{agents} {}", state.name());
+                let message = format!("{agents} {}{}", state.name(), names(state));
                 check.add(Problem::new(kind, status, message).times(count));
             }
         }

@@ -281,20 +281,29 @@ fn missing_agents_are_a_warning_and_a_mass_loss_is_critical() {
 }
 
 #[test]
-fn only_recent_failures_and_services_that_wait_are_reported() {
+fn absent_agents_are_named() {
+    let verdict = verdict(|it| {
+        let agents = it.agents.as_mut().unwrap();
+        agents.add("dead", AgentState::Unreachable);
+        for number in 1..=6 {
+            agents.add(&format!("n{number}"), AgentState::Disconnected);
+        }
+    });
+    assert_eq!(
+        verdict.checks[1].detail,
+        "2 active, 6 disconnected (n1, n2, n3, n4, n5 and others), 1 unreachable (dead)"
+    );
+    let first = verdict.problems().next().unwrap();
+    assert_eq!(first.message, "1 agent is unreachable (dead)");
+}
+
+#[test]
+fn only_recent_failures_and_services_that_wait_are_remarks() {
     for (job, status, kinds) in [
-        (
-            job("batch", State::Failed, 0, RECENT_MS),
-            Warning,
-            "job_failed",
-        ),
+        (job("batch", State::Failed, 0, RECENT_MS), Ok, "job_failed"),
         (job("batch", State::Failed, 0, RECENT_MS + 1), Ok, ""),
         (job("batch", State::Queued, 1, 0), Ok, ""),
-        (
-            job("service", State::Running, 1, 0),
-            Warning,
-            "service_degraded",
-        ),
+        (job("service", State::Running, 1, 0), Ok, "service_degraded"),
     ] {
         expect(status, kinds, with_jobs(vec![job], false));
     }
@@ -305,7 +314,7 @@ fn service_whose_instances_run_but_fail_their_check_is_degraded() {
     let mut web = job("service", State::Running, 0, 0);
     expect(Ok, "", with_jobs(vec![web.clone()], false));
     web.unhealthy = Some(1);
-    expect(Warning, "service_degraded", with_jobs(vec![web], false));
+    expect(Ok, "service_degraded", with_jobs(vec![web], false));
 }
 
 #[test]
@@ -316,15 +325,15 @@ fn service_that_keeps_crashing_is_degraded_between_its_crashes() {
         reason: caprock_jobs::timeline::EndReason::Exit,
         message: String::new(),
     });
-    expect(Warning, "service_degraded", with_jobs(vec![web], false));
+    expect(Ok, "service_degraded", with_jobs(vec![web], false));
 }
 
 #[test]
-fn schedule_that_skips_its_runs_is_a_warning() {
+fn schedule_that_skips_its_runs_is_a_remark() {
     let mut dump = job("scheduled", State::Scheduled, 0, 0);
     expect(Ok, "", with_jobs(vec![dump.clone()], false));
     dump.skipped_runs = Some(3);
-    expect(Warning, "schedule_stalled", with_jobs(vec![dump], false));
+    expect(Ok, "schedule_stalled", with_jobs(vec![dump], false));
 }
 
 #[test]
@@ -350,7 +359,7 @@ fn many_failed_jobs_are_all_counted_but_not_all_listed() {
 }
 
 #[test]
-fn hidden_jobs_make_their_check_unknown_unless_a_visible_one_has_a_problem() {
+fn hidden_jobs_make_their_check_unknown_unless_a_visible_one_needs_an_operator() {
     let statuses = |jobs| {
         let verdict = verdict(with_jobs(jobs, true));
         let check = verdict.checks.iter().find(|it| it.name == "jobs");
@@ -358,7 +367,10 @@ fn hidden_jobs_make_their_check_unknown_unless_a_visible_one_has_a_problem() {
     };
     assert_eq!(statuses(vec![]), (Ok, Unknown));
     let failed = job("batch", State::Failed, 0, 0);
-    assert_eq!(statuses(vec![failed]), (Warning, Warning));
+    assert_eq!(statuses(vec![failed]), (Ok, Unknown));
+    let mut writer = job("batch", State::Running, 0, 0);
+    writer.awaited_agent = Some("a1".to_owned());
+    assert_eq!(statuses(vec![writer]), (Warning, Warning));
 }
 
 #[test]

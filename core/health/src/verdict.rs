@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// This many objects with the same problem are named, and the rest are counted.
+pub(crate) const NAMED_MAX: usize = 5;
+
 /// The result of a check. The values are the exit statuses of a monitoring plugin.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
@@ -161,4 +164,13 @@ impl Problem {
 /// Returns a number with the words that fit it, such as "1 agent is".
 pub(crate) fn counted(count: usize, one: &str, several: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { several })
+}
+
+/// Lists the first few names.
+pub(crate) fn first_names(names: &[String]) -> String {
+    let mut text = names[..names.len().min(NAMED_MAX)].join(", ");
+    if names.len() > NAMED_MAX {
+        text += " and others";
+    }
+    text
 }

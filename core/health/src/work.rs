@@ -6,15 +6,13 @@ use caprock_jobs::view::{State, Summary};
 use caprock_model::team;
 
 use crate::Status::{Critical, Ok, Unknown, Warning};
-use crate::verdict::counted;
+use crate::verdict::{NAMED_MAX, counted, first_names};
 use crate::{Check, Problem};
 
 /// How long a failure is reported.
 pub const RECENT_MS: i64 = 60 * 60 * 1000;
 /// An offer that is unanswered for this long is reported if another framework has none.
 pub const OFFER_HELD_MS: i64 = 30_000;
-/// This many jobs with the same problem are named, and the rest are counted.
-const NAMED_MAX: usize = 5;
 
 /// The work that the caller may see.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +48,7 @@ fn has_just_failed(job: &Summary, now_ms: i64) -> bool {
     job.state == State::Failed && job.ended_at.is_some_and(|at| at.0 >= now_ms - RECENT_MS)
 }
 
-/// Returns whether a job makes the verdict a warning.
+/// Returns whether the verdict mentions a job.
 pub fn is_troubled(job: &Summary, now_ms: i64) -> bool {
     let is_stuck = job.skipped_runs.is_some() || job.awaited_agent.is_some();
     is_degraded(job) || has_just_failed(job, now_ms) || is_stuck
@@ -71,10 +69,7 @@ impl Work {
             check.report(Problem::new("job_runner_down", Critical, message).with_alarm());
         }
         if let count @ 1.. = self.offer_holders.len() {
-            let mut names = self.offer_holders[..count.min(NAMED_MAX)].join(", ");
-            if count > NAMED_MAX {
-                names += " and others";
-            }
+            let names = first_names(&self.offer_holders);
             let message = format!("frameworks that hold offers while others get none: {names}");
             check.report(Problem::new("offers_unanswered", Warning, message).times(count));
         }
@@ -140,6 +135,8 @@ impl Work {
             );
             check.report(Problem::new("writers_waiting", Warning, message).times(count));
         }
+        // These are remarks, because any user can cause them with a typo. A cause in the cluster,
+        // such as a lost agent, is a problem of another check.
         for (kind, jobs, noun, [one, several]) in [
             (
                 "service_degraded",
@@ -171,14 +168,14 @@ impl Work {
                 if !job.reason.is_empty() {
                     message += &format!(": {}", job.reason);
                 }
-                check.add(Problem::new(kind, Warning, message).about(job.id.0));
+                check.add(Problem::new(kind, Ok, message).about(job.id.0));
             }
             if let rest @ 1.. = jobs.len().saturating_sub(NAMED_MAX) {
                 let (one, several) = (
                     format!("more {noun} {one}"),
                     format!("more {noun}s {several}"),
                 );
-                check.add(Problem::new(kind, Warning, counted(rest, &one, &several)).times(rest));
+                check.add(Problem::new(kind, Ok, counted(rest, &one, &several)).times(rest));
             }
         }
         check

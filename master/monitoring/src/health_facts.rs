@@ -221,7 +221,7 @@ pub fn agents(
             let gap = || (agent.info.hostname.clone(), missing);
             facts.unconfined.extend((!missing.is_none()).then(gap));
         }
-        *facts.states.entry(snapshot.state_of(agent)).or_default() += 1;
+        facts.add(&agent.info.hostname, snapshot.state_of(agent));
         let Some(health) = snapshot.view.agent_health.get(&agent.id) else {
             continue;
         };

@@ -238,26 +238,10 @@ pub const WARNINGS: &[Kind] = &[
         "`caprock volume list` shows the state of the volume, and what to do.",
     ),
     kind(
-        "service_degraded",
-        "Some instances of a service are waiting, unhealthy or unreachable, or \
-         [keep crashing](jobs-api.md#the-timeline).",
-        "`caprock job status NAME` [gives the reason](../guides/troubleshooting.md).",
-    ),
-    kind(
         "writers_waiting",
         "A job that [must not run twice](../guides/services.md#programs-that-must-not-run-twice) \
          has a task on an agent without contact. Nothing replaces that task.",
         "Start the agent again, or switch its machine off and run `caprock agent gone`.",
-    ),
-    kind(
-        "schedule_stalled",
-        "A schedule has skipped three runs in a row, or one if it runs at most hourly.",
-        "Cancel the run that hangs, and give the job a `time_limit`.",
-    ),
-    kind(
-        "job_failed",
-        "A job has failed within the last hour.",
-        "Read `caprock job status NAME` and `caprock job logs NAME`.",
     ),
     kind(
         "offers_unanswered",
@@ -326,6 +310,22 @@ pub const REMARKS: &[Kind] = &[
         "volumes_unclaimed",
         "An agent keeps persistent volumes that the cluster does not know.",
         "`caprock volume list` shows them, and what to do.",
+    ),
+    kind(
+        "service_degraded",
+        "Some instances of a service are waiting, unhealthy or unreachable, or \
+         [keep crashing](jobs-api.md#the-timeline).",
+        "`caprock job status NAME` [gives the reason](../guides/troubleshooting.md).",
+    ),
+    kind(
+        "schedule_stalled",
+        "A schedule has skipped three runs in a row, or one if it runs at most hourly.",
+        "Cancel the run that hangs, and give the job a `time_limit`.",
+    ),
+    kind(
+        "job_failed",
+        "A job has failed within the last hour.",
+        "Read `caprock job status NAME` and `caprock job logs NAME`.",
     ),
     kind(
         "tasks_failed",
