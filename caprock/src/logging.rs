@@ -2,7 +2,9 @@
 
 use std::io::IsTerminal;
 
+use anyhow::Context;
 use caprock_process::log_fields::OneLine;
+use caprock_process::log_queue;
 use clap::{Args, ValueEnum};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, fmt};
@@ -60,7 +62,10 @@ pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(in_all_master_crates(&flags.log))
         .map_err(|error| anyhow::anyhow!("invalid --log filter '{}': {error}", flags.log))
         .map_err(crate::permanent::Permanent)?;
-    let stderr = fmt::layer().with_writer(std::io::stderr).with_target(false);
+    log_queue::start().context("cannot start the thread that writes the log")?;
+    let stderr = fmt::layer()
+        .with_writer(|| log_queue::Writer)
+        .with_target(false);
     let stderr = match flags.log_format {
         Format::Text => {
             let is_terminal = std::io::stderr().is_terminal();

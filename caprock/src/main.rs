@@ -45,6 +45,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use caprock_master::watchdog;
+use caprock_process::log_queue;
 
 use crate::cli::cluster::{ClientCommand, ClusterCommand, OfferCommand, RoleCommand};
 use crate::cli::operate::{FrameworkCommand, ReservationCommand};
@@ -55,6 +56,13 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 fn main() -> ExitCode {
+    // The last lines of a server's log are also written if this thread panics.
+    let status = std::panic::catch_unwind(dispatch);
+    log_queue::flush();
+    status.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+fn dispatch() -> ExitCode {
     // A helper starts for every check and a watchdog for every leader, so both skip the cost of
     // the argument parser, the async runtime and logging.
     let mut arguments = std::env::args_os().skip(1);
@@ -143,10 +151,10 @@ fn watch() -> ExitCode {
 
 /// Prints a one-line error to stderr. Scripts rely on the exit status.
 fn failure(error: &anyhow::Error) -> ExitCode {
-    eprintln!(
+    log_queue::print(&format!(
         "caprock: {}",
         output::visible_lines(format!("{error:#}").trim_end())
-    );
+    ));
     if error.is::<Permanent>() {
         return ExitCode::from(Permanent::EXIT_STATUS);
     }

@@ -59,6 +59,7 @@ pub fn of(context: &Context, view: &AgentView) -> Values {
     }
     host::gauges(&mut values);
     open_files::gauges(&mut values);
+    caprock_process::log_queue::counters(&mut values);
     values.set(
         "caprock/certificate_end_secs",
         context.tls.certificate_end(),

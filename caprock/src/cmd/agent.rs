@@ -29,14 +29,14 @@ fn stop_tasks(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
 /// Serves until SIGTERM or Ctrl-C, which leave the tasks running, or SIGUSR1, which kills them.
 fn serve(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config();
+    crate::logging::start(&flags.log)?;
     for name in names_in(config.resources.as_deref().unwrap_or_default()) {
         if let Some(meant) = meant_by(name) {
-            eprintln!(
+            caprock_process::log_queue::print(&format!(
                 "warning: --resources: '{name}' is a custom resource: did you mean '{meant}'?"
-            );
+            ));
         }
     }
-    crate::logging::start(&flags.log)?;
     let runtime = caprock_process::threads::runtime()?;
     let agent = Box::pin(async {
         let signals = Signals::listen()?;

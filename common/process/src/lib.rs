@@ -21,6 +21,7 @@
 //! | [`socket_owner`] | the Unix user at the other end of a local connection |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
 //! | [`manual`] | the installed pages that messages refer to |
+//! | [`log_queue`] | writes the log without waiting for its reader |
 //! | [`log_fields`] | keeps text from clients from forging log lines |
 //! | [`log_line!`] | logs a line that a state machine has emitted |
 //! | [`prerequisites`] | for tests: reports those that this process or machine cannot run |
@@ -36,6 +37,7 @@ pub mod invalid_setting;
 pub mod json_keys;
 pub mod log_fields;
 mod log_line;
+pub mod log_queue;
 pub mod log_tail;
 pub mod manual;
 pub mod memory;

@@ -19,6 +19,7 @@ pub fn essential<F: Future>(task: &'static str, work: F) -> impl Future<Output =
     async move {
         work.await.unwrap_or_else(|Panic(panic)| {
             tracing::error!(task, panic, "essential task panicked; aborting");
+            crate::log_queue::flush();
             // An orderly shutdown could wait for the task that has failed.
             std::process::abort()
         })

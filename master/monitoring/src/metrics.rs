@@ -28,7 +28,7 @@ use caprock_master_state::published::Published;
 use caprock_master_state::requests::Requests;
 use caprock_model::Millis;
 use caprock_process::metrics::{Family, Values};
-use caprock_process::{clock, host, open_files};
+use caprock_process::{clock, host, log_queue, open_files};
 use caprock_tls::Tls;
 
 use crate::health_facts::HealthSources;
@@ -180,6 +180,7 @@ fn counters(from: &MetricSources, caller: &Caller) -> Values {
         values.set(name, count as f64);
     }
     from.backups.counters(&mut values);
+    log_queue::counters(&mut values);
     let (transfers, stays) = (from.health.transfers(), from.health.stays());
     values.set("caprock/hygiene/transfers", transfers as f64);
     values.set("caprock/hygiene/stays", stays as f64);
