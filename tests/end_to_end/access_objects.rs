@@ -1,8 +1,7 @@
-//! Access decisions that depend on more than the route: origins, owners, and startup warnings.
+//! Access decisions that depend on more than the route: origins and owners.
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::mesos::v1::TaskState;
-use caprock_tests::cluster::free_ports;
 use caprock_tests::process::binary;
 use caprock_tests::wire::JSON;
 use caprock_tests::{Cluster, Framework, Process, eventually, wire};
@@ -148,37 +147,6 @@ async fn executor_token_is_rejected_on_other_routes() -> Result<()> {
             assert_eq!(answer.status, status, "{path}");
         }
     }
-    Ok(())
-}
-
-#[tokio::test]
-async fn unprotected_processes_warn_at_startup() -> Result<()> {
-    let warns = async |process: &Process, warning: &str| {
-        eventually(warning, async || {
-            let log = process.log();
-            let line = log.lines().find(|line| line.contains(warning));
-            let line = line.with_context(|| log.clone())?;
-            ensure!(line.contains("--tls require"), "{line}");
-            Ok(())
-        })
-        .await;
-    };
-    let mut cluster = Cluster::start(1, 1).await?;
-    for process in [&cluster.masters[0], &cluster.agents[0]] {
-        warns(process, "any user of this machine can run commands").await;
-    }
-
-    // Without an agent, nothing can run while the gateway listens on all addresses.
-    cluster.agents[0].stop().await;
-    let (port, launcher) = (free_ports(1)?[0], cluster.launcher());
-    let gateway = launcher.gateway("gateway", ([0; 4], port).into(), &cluster.addresses());
-    let gateway = Process::launch(gateway.args([launcher.data_dir_flag("gateway")]), port)?;
-    let warning = "anyone who can reach this port can run commands as root";
-    warns(&gateway, warning).await;
-
-    let closed = [CREDENTIALS, "--authenticate-http-frameworks"];
-    let closed = Cluster::start_with(1, 0, &closed).await?;
-    assert!(!closed.masters[0].log().contains("can run commands"));
     Ok(())
 }
 

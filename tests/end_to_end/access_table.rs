@@ -12,8 +12,8 @@ use page::{Reference, Row};
 use samples::Sample;
 use world::{Caller, EXECUTORS, FRAMEWORKS, Outcome, READONLY, READWRITE, Security, World};
 
-/// Everything that answers anonymous callers even with `--tls require`.
-const PUBLIC: &[&str] = &[
+/// Everything that answers anonymous callers outside an opening.
+pub const PUBLIC: &[&str] = &[
     "/",
     "/console/assets",
     "/console/session",

@@ -20,6 +20,7 @@ mod boundaries;
 mod certificate_lifecycle;
 mod certificates;
 mod cli;
+mod closed_by_default;
 mod clusterd;
 mod command;
 mod containers;

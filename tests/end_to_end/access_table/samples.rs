@@ -51,7 +51,7 @@ pub fn of(row: &Row, work_dir: &Path) -> Sample {
     match row.section.rsplit(' ').next() {
         Some("routes") => route(row, &sandbox),
         Some("calls") => call(row, &sandbox),
-        Some("messages") => message(&row.name),
+        Some("messages" | "agents") => message(&row.name),
         _ => grpc(&row.name),
     }
 }

@@ -198,28 +198,12 @@ impl World {
     }
 
     pub fn link(&self, caller: &Caller, to: Role) -> Result<Link> {
-        let tls = Tls::new(
-            caller
-                .material
-                .as_ref()
-                .map_or(Mode::Off, |_| Mode::Require),
-        )?;
-        if let Some(material) = &caller.material {
-            tls.replace(material.clone())?;
-        }
-        let connector = tls.link(to).with_timeout(Duration::from_secs(30));
-        let builder = || Client::builder(TokioExecutor::new());
-        Ok(Link {
-            address: match to {
-                Role::Agent => self.cluster.agents[0].address(),
-                Role::Gateway => self.gateway.address(),
-                Role::Master | Role::Operator => self.cluster.addresses(),
-            },
-            password: caller.password,
-            pooled: builder().build(connector.clone()),
-            fresh: builder().pool_max_idle_per_host(0).build(connector.clone()),
-            grpc: builder().http2_only(true).build(connector),
-        })
+        let address = match to {
+            Role::Agent => self.cluster.agents[0].address(),
+            Role::Gateway => self.gateway.address(),
+            Role::Master | Role::Operator => self.cluster.addresses(),
+        };
+        Link::new(address, to, caller.material.as_ref(), caller.password)
     }
 }
 
@@ -275,6 +259,28 @@ async fn callers(cluster: &Cluster, security: Security) -> Vec<Caller> {
 }
 
 impl Link {
+    /// Connects over TLS if there is material, and otherwise in plaintext.
+    pub fn new(
+        address: String,
+        to: Role,
+        material: Option<&Material>,
+        password: Option<&'static str>,
+    ) -> Result<Self> {
+        let tls = Tls::new(material.map_or(Mode::Off, |_| Mode::Require))?;
+        if let Some(material) = material {
+            tls.replace(material.clone())?;
+        }
+        let connector = tls.link(to).with_timeout(Duration::from_secs(30));
+        let builder = || Client::builder(TokioExecutor::new());
+        Ok(Self {
+            address,
+            password,
+            pooled: builder().build(connector.clone()),
+            fresh: builder().pool_max_idle_per_host(0).build(connector.clone()),
+            grpc: builder().http2_only(true).build(connector),
+        })
+    }
+
     fn request(&self, sample: &Sample) -> Result<hyper_util::client::legacy::ResponseFuture> {
         let uri = format!("http://{}{}", self.address, sample.path);
         let mut request = http::Request::builder().method(&sample.method).uri(uri);

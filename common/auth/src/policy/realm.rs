@@ -1,6 +1,6 @@
 //! Authentication realms: which flags make a request need a principal.
 
-/// A flag that turns authentication on. `--tls require` implies the first three.
+/// A flag that turns authentication on for open peers. All other peers always authenticate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flag {
     ReadOnly,

@@ -48,7 +48,7 @@ pub fn realms() -> String {
             false => format!("{} | {}", realm.name(), flags.join(" or ")),
         }
     });
-    table(&["Realm", "Needs a principal with"], rows)
+    table(&["Realm", "An open peer needs a principal with"], rows)
 }
 
 /// Renders the table of HTTP routes.
