@@ -91,6 +91,9 @@ def check_old_cluster_prevents_an_upgrade(master: Machine) -> None:
     master.run(f"sed 's/^floor=.*/floor=1000/' {script} >/tmp/later")
     version = master.run("caprock --version").split()[1]
     assert master.run(f"sh {script} upgrade {version} 2>&1") == ""
+    without_acls = master.attempt(f"sh {script} upgrade 0.8.0")
+    assert without_acls.returncode != 0
+    assert '"principals": ["root"]' in without_acls.stderr
     refusals = {
         f"sh {script} upgrade 0.7.0": "the master runs 0.7.0",
         f"sh /tmp/later upgrade {version}": "the cluster has log revision",
@@ -101,8 +104,23 @@ def check_old_cluster_prevents_an_upgrade(master: Machine) -> None:
         assert reason in refused.stderr
         assert "stop all masters" in refused.stderr
     master.run("systemctl stop caprock-master")
+    master.run("""echo 'acls = "{}"' >>/etc/caprock/master.toml""")
     for command in refusals:
         master.run(command)
+
+
+def check_setup_reports_a_bad_token(
+    machine: Machine, master: Machine, masters: str, package: Path
+) -> None:
+    machine.install(package)
+    expired = master.run("caprock token create --role agent --ttl 1ms")
+    token = master.run("caprock token create --role agent")
+    for bad, reason in (expired, "expire"), (token[:-3], "mistyped"):
+        refused = machine.attempt(f"echo {bad} | caprock-setup agent {masters}")
+        assert refused.returncode != 0
+        assert reason in refused.stderr
+    machine.run(f"caprock-setup agent {masters}", stdin=token)
+    master.retry(f"caprock agent list | grep {machine.name}")
 
 
 def check_purge(system: System) -> None:
@@ -148,7 +166,7 @@ def test_three_machines_form_a_cluster_whose_tasks_outlive_a_restart(package: Pa
         first.run(f"caprock-setup agent {masters}")
         token = first.run("caprock token create --role gateway")
         first.run(f"caprock-setup gateway {masters}", stdin=token)
-        assert not first.succeeds(f"caprock-setup agent {masters}"), "a second setup is accepted"
+        assert not first.succeeds(f"caprock-setup agent {first.address}"), "the list is changed"
         assert not first.succeeds("CAPROCK_IDENTITY=none caprock agents")
 
         # The scheduler knows only the gateway, and its tasks run as an ordinary user.
@@ -164,4 +182,5 @@ def test_three_machines_form_a_cluster_whose_tasks_outlive_a_restart(package: Pa
         assert steady.wait(first.deadline_seconds) == 0, "the task has exited with its agent"
         assert "resumed" in log.read_text()
 
+        check_setup_reports_a_bad_token(site.laptop, first, masters, package)
         check_old_cluster_prevents_an_upgrade(second)
