@@ -23,6 +23,7 @@ x-master: &master
     <<: *environment
     CAPROCK_JOIN_TOKEN_FILE: /run/secrets/token
     CAPROCK_CREDENTIALS: /run/secrets/credentials
+    CAPROCK_ACLS: '{"role_bindings": [{"role": "admin", "principals": ["admin"]}]}'
     CAPROCK_SNAPSHOT_DIR: /var/lib/caprock/snapshots
   depends_on:
     create-secrets: {condition: service_completed_successfully}

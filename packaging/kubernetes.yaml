@@ -124,6 +124,8 @@ spec:
             # 0 selects the ID in the volume, or else the entry of this pod.
             - name: CAPROCK_ID
               value: "0"
+            - name: CAPROCK_ACLS
+              value: '{"role_bindings": [{"role": "admin", "principals": ["admin"]}]}'
             - name: CAPROCK_QUORUM
               valueFrom:
                 configMapKeyRef: {name: caprock-quorum, key: quorum}

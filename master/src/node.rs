@@ -1,5 +1,6 @@
 //! Starts a master from its `parts` and `chores`, runs it, and shuts it down in the right order.
 
+mod choice;
 mod chores;
 mod parts;
 mod reload;
@@ -123,6 +124,7 @@ async fn run_until_disk_full(
     hangups: &mut Signal,
     mut shutdown: impl Future<Output = ()> + Unpin,
 ) -> anyhow::Result<()> {
+    let checked = choice::check(config)?;
     let mistakes = config.read_files()?;
     let mut leader_config = leader_config(config).map_err(invalid_setting::mark)?;
     let authenticator = Authenticator::new(config)?;
@@ -162,6 +164,7 @@ async fn run_until_disk_full(
         keystore,
     )
     .await?;
+    checked.record(config)?;
 
     for (flag, mistakes) in &mistakes {
         doubtful_files::tolerate(flag, mistakes);

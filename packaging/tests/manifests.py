@@ -16,6 +16,7 @@ import yaml  # type: ignore[import-untyped]
 import services
 
 COMPOSE, KUBERNETES = pathlib.Path("compose.yaml"), pathlib.Path("kubernetes.yaml")
+ADMINISTRATOR = {"role": "admin", "principals": ["admin"]}
 
 
 def flags_of(caprock: str, command: str) -> set[str]:
@@ -59,6 +60,10 @@ def main(caprock: str) -> None:
             tls = service.environment.get("CAPROCK_TLS")
             if tls != "require" and "--tls=require" not in arguments:
                 sys.exit(f"{path}: {service.name} does not require TLS")
+            # A master of an installation without ACLs would not start after an upgrade.
+            acls = json.loads(service.environment.get("CAPROCK_ACLS", "{}"))
+            if command == "master" and ADMINISTRATOR not in acls.get("role_bindings", []):
+                sys.exit(f"{path}: {service.name} does not make admin an administrator")
             for argument in arguments:
                 if argument.split("=")[0] not in flags[command]:
                     sys.exit(f"{path}: caprock {command} has no flag {argument}")

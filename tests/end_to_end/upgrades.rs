@@ -1,6 +1,8 @@
 //! The committed log revision and its pin.
 //! `script/rolling-upgrade` runs the released binaries.
 
+mod choice;
+
 use anyhow::{Result, ensure};
 use caprock_registry::OLDEST_REVISION;
 use caprock_tests::cluster::{free_ports, test_dir};

@@ -123,6 +123,17 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D:
     seconds.map(Some).ok_or_else(too_short)
 }
 
+/// Returns the principals of the pipelines that a value of `--oidc` trusts.
+///
+/// # Errors
+/// Fails if the file is unreadable or invalid.
+pub fn pipelines(flag: &str) -> anyhow::Result<Vec<String>> {
+    let pipelines = Config::read(flag)?.pipelines.into_iter();
+    Ok(pipelines
+        .map(|it| format!("{PIPELINE}{}", it.name))
+        .collect())
+}
+
 impl Config {
     pub fn read(flag: &str) -> anyhow::Result<Self> {
         Self::parse(&source::read(flag)?, true)

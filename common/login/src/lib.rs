@@ -40,6 +40,7 @@ use tokio::sync::Semaphore;
 pub use callers::{Caller, Callers};
 pub use cluster_token::{ClusterKey, KeySource, is_cluster_token};
 use config::Config;
+pub use config::pipelines;
 use exchanges::Exchanges;
 use issuer::Issuer;
 

@@ -237,6 +237,19 @@ pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents, Risks)> {
     Ok((survey, count(&registry), risks))
 }
 
+/// Returns the registry of a stopped member, or `None` if no cluster has admitted its directory.
+///
+/// # Errors
+/// Fails if the directory is in use, full or corrupted.
+pub fn stored_registry(data_dir: &Path) -> Result<Option<Arc<Registry>>, OpenError> {
+    if caprock_raft_store::offline::member_of(data_dir)?.is_none() {
+        return Ok(None);
+    }
+    let (machine, published) = machine();
+    caprock_raft_store::offline::recover_dry(data_dir, machine)?;
+    Ok(Some(published.registry_to_keep()))
+}
+
 /// Makes the member of this directory the only one of its cluster, in a new epoch.
 ///
 /// # Errors
