@@ -20,6 +20,8 @@ from clusters import (
 
 MEMORY_MB = 1_000_000
 RESOURCES = f"cpus:1000;mem:{MEMORY_MB};disk:1000000;ports:[20000-60000]"
+# The other systems run without authentication too. `--tls require` cancels this variable.
+OPEN = {"CAPROCK_OPEN": "127.0.0.0/8"}
 MESOS_SCRIPTS = (Path(__file__).resolve().parents[2] / "tests" / "mesos").resolve(strict=True)
 
 
@@ -110,7 +112,7 @@ class Caprock(MesosApi, Quorum):
             name = f"master-{number}"
             flags = [f"--id={number}", f"--listen={address}", f"--quorum={quorum}"]
             flags += [f"--data-dir={self.directory / name}", *self.master_flags]
-            self.spawn(name, [self.installation, "master", *flags])
+            self.spawn(name, [self.installation, "master", *flags], **OPEN)
         self.prepare_for_agents()
         for number, address in enumerate(addresses[3:], 1):
             name = f"agent-{number}"
@@ -118,7 +120,7 @@ class Caprock(MesosApi, Quorum):
             flags += ["--hostname=127.0.0.1", f"--work-dir={self.directory / name}"]
             flags += [f"--isolation={self.isolation}"]
             flags += [f"--resources={RESOURCES}", *self.agent_flags]
-            self.spawn(name, [self.installation, "agent", *flags])
+            self.spawn(name, [self.installation, "agent", *flags], **OPEN)
         self.wait_for_agents(agents)
 
     def run_job(self, name: str, count: int) -> bool:

@@ -103,6 +103,7 @@ impl Cluster {
             let master = master
                 .args([format!("--advertise={}", fronts[place])])
                 .args(cluster.tls_flags(Role::Master))
+                .args(requires_tls.then(acls_flag))
                 .args(&options.master_flags);
             cluster.masters.push(master.start()?);
             cluster.update_network(place);
@@ -411,6 +412,11 @@ async fn log_in(certificates: &Certificates) -> Result<()> {
         .await?;
     let shared = caprock_client::tls::share(issued.remove(0));
     shared.map_err(|_| anyhow!("the clients have certificates already"))
+}
+
+/// Returns the flag that makes the benchmark's clients administrators.
+fn acls_flag() -> String {
+    format!(r#"--acls={{"role_bindings":[{{"role":"admin","principals":["{OPERATOR}"]}}]}}"#)
 }
 
 /// Returns the name of the master with this index.

@@ -46,6 +46,7 @@ class Testbed(Cluster):
         self.ca_file = self.directory / "master-2/tls/authorities.pem"
         self.config = self.directory / "config"
         self.master_flags: list[str] = []
+        self.variables = {} if uses_tls else {"CAPROCK_OPEN": "0.0.0.0/0"}
 
     def file(self, name: str, text: str) -> str:
         path = self.directory / name
@@ -74,18 +75,18 @@ class Testbed(Cluster):
     def urls(self) -> list[str]:
         return [url(address, self.login) for address in self.given]
 
-    def join_flags(self, role: str, mode: str) -> list[str]:
+    def join_flags(self, role: str) -> list[str]:
         if not self.password:
             return []
         kind = "--new-cluster" if role == "master" else f"--role={role}"
         token = self.file(f"{role}.token", self.retry_cli(f"token create {kind}"))
-        return [f"--tls={mode}", f"--join-token-file={token}"]
+        return [f"--join-token-file={token}"]
 
     def start(self, agents: int) -> None:
         create_network()
         masters = f"--masters={','.join(self.given)}"
         self.cli(f"context set matrix {masters}")
-        self.master_flags = self.join_flags("master", "require")
+        self.master_flags = self.join_flags("master")
         if self.password:
             credentials = self.file("credentials", f"{PRINCIPAL} {self.password}\n")
             self.master_flags.append(f"--credentials={credentials}")
@@ -97,13 +98,13 @@ class Testbed(Cluster):
             pair = base64.b64encode(f"{PRINCIPAL}:{self.password}".encode()).decode()
             self.login = Login(ssl.create_default_context(cafile=self.ca_file), f"Basic {pair}")
         flags = [masters, f"--listen={CLIENT_HOST}:5051", f"--hostname={CLIENT_HOST}"]
-        flags += [f"--work-dir={self.directory}/agent", *self.join_flags("agent", "require")]
+        flags += [f"--work-dir={self.directory}/agent", *self.join_flags("agent")]
         # The agents of all columns share the machine's cgroups, so they must not enforce limits.
         flags += ["--isolation=posix/cpu,posix/mem", "--resources=cpus:100;mem:100000"]
-        self.spawn("agent", [self.installation, "agent", *flags])
+        self.spawn("agent", [self.installation, "agent", *flags], **self.variables)
         flags = [masters, f"--listen={GATEWAY}", f"--data-dir={self.directory}/gateway"]
-        flags += self.join_flags("gateway", "allow")
-        self.spawn("gateway", [self.installation, "gateway", *flags])
+        flags += self.join_flags("gateway")
+        self.spawn("gateway", [self.installation, "gateway", *flags], **self.variables)
         flags = [f"--server=/caprock/{host}#{DNS_PORT}" for host in HOSTS]
         flags += ["--all-servers", "--no-daemon", "--no-resolv", "--conf-file=/dev/null"]
         self.spawn("resolver", ["dnsmasq", *flags])
@@ -117,7 +118,8 @@ class Testbed(Cluster):
         flags += [f"--dns-listen={HOSTS[number - 1]}:{DNS_PORT}"]
         # Real masters do not compete with their clients for CPUs.
         machine = ["nice", "-n", "-10", "nsenter", f"--net={network.namespace(number)}"]
-        self.spawn(f"master-{number}", [*machine, self.installation, "master", *flags])
+        command = [*machine, self.installation, "master", *flags]
+        self.spawn(f"master-{number}", command, **self.variables)
 
     def leader(self) -> str:
         info = self.ask("/api/v1", {"type": "GET_MASTER"})["get_master"]["master_info"]

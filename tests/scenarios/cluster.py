@@ -70,6 +70,8 @@ class Cluster:
             "HOME": str(ROOT),
             "USER": "root",
             "CAPROCK_MASTERS": ",".join(map(address, VOTERS)),
+            # The recorded clusters were open by default.
+            "CAPROCK_OPEN": "127.0.0.0/8",
         }
         os.umask(0o022)
         system("ip", "link", "set", "lo", "up")

@@ -10,7 +10,7 @@ import pytest
 
 from harness.host import Host, wait_until
 from harness.machine import Machine
-from harness.site import SERVERS, Site, full_name, site_with_cluster
+from harness.site import SERVERS, Site, full_name, site_with_cluster, write_acls
 from reader import PAGES, Runbook, as_reader
 
 LOST_MASTER = Runbook("lost-master.md")
@@ -49,7 +49,6 @@ class Cluster:
         self._checks = 0
         self._starts = Counter(SERVERS.keys())
         self.bring(package)
-        shutil.copy(site.servers[0].path("/etc/caprock/acls.json"), site.shared)
         masters = ",".join(f"{full_name(it)}:5050" for it in SERVERS)
         token = self.laptop.run("caprock token create --role operator --name ops")
         (site.shared / "ops.token").write_text(token)
@@ -228,7 +227,7 @@ def test_rclone_copies_a_complete_backup_to_another_machine(package: Path) -> No
 
 @pytest.mark.upgrade
 def test_upgrade_is_rolled_back_and_then_finished(package: Path, previous_package: Path) -> None:
-    with site_with_cluster(previous_package, by_name=False) as site:
+    with site_with_cluster(previous_package, by_name=False, configure=write_acls) as site:
         cluster = Cluster(site, previous_package)
         cluster.bring(package)
 

@@ -73,7 +73,6 @@ def test_work_continues_without_commands_while_three_machines_are_lost(package: 
 def test_master_joins_with_a_token_and_an_address_alone(package: Path) -> None:
     with site_with_cluster(package) as site:
         machine = site.add_machine("m4")
-        machine.run("rm -f /etc/caprock/acls.json")
         setup = ["caprock-setup", "master", "--join", site.servers[0].address]
         # On a master, the command needs no login, also to look up a member by its name.
         token = site.servers[1].run("caprock token create --replace m3")

@@ -62,6 +62,11 @@ def write_settings(layer: Path, name: str) -> None:
         (layer / "etc" / path).write_text(text)
 
 
+def write_acls(machine: Machine) -> None:
+    """Makes `ops` the administrator in a file, which the previous release needs."""
+    machine.path("/etc/caprock/acls.json").write_text(json.dumps(ACLS))
+
+
 def on_each(machines: Iterable[Machine], action: Callable[[Machine], object]) -> None:
     """Acts on several machines concurrently."""
     with ThreadPoolExecutor() as pool:
@@ -89,9 +94,8 @@ class Site:
         self.laptop = self.machines["laptop"]
 
     def install(self, machine: Machine) -> None:
-        """Installs the site's package, and makes `ops` the administrator."""
+        """Installs the site's package."""
         machine.install((self.directory / "caprock.deb").readlink())
-        machine.path("/etc/caprock/acls.json").write_text(json.dumps(ACLS))
 
     def add_machine(self, name: str) -> Machine:
         """Boots a machine of the reserve, and installs the package on it."""
@@ -187,8 +191,11 @@ def empty_site(
 
 @contextmanager
 def site_with_cluster(
-    package: Path, directory: Path | None = None, by_name: bool = True
+    package: Path,
+    directory: Path | None = None,
+    by_name: bool = True,
+    configure: Callable[[Machine], None] | None = None,
 ) -> Iterator[Site]:
     with empty_site(package, directory) as site:
-        site.form_cluster(by_name)
+        site.form_cluster(by_name, configure)
         yield site
