@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use caprock_client::{Admin, Masters, Operator};
 use caprock_local_cluster::{
-    Certificates, LOOPBACK, Launcher, Net, Process, Signal, active_agents, free_addresses, retry,
+    Certificates, Launcher, Net, Process, Signal, active_agents, free_addresses, retry,
     serving_leader, wait_for,
 };
 use caprock_proto::mesos::v1::master::{Call, call};
@@ -65,7 +65,7 @@ impl Cluster {
         let (dir, temporary) = directory(options)?;
         let (dir, count) = (dir.as_path(), options.masters);
         (options.progress)(&format!("starting {count} masters in {}", dir.display()));
-        let launcher = Launcher::new(options.program.clone(), dir).open_to(LOOPBACK);
+        let launcher = Launcher::new(options.program.clone(), dir).open_to_own_user();
         let masters = free_addresses(options.masters)?;
         let gateways = free_addresses(options.gateways)?;
         let addresses: Vec<String> = masters.iter().map(ToString::to_string).collect();

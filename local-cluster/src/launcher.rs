@@ -48,6 +48,13 @@ impl Launcher {
         self.closed().variable(OPEN, sources)
     }
 
+    /// Lets only the current Unix user use every process without TLS or credentials.
+    #[must_use]
+    pub fn open_to_own_user(self) -> Self {
+        let own = rustix::process::geteuid().as_raw();
+        self.variable("CAPROCK_OPEN_TO_USERS", &own.to_string())
+    }
+
     /// Undoes [`Launcher::open_to`], so that the processes have the default settings.
     #[must_use]
     pub fn closed(mut self) -> Self {
