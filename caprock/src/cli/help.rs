@@ -26,15 +26,15 @@ const TUNING: &str = "Tuning";
 #[rustfmt::skip]
 pub(super) const ESSENTIAL: [(&str, &[&str]); 3] = [
     ("master", &[
-        "id", "listen", "advertise", "data-dir", "quorum", "cluster", "config", "log", "tls",
+        "id", "listen", "advertise", "data-dir", "quorum", "cluster", "config", "log", "open",
         "join-token-file", "acls", "snapshot-dir", "dns-listen",
     ]),
     ("agent", &[
-        "masters", "listen", "advertise", "work-dir", "config", "log", "tls", "join-token-file",
+        "masters", "listen", "advertise", "work-dir", "config", "log", "open", "join-token-file",
         "resources", "attributes", "hostname", "acls",
     ]),
     ("gateway", &[
-        "masters", "listen", "advertise", "data-dir", "config", "log", "tls", "join-token-file",
+        "masters", "listen", "advertise", "data-dir", "config", "log", "open", "join-token-file",
     ]),
 ];
 

@@ -121,7 +121,7 @@ fn report_rights(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
         eprintln!(
             "warning: '{name}' has no rights in this cluster, and later commands use this login. \
              Ask an administrator to run 'caprock team add TEAM {name}', or log in with the --name \
-             of an administrator in the masters' --acls"
+             of an administrator"
         );
     } else if let Some(team) = caprock_model::team::stored(&listing.current) {
         eprintln!("your team is '{}'", output::visible(team));

@@ -39,6 +39,14 @@ pub struct Access {
     pub acls: Arc<Acls>,
 }
 
+impl Access {
+    /// Applies the settings that say who has rights without an ACL file.
+    pub fn apply(&self, config: &MasterConfig) {
+        self.tls.set_open(&config.tls.open);
+        self.acls.set_administrators(&config.administrators);
+    }
+}
+
 /// Checks that only masters and gateways forward HTTP requests.
 ///
 /// # Errors

@@ -154,6 +154,7 @@ pub(super) async fn assemble(
 
     // These parts are used by others.
     let access = part! { Access: config, tls, published, authenticator, acls };
+    published.settings.follow(&access, Access::apply);
     let session_log = part! { SessionLog: store, published, tls, in_flight = Tally::default() };
     let agent_proxy = part! {
         AgentProxy: config, tls, published, session_log,

@@ -325,6 +325,11 @@ pub struct MasterConfig {
     /// ACLs and role bindings, as a file or JSON; see docs/reference/acls.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
     pub acls: Option<String>,
+    /// Principals that may do everything if there are no --acls; `caprock login --data-dir` adds
+    /// its name
+    #[arg(long, value_delimiter = ',', value_name = "PRINCIPAL,...")]
+    #[arg(value_parser = values::name, help_heading = "Authentication")]
+    pub administrators: Vec<String>,
     /// OpenID Connect provider and CI pipelines whose tokens are accepted, as a file or JSON; see
     /// docs/operating/login.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]

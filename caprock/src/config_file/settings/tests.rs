@@ -39,11 +39,12 @@ fn agent(file: &str) -> AgentConfig {
 /// The flags for which no value means none. Before you add one, check that it does not mean all.
 #[rustfmt::skip]
 const NONE_WITHOUT_VALUE: &[&str] = &[
-    "attributes", "cdi-spec-dirs", "containerizers", "cors-allow-origin", "dns-domains",
-    "dns-forward", "dns-listen", "fair-sharing-excluded-resource-names", "insecure-registries",
-    "isolation", "join", "lend-slack", "log", "min-allocatable-resources",
-    "network-cni-config-dir", "network-cni-plugins-dir", "operators", "oversubscribed-resources",
-    "plaintext-mesos-agents", "registry-ca-files", "tls-extra-names", "tls-roles",
+    "administrators", "attributes", "cdi-spec-dirs", "containerizers", "cors-allow-origin",
+    "dns-domains", "dns-forward", "dns-listen", "fair-sharing-excluded-resource-names",
+    "insecure-registries", "isolation", "join", "lend-slack", "log", "min-allocatable-resources",
+    "network-cni-config-dir", "network-cni-plugins-dir", "open", "open-to-users", "operators",
+    "oversubscribed-resources", "plaintext-mesos-agents", "registry-ca-files", "tls-extra-names",
+    "tls-roles",
 ];
 
 #[test]

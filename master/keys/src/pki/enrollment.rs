@@ -202,7 +202,8 @@ fn by_token(
             .any(|it| it.token != token.id && is_valid(registry, it));
         let is_member = registry.teams().of_member(&id).next().is_some();
         let reserved = pki.keystore.reserved.load();
-        if is_taken || is_member || reserved.contains(&id, &pki.authenticator) {
+        let is_administrator = pki.published.config().administrators.contains(&id);
+        if is_taken || is_member || is_administrator || reserved.contains(&id, &pki.authenticator) {
             return Err(Status::permission_denied(format!(
                 "the name '{id}' is in use or has rights in this cluster, and the join token is \
                  not bound to it: create one with `caprock token create --role operator --name \

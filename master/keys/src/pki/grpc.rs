@@ -269,6 +269,9 @@ impl identities_server::Identities for CertificateService {
             principal: &principal(identity),
         };
         let issued = issue(pki, wanted).await?;
+        if role == Role::Master && new_role == Role::Operator {
+            super::administrators::appoint(&self.secrets, &principal(identity), &new_id).await?;
+        }
         if role == Role::Agent && new_id != id {
             // One certificate must not be used to create a second new agent.
             let cause = format!("succeeded by agent {new_id}");

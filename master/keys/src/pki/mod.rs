@@ -10,6 +10,7 @@
 //! `names` decides which host names a certificate contains, `unlock` opens and seals the
 //! CA's private key, and [`restore`] prepares both for a restored cluster.
 
+mod administrators;
 pub(crate) mod authority;
 pub(crate) mod enrollment;
 pub mod grpc;

@@ -65,6 +65,7 @@ macro_rules! table {
 
 table! {
     "acls" => acls,
+    "administrators" => administrators,
     "agent-mass-loss-minimum" => agent_mass_loss_minimum,
     "agent-mass-loss-percent" => agent_mass_loss_percent,
     "agent-ping-timeout" => agent_ping_timeout_ms,
