@@ -326,7 +326,7 @@ async fn transfer_leadership(master: &Master) {
     if !master.store.status().is_leader() || faults::is(Fault::StopAtOnce) {
         return;
     }
-    events::announce_transfer(&master.store, &master.member, "it is shutting down").await;
+    events::announce_transfer(&master.store, &master.member, "it is shutting down", None).await;
     // `retire` waits this long for a member that has just started.
     let leases = Duration::from_millis(master.config.raft_timers().max_ms * 2);
     let transfer = master.store.retire();

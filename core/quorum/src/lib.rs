@@ -10,6 +10,7 @@
 //! from its own state. `directory` decides which masters a client tries, and `revision` when the
 //! log revision rises. `floor` decides whether a master may run beside older ones. `seats` decides
 //! when a new master or a spare gets a vote.
+//! `outages` measures the times without a serving leader.
 
 mod digests;
 pub mod directory;
@@ -18,6 +19,7 @@ pub mod faults;
 pub mod floor;
 mod keys;
 mod log_ends;
+pub mod outages;
 mod replication;
 pub mod revision;
 pub mod seats;

@@ -70,6 +70,11 @@ test("the page of the masters", async (context) => {
     await page.locator("main:not(.stale)").waitFor();
     cluster.restart(`master-${first}`);
     await see(page, /leads term \d+\. 2 of 3 voters respond/);
+    const elections = page.getByRole("region", { name: "Elections" });
+    await elections
+      .getByTitle(/^No leader for .*: no quorum without members/)
+      .last()
+      .waitFor();
   });
 
   await step("a phone shows all members", async () => {

@@ -6,6 +6,7 @@ import { PALETTE, PLAIN, Screen } from "../web/lib/ansi.js";
 import { withWrittenDurations, written } from "../web/lib/durations.js";
 import { parseJson, toJson } from "../web/lib/json.js";
 import { MergedLog } from "../web/lib/merged-log.js";
+import { periodsOf } from "../web/lib/periods.js";
 import { taskName } from "../web/lib/task-names.js";
 import { toYaml, withoutVariables } from "../web/lib/yaml.js";
 
@@ -132,4 +133,12 @@ test("a burst of one task does not displace the others, and the log stays bounde
   for (let count = 0; count < 4; count++) write("b", burst);
   const text = write("a", "end\n");
   assert(text.endsWith("\na end") && text.length < 510_000, String(text.length));
+});
+
+test("a time without a leader does not count as led", () => {
+  /** @param {number} time_ms @param {Record<string, string>} attributes */
+  const event = (time_ms, attributes) => ({ time_ms, attributes });
+  const periods = periodsOf([event(0, {}), event(30_000, { leaderless_ms: "20000" })], 35_000);
+  const shown = periods.map(({ isLed, lengthMs }) => `${isLed ? "led" : "none"} ${lengthMs}`);
+  assert.deepEqual(shown, ["led 10000", "none 20000", "led 5000"]);
 });

@@ -33,7 +33,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::leader_health::{self, Health, LeaderHealth};
-use crate::{consistency, names, peer_identity};
+use crate::{consistency, names, outages, peer_identity};
 
 /// Serves `caprock.admin.Admin`.
 #[derive(Debug)]
@@ -97,6 +97,7 @@ impl AdminService {
             issuer_failures: self.secrets.access.authenticator.logins.failures(),
             file_certificate: file_certificate::validity(&self.tls),
             backup: Some(self.backups.status()),
+            service_account: Some(outages::report(&self.published)),
             log_revision: Some(LogRevision {
                 current: revision,
                 committed: revision != 0,

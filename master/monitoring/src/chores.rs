@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use caprock_master_driver::DriverHandle;
 use caprock_master_state::chores::restarting;
-use caprock_master_state::events::{elections, note_steps};
+use caprock_master_state::events::note_steps;
 use caprock_process::supervise;
 use tokio::task::JoinSet;
 
 use crate::consistency::{self, Checker};
 use crate::health_facts::HealthSources;
 use crate::leader_health::{self, LeaderHealth, Limits};
-use crate::{alarm_checks, names};
+use crate::{alarm_checks, names, outages};
 
 /// Adds the tasks to `chores`.
 pub fn start(
@@ -28,10 +28,13 @@ pub fn start(
     let context = Arc::clone(context);
     let monitor = move || leader_health::monitor(Arc::clone(&context), limits);
     chores.spawn(supervise::restarting("leader health", monitor));
+    outages::recall(&sources.published, &sources.config.data_dir);
+    chores.spawn(restarting("outages", &sources.admin, |admin| async move {
+        outages::run(&admin).await;
+    }));
     chores.spawn(restarting("events", sources, |sources| async move {
-        let elections = elections::run(&sources.store, &sources.admin.member);
         let steps = note_steps(&sources.store);
-        tokio::join!(elections, steps, alarm_checks::run(Arc::clone(&sources)));
+        tokio::join!(steps, alarm_checks::run(Arc::clone(&sources)));
     }));
     chores.spawn(restarting("names", sources, |sources| async move {
         names::keep_resolved(&sources.store).await;

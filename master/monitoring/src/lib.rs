@@ -3,8 +3,8 @@
 //! Reading order: [`admin`] (the status of the quorum, and changes of its members) with
 //! [`peer_identity`]; [`leader_health`] (a slow leader transfers leadership); [`consistency`]
 //! (compares the state of the members); [`health_facts`] and `alarm_checks` (the verdict);
-//! [`metrics`]; `names` (keeps the members' names resolved). [`chores`] starts the background
-//! tasks.
+//! `outages` (records the times without a leader); [`metrics`]; `names` (keeps the members' names
+//! resolved). [`chores`] starts the background tasks.
 
 pub mod admin;
 mod alarm_checks;
@@ -14,4 +14,5 @@ pub mod health_facts;
 pub mod leader_health;
 pub mod metrics;
 mod names;
+mod outages;
 pub mod peer_identity;

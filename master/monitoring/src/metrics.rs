@@ -23,6 +23,7 @@ use caprock_master_driver::framework_metrics::{self, FrameworkMetrics};
 use caprock_master_driver::jobs::JobsHandle;
 use caprock_master_driver::takeover::Takeover;
 use caprock_master_state::config::MasterConfig;
+use caprock_master_state::events::elections;
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::published::Published;
 use caprock_master_state::requests::Requests;
@@ -188,6 +189,12 @@ fn counters(from: &MetricSources, caller: &Caller) -> Values {
     let dropped = from.driver.dropped_messages();
     values.set("caprock/limits/dropped_messages", dropped as f64);
     let registry = from.published.registry_to_keep();
+    // Every member has the same value, so that it does not start again at an election.
+    let leaderless = elections::leaderless_total(&registry);
+    values.set(
+        "caprock/quorum/leaderless_seconds",
+        leaderless.seconds_f64(),
+    );
     from.admission.counters(&registry, caller, &mut values);
     for (class, count) in from.requests.by_class() {
         values.set(format!("caprock/http/responses_{class}xx"), count as f64);

@@ -59,6 +59,13 @@ pub struct Freshness {
     pub published: Arc<Published>,
 }
 
+/// Returns when the member in this directory was last known to be current, by the steady clock, and
+/// the index that it had applied.
+pub fn stored(data_dir: &Path) -> Option<(Millis, u64)> {
+    let mark = Mark::read(&data_dir.join(FILE))?;
+    Some((before_now(mark.age(clock::wall())?.0), mark.index))
+}
+
 /// Runs until it is dropped.
 pub async fn run(freshness: Arc<Freshness>) {
     let path = freshness.config.data_dir.join(FILE);

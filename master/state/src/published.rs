@@ -11,6 +11,7 @@ use arc_swap::{ArcSwap, Guard};
 use caprock_leader::LeaderView;
 use caprock_model::Millis;
 use caprock_process::clock;
+use caprock_quorum::outages::Watch;
 use caprock_quorum::staleness::Evidence;
 pub use caprock_quorum::staleness::{Standing, WITNESS_AGE_MIN_MS};
 use caprock_registry::{Limits, PkiState, Registry};
@@ -103,6 +104,8 @@ pub struct Published {
     pub file_certificates: Arc<FileCertificates>,
     pub timings: Timings,
     pub state_refusals: Refusals,
+    /// When this member last knew of a serving leader.
+    pub outages: Mutex<Watch>,
     evidence: Mutex<Evidence>,
 }
 
@@ -139,6 +142,7 @@ impl Published {
             file_certificates: Arc::default(),
             timings: Timings::default(),
             state_refusals: Refusals::default(),
+            outages: Mutex::new(Watch::new(clock::now())),
             evidence: Mutex::default(),
         }
     }

@@ -4,21 +4,25 @@ import { now } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { dateTime, duration } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
+import { periodsOf } from "../lib/periods.js";
 import { colourOf } from "../lib/quorum.js";
 import { card, empty, link, loaded } from "./basics.js";
 
 const EVENTS_LOADED = 24;
 
 /** @param {ClusterEvent} election */
-export function causeOf({ attributes: { cause, previous_leader } }) {
+export function causeOf({ attributes: { cause, previous_leader, missing } }) {
   const leader = previous_leader ? `member ${previous_leader}` : "the leader";
+  const members = missing?.split(",") ?? [];
+  const noun = members.length === 1 ? "member" : "members";
   /** @type {Record<string, string>} */
   const causes = {
     started: "the cluster started",
     leader_exited: `${leader} exited`,
     leader_timeout: `${leader} stopped responding`,
     leader_disconnected: `${leader} disconnected`,
-    quorum_regained: "the quorum was regained",
+    leader_stalled: `${leader} hung or was paused`,
+    quorum_regained: missing ? `no quorum without ${noun} ${members.join(", ")}` : "no quorum",
     transfer: `${leader} transferred leadership`,
   };
   return causes[cause] ?? cause ?? "";
@@ -32,28 +36,24 @@ export function gapOf({ attributes: { leaderless_ms } }) {
   return ms < 60_000 ? `${(ms / 1000).toFixed(1)} s` : duration(ms);
 }
 
-/** Shows each leader and how long it led. @param {ClusterEvent[]} elections */
+/** Shows each leader, and the times without one. @param {ClusterEvent[]} elections */
 function timeline(elections) {
-  const terms = elections.map((election, index) => {
-    const lengthMs = (elections[index + 1]?.time_ms ?? now()) - election.time_ms;
+  const periods = periodsOf(elections, now());
+  const terms = periods.map(({ election, isLed, lengthMs }) => {
     const { member, term } = election.attributes;
+    const style = { flex: Math.max(lengthMs, 1) };
+    if (!isLed) {
+      const title = `No leader for ${gapOf(election) ?? "an unknown time"}: ${causeOf(election)}`;
+      return h("span.leaderless", { style, title });
+    }
     const title = `Member ${member} led term ${term} for ${duration(lengthMs)}`;
-    return h(
-      "span",
-      { class: colourOf(member), style: { flex: Math.max(lengthMs, 1) }, title },
-      member,
-    );
+    return h("span", { class: colourOf(member), style, title }, member);
   });
   return h(
     "div.padded",
     null,
     h("div.timeline", null, terms),
-    h(
-      "div.spread",
-      null,
-      h("small", null, dateTime(elections[0].time_ms)),
-      h("small", null, "now"),
-    ),
+    h("div.spread", null, h("small", null, dateTime(periods[0].beginMs)), h("small", null, "now")),
   );
 }
 
@@ -66,7 +66,7 @@ export function electionsCard(list, intervalMs) {
   /** @type {import("../lib/live.js").Live<EventPage>} */
   const source = liveJson("events", query, { name: "elections", intervalMs });
   const body = loaded(source, ({ events }) => {
-    const elections = events.filter(({ action }) => action === "elected");
+    const elections = events.filter(({ action }) => action === "elected" || action === "resumed");
     if (elections.length === 0) {
       return empty("No elections recorded", "The next one will appear here.");
     }

@@ -60,7 +60,7 @@ impl Delays {
     }
 
     /// Returns the unexplained delay of the probe in flight.
-    fn stall(&self, now: Moment) -> Duration {
+    pub fn stall(&self, now: Moment) -> Duration {
         let Some(begun) = self.begun else {
             return Duration::ZERO;
         };

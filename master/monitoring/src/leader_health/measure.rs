@@ -66,6 +66,11 @@ impl Health {
         }
     }
 
+    /// Returns how long the event loop has not responded, without the time that load explains.
+    pub(super) fn hang(&self) -> Duration {
+        self.loop_delays.lock().stall(self.moment())
+    }
+
     /// Returns how often this member transferred leadership because it was too slow.
     pub fn transfers(&self) -> u64 {
         self.transfers.load(Ordering::Relaxed)
