@@ -181,7 +181,7 @@ async fn run_until_disk_full(
     let member = Some(master.takeover.member(&master.member.address, members));
     let own = advertised.unwrap_or(own);
     let announcement = (config.zookeeper).start(own, member, master.store.leadership())?;
-    let mut chores = chores::start(&master);
+    let mut chores = chores::start(&master, raft_threads.handle());
     let driver = driver.spawn();
     let jobs = jobs::spawn(Arc::clone(&master.job_runner), job_requests);
     let mut discovery = chores::start_discovery(&master, dns);

@@ -6,6 +6,7 @@ use caprock_master_driver::DriverHandle;
 use caprock_master_state::chores::restarting;
 use caprock_master_state::events::note_steps;
 use caprock_process::supervise;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::consistency::{self, Checker};
@@ -13,9 +14,11 @@ use crate::health_facts::HealthSources;
 use crate::leader_health::{self, LeaderHealth, Limits};
 use crate::{alarm_checks, names, outages};
 
-/// Adds the tasks to `chores`.
+/// Adds the tasks to `chores`. The leader's health is checked on the threads of the log, which keep
+/// the leadership even if all other threads hang.
 pub fn start(
     chores: &mut JoinSet<()>,
+    raft_threads: &Handle,
     driver: DriverHandle,
     context: &Arc<LeaderHealth>,
     limits: Limits,
@@ -24,10 +27,16 @@ pub fn start(
 ) {
     let (health, store) = (Arc::clone(&context.health), context.store.clone());
     let probe = move || leader_health::probe(Arc::clone(&health), driver.clone(), store.clone());
-    chores.spawn(supervise::restarting("event loop probe", probe));
+    chores.spawn_on(
+        supervise::restarting("event loop probe", probe),
+        raft_threads,
+    );
     let context = Arc::clone(context);
     let monitor = move || leader_health::monitor(Arc::clone(&context), limits);
-    chores.spawn(supervise::restarting("leader health", monitor));
+    chores.spawn_on(
+        supervise::restarting("leader health", monitor),
+        raft_threads,
+    );
     outages::recall(&sources.published, &sources.config.data_dir);
     chores.spawn(restarting("outages", &sources.admin, |admin| async move {
         outages::run(&admin).await;

@@ -6,6 +6,7 @@ use caprock_master_driver::discovery;
 use caprock_master_keys::secrets::environments::InUse;
 use caprock_master_state::chores::restarting;
 use caprock_master_state::freshness;
+use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::parts::Master;
@@ -13,10 +14,11 @@ use super::settings::limits;
 use crate::watchdog;
 
 /// Starts the tasks that stop before this member transfers leadership.
-pub(super) fn start(master: &Arc<Master>) -> JoinSet<()> {
+pub(super) fn start(master: &Arc<Master>, raft_threads: Option<Handle>) -> JoinSet<()> {
     let mut chores = JoinSet::new();
     caprock_master_monitoring::chores::start(
         &mut chores,
+        &raft_threads.unwrap_or_else(Handle::current),
         master.driver.clone(),
         &master.leader_health,
         limits(&master.config),

@@ -30,7 +30,12 @@ pub async fn monitor(context: Arc<LeaderHealth>, limits: Limits) {
         check_reach(&context, &mut reach).await;
         let reading = context.health.reading_of_stalls(&context.store);
         let now = context.health.now();
-        let Some(cause) = policy.check(now, context.store.is_serving(), reading) else {
+        // A member that hangs can win an election, and then never begins to serve.
+        let is_elected = context.store.current_leadership().own().is_some();
+        let hang = context.health.hang();
+        let hung = policy.check_hang(now, is_elected && context.store.has_quorum_lease(), hang);
+        let slow = policy.check(now, context.store.is_serving(), reading);
+        let Some(cause) = hung.or(slow) else {
             continue;
         };
         let mut others = candidates(&context).await;

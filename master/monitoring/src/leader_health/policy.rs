@@ -2,7 +2,8 @@
 //!
 //! A change of leader costs more than a short delay, and does not help if all members are slow. A
 //! limit must therefore be exceeded for some time, and a leader keeps a minimum tenure. Its
-//! successor must be within the limits, up to date, and at least twice as fast.
+//! successor must be within the limits, up to date, and at least twice as fast. A leader that hangs
+//! serves nobody, so it has no minimum tenure.
 
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use caprock_master_state::config::MemberId;
 
 /// How long a limit must be exceeded.
 const SUSTAINED: Duration = Duration::from_secs(2);
+/// An event loop that does not respond for this long, and uses almost no CPU time, hangs.
+const HANG: Duration = Duration::from_secs(5);
 /// The minimum interval between polls of the other members.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -61,6 +64,7 @@ pub struct Policy {
     limits: Limits,
     leads_since: Option<Duration>,
     wrong_since: Option<Duration>,
+    hung_since: Option<Duration>,
     quiet_until: Duration,
 }
 
@@ -70,6 +74,7 @@ impl Policy {
             limits,
             leads_since: None,
             wrong_since: None,
+            hung_since: None,
             quiet_until: Duration::ZERO,
         }
     }
@@ -108,6 +113,16 @@ impl Policy {
             && now >= leads_since + self.limits.tenure
             && now >= self.quiet_until;
         ripe.then_some(cause)
+    }
+
+    /// Works like [`Self::check`], given the time for which the event loop has not responded. That
+    /// must be sustained too, because a process that resumes from a pause responds soon.
+    pub fn check_hang(&mut self, now: Duration, is_elected: bool, hang: Duration) -> Option<Cause> {
+        let limit = self.limits.loop_delay;
+        let hangs = is_elected && !limit.is_zero() && hang >= limit.max(HANG);
+        self.hung_since = hangs.then(|| self.hung_since.unwrap_or(now));
+        let ripe = now >= self.hung_since? + SUSTAINED && now >= self.quiet_until;
+        ripe.then_some(Cause::Loop)
     }
 
     /// Returns the successor, or `None` if this member stays the leader.
@@ -199,6 +214,18 @@ mod tests {
             policy.check(s(62), true, reading(900, 1)),
             Some(Cause::Disk)
         );
+    }
+
+    #[test]
+    fn leader_that_hangs_has_no_minimum_tenure() {
+        let first = |hang: fn(u64) -> u64| {
+            let mut policy = policy();
+            (0..30).find(|now| policy.check_hang(s(*now), true, s(hang(*now))).is_some())
+        };
+        assert_eq!(first(|now| now), Some(7));
+        assert_eq!(first(|now| now % 5), None);
+        // The whole process resumes from a pause.
+        assert_eq!(first(|now| if now == 20 { 20 } else { 0 }), None);
     }
 
     #[test]
