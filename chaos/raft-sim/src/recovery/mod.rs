@@ -33,7 +33,7 @@ const SPARE: Host = 9;
 /// The time within which every member must have acted on what it can learn.
 const SETTLE_MS: u64 = 12_000;
 /// The time for which a recovered member waits for other survivors before it serves.
-const RIVALS_MS: u64 = 5_000;
+const RIVALS_MS: u64 = 2_000;
 
 const WORKING: &str = "a working quorum outlasts a recovery";
 const OLD: &str = "old members accept nothing";

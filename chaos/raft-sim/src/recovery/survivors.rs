@@ -37,7 +37,7 @@ impl Script<'_, '_> {
         self.start(first.0);
         match is_late {
             true => self.pass(RIVALS_MS + 4_000, RIVALS_MS + 6_000)?,
-            false => self.pass(0, RIVALS_MS - 2_000)?,
+            false => self.pass(0, RIVALS_MS - 1_000)?,
         }
         self.start(second.0);
         self.pass(SETTLE_MS, SETTLE_MS)?;

@@ -111,7 +111,7 @@ pub(crate) async fn admit_leader(node: &Node, is_forming: bool) -> bool {
         let silent;
         (heard, silent) = ask_masters(node, &polling::query_all(node).await, true).await;
         awaits_rivals = !silent.is_empty() && node.standing.awaits_rivals(node.claim());
-        if !heard.has_kept_working(node.claim()) {
+        if !awaits_rivals && !heard.has_kept_working(node.claim()) {
             ask_witnesses(node, silent, &mut heard).await;
         }
     }

@@ -19,8 +19,9 @@ const BREAK_MIN: Duration = Duration::from_secs(5);
 const WITNESS_INTERVAL: Duration = Duration::from_millis(1_900);
 /// How long a claim or a ruling counts. It spans two periodic rounds.
 const REMEMBERED: Duration = Duration::from_secs(5);
-/// How long a recovered master waits for a rival with a newer log before it first serves.
-const RIVAL_WAIT: Duration = Duration::from_secs(5);
+/// How long a recovered master waits for a rival with a newer log before it first serves. A tool
+/// starts all survivors within this time, and it is well below the timeout of a command.
+const RIVAL_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Standing {
     break_after: Duration,
