@@ -83,6 +83,9 @@ fn dispatch() -> ExitCode {
         }
         Err(config_file::Failure::File(error)) => return failure(&error),
     };
+    if let Err(error) = cmd::drill::replace_old_reports(&cli.command) {
+        return failure(&error);
+    }
     if let Command::Doctor(flags) = &mut cli.command {
         cmd::doctor::take_agent_defaults(flags, &mut cli.connection);
     }

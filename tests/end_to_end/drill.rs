@@ -324,8 +324,16 @@ async fn drill_observes_a_failover_and_then_refuses_the_weakened_cluster() -> Re
     assert!(report.contains("ok        writes resume"), "{report}");
     assert!(report.contains("unchecked all members"), "{report}");
     let masters = format!("--masters={}", cluster.addresses());
-    let refusal = failure(&["cluster", "drill", "-y", "--timeout=3s", &masters]).await?;
+    let old = cluster.dir.path().join("old.xml");
+    std::fs::write(&old, "the report of an earlier drill")?;
+    let junit = format!("--junit={}", old.display());
+    let refusal = failure(&["cluster", "drill", "-y", "--timeout=3s", &junit, &masters]).await?;
     assert!(refusal.contains("must be healthy"), "{refusal}");
+    let xml = std::fs::read_to_string(old)?;
+    assert!(
+        xml.contains("errors=\"1\"") && xml.contains("must be healthy"),
+        "{xml}"
+    );
 
     let single = Cluster::start(1, 0).await?;
     let refusal = failure(&["cluster", "drill", "-y", "--masters", &single.addresses()]).await?;

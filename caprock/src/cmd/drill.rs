@@ -1,20 +1,21 @@
 //! `caprock cluster drill`: tests a failover on a running cluster.
 
-use std::fs::File;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context;
 use caprock_drill::{Child, Drill, Faults, Settings, progress};
-use caprock_findings::drill::{Outcome, Report};
+use caprock_findings::drill::{About, Outcome, Report};
 use caprock_model::team;
+use caprock_process::version::CAPROCK_VERSION;
 use tokio::sync::Notify;
 
 use super::{interaction, lookup};
-use crate::cli::drill::DrillFlags;
+use crate::cli::cluster::ClusterCommand;
+use crate::cli::drill::{ChaosFlags, DrillFlags};
 use crate::output::{self, Format, visible_lines};
 use crate::teams::{Listing, Selection};
-use crate::{block_on, stop};
+use crate::{block_on, cli, stop};
 
 /// The exit status of a drill that has found no violation, but has not finished.
 const INCOMPLETE: u8 = 3;
@@ -27,23 +28,46 @@ pub struct Outputs<'a> {
     pub format: Format,
 }
 
-impl Outputs<'_> {
-    /// A wrong path must fail before the first fault. A drill without a report changes no file.
-    fn check_files(self) -> anyhow::Result<()> {
-        anyhow::ensure!(
-            self.html.is_none() || self.html != self.junit,
-            "--html and --junit need different files"
-        );
-        for path in self.html.into_iter().chain(self.junit) {
-            let is_new = !path.exists() && !path.is_symlink();
-            let opened = File::options().create(true).append(true).open(path);
-            let opened = opened.and_then(|_| match is_new {
-                true => std::fs::remove_file(path),
-                false => Ok(()),
-            });
-            opened.with_context(|| format!("cannot write {}", path.display()))?;
+impl<'a> Outputs<'a> {
+    fn of_drill(flags: &'a DrillFlags) -> Self {
+        Self {
+            html: flags.html.as_deref(),
+            junit: flags.junit.as_deref(),
+            format: flags.query.output,
         }
-        Ok(())
+    }
+
+    pub fn of_chaos(flags: &'a ChaosFlags) -> Self {
+        Self {
+            html: flags.html.as_deref(),
+            junit: flags.junit.as_deref(),
+            format: flags.output,
+        }
+    }
+
+    /// Writes the report of a drill without a result. A pipe or a terminal keeps no old report, and
+    /// gets only the final one.
+    fn write_unfinished(self, error: &str) -> anyhow::Result<()> {
+        let is_stored = |path: &&Path| path.is_file() || path.is_dir() || !path.exists();
+        let about = About {
+            started_at: format!("{:.0}", jiff::Timestamp::now()),
+            drill_version: CAPROCK_VERSION.to_owned(),
+            ..About::default()
+        };
+        let files = Self {
+            html: self.html.filter(is_stored),
+            junit: self.junit.filter(is_stored),
+            ..self
+        };
+        files.write_files(&Report::unfinished(about, error.to_owned()))
+    }
+
+    /// Puts the error that has ended a drill into its files, and returns it.
+    fn record(self, error: anyhow::Error) -> anyhow::Error {
+        if let Err(unwritten) = self.write_unfinished(&format!("{error:#}")) {
+            eprintln!("warning: {unwritten:#}");
+        }
+        error
     }
 
     fn write_files(self, report: &Report) -> anyhow::Result<()> {
@@ -57,16 +81,28 @@ impl Outputs<'_> {
     }
 }
 
+/// Replaces the files of an earlier drill, if this command is a drill. It runs before anything can
+/// fail, so that an old report never passes for the new one, and a wrong path fails before the
+/// first fault.
+pub fn replace_old_reports(command: &cli::Command) -> anyhow::Result<()> {
+    let outputs = match command {
+        cli::Command::Cluster(ClusterCommand::Drill(flags)) => Outputs::of_drill(flags),
+        cli::Command::Dev(flags) => Outputs::of_chaos(&flags.test),
+        _ => return Ok(()),
+    };
+    anyhow::ensure!(
+        outputs.html.is_none() || outputs.html != outputs.junit,
+        "--html and --junit need different files"
+    );
+    outputs.write_unfinished("the drill is still running, or has stopped early; see its output")
+}
+
 pub fn run(flags: &DrillFlags) -> anyhow::Result<ExitCode> {
     block_on(async {
-        let drill = prepare(flags).await?;
+        let outputs = Outputs::of_drill(flags);
+        let drill = prepare(flags).await.map_err(|it| outputs.record(it))?;
         progress(&visible_lines(&drill.plan));
         interaction::confirm(flags.yes, "start the drill")?;
-        let outputs = Outputs {
-            html: flags.html.as_deref(),
-            junit: flags.junit.as_deref(),
-            format: flags.query.output,
-        };
         conduct(drill, None, outputs).await
     })?
 }
@@ -116,14 +152,13 @@ pub async fn conduct(
     command: Option<&mut Command>,
     outputs: Outputs<'_>,
 ) -> anyhow::Result<ExitCode> {
-    outputs.check_files()?;
     let interrupts = Notify::new();
     let mut running = drill.run(command.map(Child::start).transpose()?, &interrupts);
     // A terminal that closes can send SIGHUP twice, which must not skip the repair.
     let (mut hangup, mut is_stopping) = (Box::pin(stop::hangup_signal()?), false);
     let report = loop {
         tokio::select! {
-            report = &mut running => break report?,
+            report = &mut running => break report.map_err(|it| outputs.record(it))?,
             () = stop::stop_signal()? => {}
             () = &mut hangup, if !is_stopping => {}
         }

@@ -63,10 +63,5 @@ pub async fn run(
             progress(&format!("  export {name}={value}"));
         }
     }
-    let outputs = Outputs {
-        html: flags.html.as_deref(),
-        junit: flags.junit.as_deref(),
-        format: flags.output,
-    };
-    conduct(drill, command.as_mut(), outputs).await
+    conduct(drill, command.as_mut(), Outputs::of_chaos(flags)).await
 }

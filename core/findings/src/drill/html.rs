@@ -29,6 +29,10 @@ impl Report {
         for error in &self.errors {
             page.paragraph(&format!("Error: {error}."));
         }
+        if self.findings.is_empty() {
+            page.listing("About this drill", &self.about.to_string());
+            return page.finish();
+        }
         page.figure(&Timeline::draw(self));
         page.paragraph(&format!(
             "Amber marks a gap, in which a probe waited or a framework was disconnected. Red marks \

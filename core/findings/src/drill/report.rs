@@ -223,6 +223,25 @@ impl Report {
         }
     }
 
+    /// Describes a drill that has no result, because it could not start or was aborted.
+    pub fn unfinished(about: About, error: String) -> Self {
+        Self {
+            verdict: Outcome::Incomplete,
+            errors: vec![error],
+            about,
+            duration_ms: 0,
+            max_gap_ms: 0,
+            findings: Vec::new(),
+            rounds: Vec::new(),
+            elections: Vec::new(),
+            probes: Vec::new(),
+            frameworks: Vec::new(),
+            restarts: Vec::new(),
+            launches: Vec::new(),
+            recoveries: Vec::new(),
+        }
+    }
+
     /// Returns the rows of a table with one column for each round. Each starts with its title.
     pub(super) fn by_round(&self) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
