@@ -117,6 +117,24 @@ async fn a_secure_cluster_is_restored_on_new_addresses_and_keeps_its_processes()
 }
 
 #[tokio::test]
+async fn agent_follows_a_restore_that_takes_over_without_new_flags() -> Result<()> {
+    let mut site = Site::new()?;
+    let task = prepare(&mut site, 1).await?;
+    lose_masters(&mut site, 1)?;
+    let restore = format!("{RESTORE} --id 4 --listen 10.0.0.4:5050 --take-over");
+    for command in [
+        restore.as_str(),
+        "m4$ caprock master --id 4 --listen 10.0.0.4:5050 --data-dir /var/lib/caprock/master \
+         --tls require",
+        "m4$ caprock login --data-dir /var/lib/caprock/master --name admin --masters 10.0.0.4:5050",
+    ] {
+        site.run(command).await?;
+    }
+    site.active_agents(4, 1).await;
+    check_service_survived(&mut site, &task).await
+}
+
+#[tokio::test]
 async fn a_restore_without_the_key_is_refused_until_a_new_ca_is_requested() -> Result<()> {
     let mut site = Site::new()?;
     let task = prepare(&mut site, 1).await?;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_agent_core::Input;
 use caprock_auth::policy::{self, Route};
 use caprock_auth::proxied::{self, SANDBOX_OWNER};
 use caprock_http::limits::Limits;
@@ -12,6 +13,7 @@ use caprock_http::{Reply, query, reply};
 use caprock_process::host;
 use caprock_process::open_files::Rank;
 use caprock_quorum::epochs::Claim;
+use caprock_tls::{Peer, Role};
 use http::{HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 
@@ -107,6 +109,10 @@ async fn handle(
         Endpoint::OperatorApi => Ok(Box::pin(operator::handle(context, caller, request)).await),
         Endpoint::ResourceProviderApi => Ok(reply::status_line(StatusCode::SERVICE_UNAVAILABLE)),
         Endpoint::Ui => Ok(reply::ok(headers, "text/html; charset=utf-8", UI)),
+        Endpoint::Health if query.contains_key("leader") => {
+            let peer = request.extensions().get::<Peer>().cloned();
+            Ok(accept_invitation(context, peer.as_ref(), query).await)
+        }
         Endpoint::Health if query::flag(query, "epoch")? => health_with_epoch(context).await,
         Endpoint::Health => Ok(reply::empty(StatusCode::OK)),
         Endpoint::LoggingToggle => Ok(logging_toggle(context, query)),
@@ -138,6 +144,26 @@ async fn health_with_epoch(context: &Context) -> Result<Reply, Refusal> {
         reply.headers_mut().insert("caprock-epoch", value);
     }
     Ok(reply)
+}
+
+/// Lets a leader announce its address. It needs a master's certificate even in an open cluster,
+/// because the agent would run the tasks of whatever answers there.
+async fn accept_invitation(
+    context: &Context,
+    peer: Option<&Peer>,
+    query: &BTreeMap<String, String>,
+) -> Reply {
+    let role = peer.and_then(Peer::identity).map(|it| it.role());
+    if role != Some(Role::Master) {
+        return reply::status_line(StatusCode::FORBIDDEN);
+    }
+    let value = |name: &str| query.get(name).cloned().unwrap_or_default();
+    let invited = Input::Invited {
+        cluster_id: value("cluster"),
+        address: value("leader"),
+    };
+    context.inbox.input(invited).await;
+    reply::empty(StatusCode::OK)
 }
 
 fn logging_toggle(context: &Context, query: &BTreeMap<String, String>) -> Reply {

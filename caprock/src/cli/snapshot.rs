@@ -127,7 +127,8 @@ pub struct RestoreFlags {
     /// Epoch of the restored cluster; by default the current time in seconds
     #[arg(long, value_name = "N")]
     pub epoch: Option<u64>,
-    /// Restore although the old masters still have a leader, and make them stop
+    /// Replace the old masters: make them stop even if they have a leader, and call their agents to
+    /// the new addresses
     #[arg(long)]
     pub take_over: bool,
     /// Do not wait for `caprock restore resolve`: run the snapshot's unfinished jobs again, and

@@ -212,6 +212,10 @@ impl Agent {
                 address,
                 is_reached,
             } => self.master_tried(address, is_reached),
+            Input::Invited {
+                cluster_id,
+                address,
+            } => self.invited(&cluster_id, &address),
             Input::FeaturesChecked(missing) => self.features_checked(missing),
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
             Input::VolumeTended(work, outcome) => self.volume_tended(&work, outcome),

@@ -75,6 +75,8 @@ pub enum Input {
     /// The shell has failed for some seconds to open a session at this address, or has succeeded
     /// after such a failure.
     MasterTried { address: String, is_reached: bool },
+    /// A master has proved its role, and announced that it leads this cluster at this address.
+    Invited { cluster_id: String, address: String },
     /// A message arrived from a master.
     Master { link: LinkId, message: FromMaster },
     /// An executor's SUBSCRIBE call, already authenticated. The shell responds with a stream only

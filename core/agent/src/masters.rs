@@ -30,6 +30,14 @@ impl Agent {
         }
     }
 
+    /// Connects to a leader that has announced itself, such as one that was restored on a new
+    /// machine. The session then decides as usual whether this agent follows it.
+    pub(crate) fn invited(&mut self, cluster_id: &str, address: &str) {
+        if cluster_id == self.identity.cluster_id {
+            self.look_for_leader(address);
+        }
+    }
+
     /// Asks the shell to connect to any masters that it is not connected to.
     pub(crate) fn follow_masters(&mut self) {
         let masters = self.identity.masters.clone();

@@ -113,6 +113,13 @@ pub fn may_claim_agent(own: Claim, agent: Claim) -> bool {
     own.takes_over || !is_led_in_older(own, &agent) || faults::is(Fault::NewerEpochAlwaysWins)
 }
 
+/// Returns whether a leader may send its address to the agents that are not attached to it. A test
+/// of a backup must not, because it would take the agents away while the real masters are down. It
+/// is no test if an operator has said so, or if most agents have come by themselves.
+pub fn may_invite_agents(own: Claim, attached: usize, registered: usize) -> bool {
+    own.takes_over || attached > registered / 2
+}
+
 fn is_led_in_older(own: Claim, other: &Claim) -> bool {
     other.epoch < own.epoch && other.activity == Activity::Led
 }

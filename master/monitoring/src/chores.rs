@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use caprock_master_driver::DriverHandle;
 use caprock_master_state::chores::restarting;
+use caprock_master_state::epochs::invitations;
 use caprock_master_state::events::note_steps;
 use caprock_process::supervise;
 use tokio::runtime::Handle;
@@ -44,6 +45,9 @@ pub fn start(
     chores.spawn(restarting("events", sources, |sources| async move {
         let steps = note_steps(&sources.store);
         tokio::join!(steps, alarm_checks::run(Arc::clone(&sources)));
+    }));
+    chores.spawn(restarting("invitations", &sources.admin, |it| async move {
+        invitations::run(&it.store, &it.published, &it.tls, &it.member.address).await;
     }));
     chores.spawn(restarting("names", sources, |sources| async move {
         names::keep_resolved(&sources.store).await;

@@ -210,3 +210,16 @@ fn exactly_one_of_two_rivals_gives_way() {
         }
     }
 }
+
+#[test]
+fn test_of_a_backup_invites_no_agents() {
+    let restored = Claim::plain(2, true);
+    assert!(!may_invite_agents(restored, 0, 4));
+    assert!(!may_invite_agents(restored, 2, 4));
+    assert!(may_invite_agents(restored, 3, 4));
+    let ordered = Claim {
+        takes_over: true,
+        ..restored
+    };
+    assert!(may_invite_agents(ordered, 0, 4));
+}

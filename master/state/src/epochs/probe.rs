@@ -39,7 +39,7 @@ fn claim_in(response: &Response<Incoming>, cluster_id: &str) -> Option<Claim> {
 }
 
 /// Returns the head of a response. Every failure means that the process gives no testimony.
-async fn get(
+pub(super) async fn get(
     connector: &Connector,
     address: &str,
     path: &str,
