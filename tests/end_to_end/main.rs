@@ -57,6 +57,7 @@ mod jobs_api;
 mod keys;
 mod launch;
 mod leader_health;
+mod leaderless;
 mod libmesos;
 mod limits;
 mod live_access;
