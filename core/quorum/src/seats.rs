@@ -183,12 +183,12 @@ impl Seats<'_> {
         self.substitution(None)
     }
 
-    /// Moves the vote of a member that has been unusable for the delay, in one change. Giving first
-    /// would make four voters of three, one of them down, and the loss of the spare would then stop
-    /// the cluster. Taking first would leave two, and the loss of either would be permanent.
+    /// Moves the vote of a member that has failed, in one change. Giving first would make four
+    /// voters of three, one of them down, and the loss of the spare would then stop the cluster.
+    /// Taking first would leave two, and the loss of either would be permanent.
     fn take_over(&self) -> Option<Move> {
         let voters = self.voters().into_iter();
-        let failed = voters.filter(|id| !self.is_eligible(*id) && self.has_lasted(*id, self.delay));
+        let failed = voters.filter(|id| self.has_failed(*id));
         let mut moves = failed.filter_map(|id| self.substitution(Some(id)));
         let has_settled = |id| self.has_lasted(id, self.delay.min(SETTLING));
         let whole = moves.find(|it| it.to.is_some_and(has_settled))?;
@@ -279,6 +279,12 @@ impl Seats<'_> {
 
     fn is_eligible(&self, id: MemberId) -> bool {
         self.survey.check(id).is_ok() && !self.barred.contains(&id)
+    }
+
+    /// Returns whether the member is unusable, and has been for the delay: without a break, or in
+    /// outages that are longer than the breaks between them.
+    fn has_failed(&self, id: MemberId) -> bool {
+        !self.is_eligible(id) && self.spells.downtime(id) >= self.delay
     }
 
     /// Returns whether the member has been as eligible or ineligible as it is now for this long.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_model::{Millis, marks};
+use caprock_model::{DurationMs, Millis, marks};
 use caprock_quorum::seats::{Intent, Part, Reason, Seats, Spells, Step};
 use caprock_quorum::{Members, Survey};
 use openraft::ChangeMembers;
@@ -91,13 +91,17 @@ impl Node {
         others.filter(is_unbound).collect()
     }
 
+    fn spare_delay(&self) -> DurationMs {
+        duration_ms(Duration::from_millis(self.options.spare_delay_ms))
+    }
+
     fn next_step(&self, survey: &Survey, spells: &Spells) -> Option<Step> {
         let seats = Seats {
             survey,
             intents: &self.intents(),
             barred: &self.barred(),
             spells,
-            delay: duration_ms(Duration::from_millis(self.options.spare_delay_ms)),
+            delay: self.spare_delay(),
         };
         seats.next()
     }
@@ -168,7 +172,7 @@ async fn lead(node: &Node, term: u64) {
             continue;
         }
         now = Millis(now.0 + duration_ms(TICK).0);
-        spells.note(now, &survey, &node.barred());
+        spells.note(now, &survey, &node.barred(), node.spare_delay());
         let Some(step) = node.next_step(&survey, &spells) else {
             continue;
         };

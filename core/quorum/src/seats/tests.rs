@@ -83,15 +83,15 @@ impl Cluster {
 
     fn tick(&mut self) -> Option<Step> {
         let survey = self.survey();
-        self.spells
-            .note(Millis(self.now * 1_000), &survey, &self.barred);
+        let (now, delay) = (Millis(self.now * 1_000), DurationMs(DELAY * 1_000));
+        self.spells.note(now, &survey, &self.barred, delay);
         self.now += 1;
         let seats = Seats {
             survey: &survey,
             intents: &self.intents,
             barred: &self.barred,
             spells: &self.spells,
-            delay: DurationMs(DELAY * 1_000),
+            delay,
         };
         let step = seats.next()?;
         match step {
@@ -161,6 +161,32 @@ fn flapping_link_moves_no_vote() {
             assert_eq!(cluster.run(DELAY - 1), []);
         }
     }
+}
+
+#[test]
+fn voter_that_is_down_most_of_the_time_loses_its_vote_once() {
+    for (down, up) in [(DELAY - 1, 1), (90, 10), (9, 1), (30, 20)] {
+        let mut cluster = Cluster::new("vvvs");
+        for _ in 0..10 * DELAY / (down + up) {
+            cluster.down.insert(3);
+            cluster.run(down);
+            cluster.down.clear();
+            cluster.run(up);
+        }
+        assert_eq!(cluster.history, [[1, 2, 4].into()], "{down} and {up}");
+    }
+}
+
+#[test]
+fn outage_without_a_spare_is_forgotten_after_the_delay() {
+    let mut cluster = Cluster::new("vvv");
+    cluster.down.insert(3);
+    cluster.run(10 * DELAY);
+    cluster.down.clear();
+    cluster.enroll(4, Part::Spare, None);
+    cluster.run(DELAY);
+    cluster.down.insert(3);
+    assert_eq!(cluster.run(DELAY), []);
 }
 
 #[test]
