@@ -5,6 +5,7 @@
 //! on the membership and on what the leader has observed, so any leader can finish a change that
 //! another one has begun. Without intents there is no step.
 
+mod replacement;
 mod spells;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ use caprock_model::DurationMs;
 
 use crate::faults::{self, Fault};
 use crate::{MemberId, Members, Survey, is_majority};
+pub use replacement::{NoReplacement, replacement};
 pub use spells::Spells;
 
 /// How long a substitute is usable before a voter loses its vote for it, unless the delay is

@@ -48,7 +48,13 @@ pub(crate) fn check_new_token(
     }
     if !request.replaces.is_empty() {
         let members = pki.store.status().members;
-        let members = members.iter().map(|it| (it.id, it.address.as_str()));
+        // An unfinished replacement on the old member's machine does not make its name ambiguous.
+        let shares_host = |new: &MemberStatus| {
+            let old = members.iter().find(|it| Some(it.id) == new.intent.replaces);
+            old.is_some_and(|old| host_of(&old.address) == host_of(&new.address))
+        };
+        let members = members.iter().filter(|it| !shares_host(it));
+        let members = members.map(|it| (it.id, it.address.as_str()));
         place.replaces = member_named(members, &request.replaces).ok_or_else(|| {
             Status::invalid_argument(format!(
                 "'{}' does not name exactly one member: pass its ID from `caprock quorum status`",
@@ -206,8 +212,11 @@ async fn choose_address(
         )));
     }
     let old = replaced(pki, place)?;
+    // Both sides of an unfinished replacement make way for the new attempt.
+    let original = old.as_ref().map(|it| it.intent.replaces.unwrap_or(it.id));
+    let makes_way = |it: &MemberStatus| Some(it.intent.replaces.unwrap_or(it.id)) == original;
     let mut members = pki.store.status().members.into_iter();
-    if let Some(other) = members.find(|it| it.address == *address && it.id != place.replaces) {
+    if let Some(other) = members.find(|it| it.address == *address && !makes_way(it)) {
         return Err(Status::invalid_argument(format!(
             "member {0} has the address {address}: to take its place, use a token from `caprock \
              token create --replace {0}`",

@@ -27,7 +27,7 @@ impl Node {
         if self.is_added(member_id, &address)? {
             return Ok(());
         }
-        self.add(member_id, address, Intent::default()).await
+        self.add(member_id, address, Intent::default(), None).await
     }
 
     /// Returns whether an addition is a repeated one. Fails if the ID is another member's.
@@ -45,12 +45,14 @@ impl Node {
         }
     }
 
-    /// Adds a member without a vote. The caller has begun the change.
+    /// Adds a member without a vote, and removes the one that it supersedes in the same entry. The
+    /// caller has begun the change.
     pub(super) async fn add(
         &self,
         member_id: MemberId,
         address: String,
         intent: Intent,
+        superseded: Option<MemberId>,
     ) -> Result<(), MemberError> {
         let refuse = |reason: &str| {
             Err(MemberError::Refused {
@@ -65,7 +67,7 @@ impl Node {
         let membership = self.metrics().membership_config;
         let mut others = membership
             .nodes()
-            .filter(|(id, _)| Some(**id) != intent.replaces);
+            .filter(|(id, _)| ![intent.replaces, superseded].contains(&Some(**id)));
         if others.any(|(_, node)| node.addr == address) {
             return refuse("another member has this address; remove that member first");
         }
@@ -83,7 +85,11 @@ impl Node {
             intent,
         };
         let nodes = BTreeMap::from([(member_id, record)]);
-        self.change_members(ChangeMembers::AddNodes(nodes)).await
+        let change = ChangeMembers::Batch(vec![
+            ChangeMembers::RemoveNodes(superseded.into_iter().collect()),
+            ChangeMembers::AddNodes(nodes),
+        ]);
+        self.change_members(change).await
     }
 
     pub(crate) fn next_member_id(&self) -> MemberId {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::{DurationMs, Millis, marks};
-use caprock_quorum::seats::{Intent, Part, Reason, Seats, Spells, Step};
+use caprock_quorum::seats::{
+    Intent, NoReplacement, Part, Reason, Seats, Spells, Step, replacement,
+};
 use caprock_quorum::{Members, Survey};
 use openraft::ChangeMembers;
 
@@ -25,7 +27,8 @@ pub enum Enrollment {
     Voter,
     /// It votes only in place of an unusable voter.
     Spare,
-    /// It gets the part of this member, which is then removed.
+    /// It gets the part of this member, which is then removed. An unfinished replacement of that
+    /// member is abandoned.
     Replace(MemberId),
 }
 
@@ -38,42 +41,35 @@ impl Node {
         enrollment: Enrollment,
     ) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
-        let refused = |reason| MemberError::Refused { member_id, reason };
         if self.is_added(member_id, &address)? {
             return Ok(());
         }
-        let (part, replaces) = match enrollment {
-            Enrollment::Voter => (Part::Joining, None),
-            Enrollment::Spare => (Part::Spare, None),
-            Enrollment::Replace(old) => (self.inherited_part(old).map_err(refused)?, Some(old)),
+        let new = |part| Intent {
+            part,
+            replaces: None,
         };
-        self.add(member_id, address, Intent { part, replaces })
-            .await
-    }
-
-    /// Returns the part of a member that replaces `old`, or why none can. Replacements are not
-    /// chained, because each one must find the member that it names.
-    fn inherited_part(&self, old: MemberId) -> Result<Part, String> {
-        let intents = self.intents();
-        let Some(intent) = intents.get(&old) else {
-            return Err(format!(
-                "member {old}, which it should replace, is not a member; see `caprock quorum \
-                 status`"
-            ));
+        let (intent, superseded) = match enrollment {
+            Enrollment::Voter => (new(Part::Joining), None),
+            Enrollment::Spare => (new(Part::Spare), None),
+            Enrollment::Replace(old) => match replacement(&self.intents(), &self.voters(), old) {
+                Ok(found) => found,
+                Err(NoReplacement::Finishing) => return Err(MemberError::InProgress),
+                Err(NoReplacement::NotAMember) => {
+                    let reason = format!(
+                        "member {old}, which it should replace, is not a member; see `caprock \
+                         quorum status`"
+                    );
+                    return Err(MemberError::Refused { member_id, reason });
+                }
+            },
         };
-        let rival = intents.iter().find(|(_, it)| it.replaces == Some(old));
-        let is_unfinished = intent.replaces.is_some_and(|id| intents.contains_key(&id));
-        if let Some(id) = rival.map(|(id, _)| *id).or(is_unfinished.then_some(old)) {
-            return Err(format!(
-                "member {id} has not finished a replacement; wait for it, or remove it with \
-                 `caprock quorum remove {id}`"
-            ));
+        marks::reach_if("replacement_is_superseded", superseded.is_some());
+        self.add(member_id, address, intent, superseded).await?;
+        if let Some(id) = superseded {
+            // This fails only if nobody subscribes.
+            self.steps.send(Step::Remove(id)).ok();
         }
-        Ok(match intent.part {
-            Part::Spare => Part::Spare,
-            Part::Manual if !self.voters().contains(&old) => Part::Manual,
-            Part::Manual | Part::Joining | Part::Voter => Part::Joining,
-        })
+        Ok(())
     }
 
     fn intents(&self) -> BTreeMap<MemberId, Intent> {

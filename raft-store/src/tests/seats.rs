@@ -79,3 +79,19 @@ async fn only_voter_is_replaced() {
     wait_for(&cluster.members[&2], &[2], &[]).await;
     cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_replacement_supersedes_one_that_never_started() {
+    let mut cluster = Cluster::started(3, with_spares).await;
+    cluster.stop(3).await;
+    let address = cluster.addresses.remove(&3).unwrap();
+    for (id, old) in [(4, 3), (5, 4)] {
+        let enrollment = Enrollment::Replace(old);
+        cluster
+            .change_members(async |store| store.enroll(id, address.clone(), enrollment).await)
+            .await;
+    }
+    enroll(&mut cluster, 6, address, Enrollment::Replace(3)).await;
+    wait_for(&cluster.members[&6], &[1, 2, 6], &[]).await;
+    cluster.stop_all().await;
+}

@@ -310,6 +310,25 @@ fn replacement_takes_the_place_of_any_member() {
 }
 
 #[test]
+fn new_attempt_supersedes_a_replacement_that_has_no_vote_yet() {
+    let mut cluster = Cluster::new("vvv");
+    cluster.enroll(4, Part::Joining, Some(3));
+    let again = |cluster: &Cluster, old| replacement(&cluster.intents, &cluster.voters, old);
+    for named in [3, 4] {
+        assert_eq!(again(&cluster, named), Ok((cluster.intents[&4], Some(4))));
+    }
+    assert_eq!(again(&cluster, 2).unwrap().1, None, "another member's");
+    cluster.run(1);
+    for named in [3, 4] {
+        assert_eq!(again(&cluster, named), Err(NoReplacement::Finishing));
+    }
+    cluster.run(1);
+    assert_eq!(again(&cluster, 3), Err(NoReplacement::NotAMember));
+    let (intent, superseded) = again(&cluster, 4).unwrap();
+    assert_eq!((intent.replaces, superseded), (Some(4), None));
+}
+
+#[test]
 fn only_voter_can_be_replaced() {
     let mut cluster = Cluster::new("v");
     cluster.enroll(2, Part::Joining, Some(1));
