@@ -59,7 +59,7 @@ mod tests;
 
 pub use backup::file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
 pub use caprock_quorum::ReplicationState;
-pub use caprock_quorum::seats::{Intent, Move, Part, Reason, Step};
+pub use caprock_quorum::seats::{Eviction, Intent, Move, Part, Reason, Step};
 pub use caprock_quorum::{Finding, HeldKeys, Key, KeyId, MemberId, MissingKey, Purpose, Remedy};
 pub use disk::free_space::wait_for_free_space;
 pub use election::departure::{Departure, LastContact};

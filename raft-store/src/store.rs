@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -379,6 +380,19 @@ impl<S> Store<S> {
         enrollment: Enrollment,
     ) -> Result<(), MemberError> {
         boxed_calls::enroll(&self.node, id, address, enrollment).await
+    }
+
+    /// Sets whether this member, while it leads, removes members that have failed. It does not at
+    /// first.
+    pub fn set_evicts(&self, evicts: bool) {
+        self.node.evicts.store(evicts, Ordering::Relaxed);
+    }
+
+    /// Returns whether a leader has removed this member because it had failed. Unlike a member that
+    /// an operator has removed, it is not told to stop, so that its machine can join again.
+    pub fn was_evicted(&self, member: MemberId) -> bool {
+        let cluster = self.node.cluster.borrow();
+        cluster.evicted.contains(&member) && !cluster.members.contains(&member)
     }
 
     /// Returns an ID above all that this member knows to have been used.

@@ -19,4 +19,6 @@ caprock_model::declare_faults! {
     SpareVotesFirst,
     /// The log does not record that a voter which has lost its vote is meant to have one.
     SeatForgotten,
+    /// The spare that votes stays a spare when the voter is evicted.
+    SeatNotInherited,
 }

@@ -5,6 +5,7 @@
 //! on the membership and on what the leader has observed, so any leader can finish a change that
 //! another one has begun. Without intents there is no step.
 
+mod eviction;
 mod replacement;
 mod spells;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use caprock_model::DurationMs;
 
 use crate::faults::{self, Fault};
 use crate::{MemberId, Members, Survey, is_majority};
+pub use eviction::Eviction;
 pub use replacement::{NoReplacement, replacement};
 pub use spells::Spells;
 
@@ -35,6 +37,8 @@ pub enum Part {
     Voter,
     /// It votes only in the seat of another member.
     Spare,
+    /// It has failed, and is about to be removed. Its machine may join again under a new ID.
+    Evicted,
 }
 
 /// What the operator intends for a member.
@@ -96,7 +100,9 @@ impl Move {
 pub enum Step {
     /// Changes the voters.
     Move(Move),
-    /// Removes a member without a vote that the operator has replaced.
+    /// Gives up a failed member.
+    Evict(Eviction),
+    /// Removes a member without a vote that has been replaced or evicted.
     Remove(MemberId),
     /// Transfers leadership, because the next move takes this leader's vote.
     Transfer,
@@ -115,6 +121,8 @@ pub struct Seats<'a> {
     pub spells: &'a Spells,
     /// How long a voter is unusable before it loses its vote, and usable before it gets it back.
     pub delay: DurationMs,
+    /// Whether failed members are evicted, because new masters can join without an operator.
+    pub evicts: bool,
 }
 
 impl Seats<'_> {
@@ -124,9 +132,14 @@ impl Seats<'_> {
         if self.survey.voters.len() != 1 || !self.survey.can_commit() {
             return None;
         }
-        if let Some(replaced) = self.replaced().find(|old| !self.votes(*old)) {
-            return Some(Step::Remove(replaced));
+        let mut leaving = self.replaced().chain(self.with_part(Part::Evicted));
+        if let Some(id) = leaving.find(|id| !self.votes(*id)) {
+            return Some(Step::Remove(id));
         }
+        self.move_vote().or_else(|| self.evict().map(Step::Evict))
+    }
+
+    fn move_vote(&self) -> Option<Step> {
         let due = self.seat_own_members();
         let due = due.chain(self.fill_vacancy()).chain(self.take_over());
         // The leader's own vote moves last. Otherwise two members that are both to lose their votes
@@ -167,7 +180,7 @@ impl Seats<'_> {
                     let is_due = self.has_lasted(id, self.delay) || spare.is_some_and(is_urgent);
                     (is_due.then_some(spare)?, Reason::Return)
                 }
-                (_, Part::Manual | Part::Spare) => return None,
+                (_, Part::Manual | Part::Spare | Part::Evicted) => return None,
             };
             let to = Some(id);
             Some(Move { from, to, reason })
@@ -238,8 +251,7 @@ impl Seats<'_> {
         is_majority(&others, &[substitution.applied_to(&self.voters())]).then_some(substitution)
     }
 
-    /// Returns the members whose replacements have taken their places. They are the only members
-    /// that the leader removes.
+    /// Returns the members whose replacements have taken their places.
     fn replaced(&self) -> impl Iterator<Item = MemberId> {
         self.intents.iter().filter_map(|(id, intent)| {
             let old = intent
@@ -248,7 +260,7 @@ impl Seats<'_> {
             let has_arrived = match intent.part {
                 _ if self.votes(*id) => true,
                 Part::Voter => !self.votes(old),
-                Part::Joining => false,
+                Part::Joining | Part::Evicted => false,
                 Part::Manual | Part::Spare => self.is_eligible(*id) && !self.votes(old),
             };
             has_arrived.then_some(old)
@@ -301,9 +313,14 @@ impl Seats<'_> {
     fn has_seat(&self, id: MemberId) -> bool {
         match self.intent(id).part {
             Part::Voter => true,
-            Part::Spare => false,
+            Part::Spare | Part::Evicted => false,
             Part::Manual | Part::Joining => self.votes(id),
         }
+    }
+
+    fn with_part(&self, part: Part) -> impl Iterator<Item = MemberId> {
+        let members = self.intents.iter().filter(move |(_, it)| it.part == part);
+        members.map(|(id, _)| *id)
     }
 
     fn intent(&self, id: MemberId) -> Intent {

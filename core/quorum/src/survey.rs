@@ -145,6 +145,13 @@ impl Survey {
         }
     }
 
+    /// Returns whether no other member that responds has a key that this one may have.
+    pub(crate) fn may_have_last_key(&self, id: MemberId) -> bool {
+        let mut others = self.responding();
+        let is_reported = others.remove(&id);
+        self.keys.lost_with(id, is_reported, &others).is_some()
+    }
+
     /// Returns whether a majority is known to have a key that is in use, so that more data can be
     /// encrypted with it. Members may delete other keys at any time.
     pub fn majority_has(&self, id: &KeyId) -> bool {

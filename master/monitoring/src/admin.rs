@@ -346,7 +346,7 @@ fn leader(leader: Leader) -> Member {
 
 fn member(status: MemberStatus) -> Member {
     let intent = match status.intent.part {
-        Part::Manual => MemberIntent::Manual,
+        Part::Manual | Part::Evicted => MemberIntent::Manual,
         Part::Joining => MemberIntent::Joining,
         Part::Voter => MemberIntent::Voter,
         Part::Spare => MemberIntent::Spare,

@@ -89,6 +89,7 @@ fn intent_to_proto(intent: Intent) -> pb::Intent {
         Part::Joining => pb::intent::Part::Joining,
         Part::Voter => pb::intent::Part::Voter,
         Part::Spare => pb::intent::Part::Spare,
+        Part::Evicted => pb::intent::Part::Evicted,
     };
     pb::Intent {
         part: part.into(),
@@ -103,6 +104,7 @@ fn intent_from_proto(intent: &pb::Intent) -> Intent {
             pb::intent::Part::Joining => Part::Joining,
             pb::intent::Part::Voter => Part::Voter,
             pb::intent::Part::Spare => Part::Spare,
+            pb::intent::Part::Evicted => Part::Evicted,
         },
         replaces: Some(intent.replaces).filter(|id| *id != 0),
     }

@@ -212,6 +212,9 @@ impl StateStore {
             let before = std::mem::take(&mut cluster.members);
             cluster.members = membership.nodes().map(|(id, _)| *id).collect();
             cluster.used.extend(&cluster.members);
+            let nodes = membership.nodes();
+            let evicted = nodes.filter(|(_, it)| it.intent.part == crate::Part::Evicted);
+            cluster.evicted.extend(evicted.map(|(id, _)| *id));
             cluster.members != before
         });
         self.membership = StoredMembership::new(Some(id), membership);
@@ -263,6 +266,7 @@ impl StateStore {
             epoch: cluster.epoch,
             revision: cluster.revision,
             used_members: cluster.used.iter().copied().collect(),
+            evicted_members: cluster.evicted.iter().copied().collect(),
             ..pb::SnapshotMeta::default()
         }
     }
@@ -453,6 +457,7 @@ pub(crate) fn cluster_of(meta: &pb::SnapshotMeta) -> ClusterState {
         disks: meta.disks.clone(),
         revision: meta.revision,
         used: used.chain(&members).copied().collect(),
+        evicted: meta.evicted_members.iter().copied().collect(),
         members,
     }
 }

@@ -111,6 +111,8 @@ pub(crate) struct ClusterState {
     pub(crate) members: BTreeSet<MemberId>,
     /// Every ID that has appeared in any membership, whether or not it was bound to a disk.
     pub(crate) used: BTreeSet<MemberId>,
+    /// The members that a leader has given up in this epoch, because they had failed.
+    pub(crate) evicted: BTreeSet<MemberId>,
     /// The committed log revision, or 0.
     pub(crate) revision: u32,
 }

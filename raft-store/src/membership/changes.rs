@@ -112,6 +112,9 @@ impl Node {
         let Some(member) = membership.get_node(&member_id) else {
             return refuse("it is not a member; add it first".to_owned());
         };
+        if member.intent.part == Part::Evicted {
+            return refuse("it has failed, and the leader is removing it".to_owned());
+        }
         let seated = |id, part| match part {
             Part::Joining | Part::Spare if id == member_id => Part::Voter,
             _ => part,

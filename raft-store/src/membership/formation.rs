@@ -478,7 +478,8 @@ impl AdmitJoin for Node {
             stopped: self.is_stopped(),
             epoch: self.identity.epoch(),
             removed: cluster.used.contains(&request.member_id)
-                && !cluster.members.contains(&request.member_id),
+                && !cluster.members.contains(&request.member_id)
+                && !cluster.evicted.contains(&request.member_id),
             address: self.options.address.clone(),
             revision: revisions.allowed,
             supported_revision: revisions.supported,

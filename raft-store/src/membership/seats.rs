@@ -1,8 +1,10 @@
 //! Stores what the operator intends for a new member, and carries out the steps that
-//! `caprock_quorum::seats` derives from the intents: joins, replacements and the votes of spares.
+//! `caprock_quorum::seats` derives from the intents: joins, replacements, the votes of spares and
+//! evictions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use caprock_model::{DurationMs, Millis, marks};
@@ -98,6 +100,7 @@ impl Node {
             barred: &self.barred(),
             spells,
             delay: self.spare_delay(),
+            evicts: self.evicts.load(Ordering::Relaxed),
         };
         seats.next()
     }
@@ -118,6 +121,18 @@ impl Node {
                 self.change_voters(voters, part).await?;
                 marks::reach_if("spare_takes_over", change.reason == Reason::Takeover);
                 marks::reach_if("voter_gets_its_vote_back", change.reason == Reason::Return);
+            }
+            Step::Evict(eviction) => {
+                let membership = self.metrics().membership_config;
+                let records = membership.nodes().map(|(id, record)| {
+                    let mut record = record.clone();
+                    record.intent = eviction.intent_after(*id, record.intent);
+                    (*id, record)
+                });
+                let change = ChangeMembers::SetNodes(records.collect());
+                self.change_members(change).await?;
+                marks::reach_if("voter_is_evicted", eviction.heir.is_some());
+                marks::reach_if("spare_is_evicted", eviction.heir.is_none());
             }
             Step::Remove(id) => {
                 let removal = ChangeMembers::RemoveNodes(Members::from([id]));

@@ -10,7 +10,7 @@ pub(crate) mod storage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -60,6 +60,8 @@ pub(crate) struct Node {
     pub(crate) changing_members: tokio::sync::Mutex<()>,
     /// Announces the steps that this member has taken towards the intended voters.
     pub(crate) steps: broadcast::Sender<Step>,
+    /// Whether this member evicts failed members while it leads.
+    pub(crate) evicts: AtomicBool,
     pub(crate) followers: Followers,
     pub(crate) contact: Arc<Contact>,
     pub(crate) timeouts: Arc<Timeouts>,

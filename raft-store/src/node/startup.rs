@@ -125,6 +125,7 @@ impl Node {
             unstored_leader: Mutex::default(),
             changing_members: tokio::sync::Mutex::default(),
             steps: tokio::sync::broadcast::Sender::new(STEPS_KEPT),
+            evicts: false.into(),
             followers,
             contact: Arc::new(Contact::default()),
             timeouts,

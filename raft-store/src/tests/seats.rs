@@ -1,6 +1,6 @@
 //! Tests that the leaders carry out joins, replacements and takeovers. The simulator adds faults.
 
-use crate::testing::{Cluster, Member, free_address};
+use crate::testing::{Cluster, Member, free_address, until};
 use crate::{Enrollment, MemberId, Options, Status};
 
 fn with_spares(options: &mut Options) {
@@ -93,5 +93,36 @@ async fn second_replacement_supersedes_one_that_never_started() {
     }
     enroll(&mut cluster, 6, address, Enrollment::Replace(3)).await;
     wait_for(&cluster.members[&6], &[1, 2, 6], &[]).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn eviction_is_remembered_after_a_snapshot_and_differs_from_a_removal() {
+    let mut cluster = Cluster::started(3, with_spares).await;
+    enroll(&mut cluster, 4, free_address().await, Enrollment::Spare).await;
+    let address = free_address().await;
+    cluster
+        .change_members(async |store| store.add_learner(5, address.clone()).await)
+        .await;
+    cluster
+        .change_members(async |store| store.remove(5, false).await)
+        .await;
+    cluster.stop(3).await;
+    for member in cluster.members.values() {
+        member.store.set_evicts(true);
+    }
+    for member in cluster.members.values() {
+        wait_for(member, &[1, 2, 4], &[]).await;
+        until("the eviction", || member.store.was_evicted(3)).await;
+        member.store.take_snapshot().await;
+        let has_snapshot = |status: &Status| status.snapshot_index.0 > 0;
+        member.wait("a snapshot", has_snapshot).await;
+    }
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    let store = cluster.members[&1].store.clone();
+    until("the eviction", || store.was_evicted(3)).await;
+    assert!(!store.was_evicted(5));
+    drop(store);
     cluster.stop_all().await;
 }

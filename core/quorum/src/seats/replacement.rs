@@ -33,7 +33,7 @@ pub fn replacement(
         return Err(NoReplacement::Finishing);
     }
     let part = match intents[&old].part {
-        Part::Spare => Part::Spare,
+        Part::Spare | Part::Evicted => Part::Spare,
         Part::Manual if !voters.contains(&old) => Part::Manual,
         Part::Manual | Part::Joining | Part::Voter => Part::Joining,
     };

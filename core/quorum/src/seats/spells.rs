@@ -20,6 +20,9 @@ struct Spell {
     /// The time since `is_eligible` has changed.
     length: DurationMs,
     downtime: DurationMs,
+    votes: bool,
+    /// The time since `votes` has changed.
+    tenure: DurationMs,
 }
 
 impl Spells {
@@ -31,6 +34,7 @@ impl Spells {
             let is_eligible = survey.check(*id).is_ok() && !barred.contains(id);
             let mut spell = Spell {
                 is_eligible,
+                votes: survey.voters.iter().any(|set| set.contains(id)),
                 ..Spell::default()
             };
             if let Some(before) = self.members.get(id) {
@@ -42,6 +46,9 @@ impl Spells {
                 spell.downtime = DurationMs((before.downtime.0 + added).min(delay.0).max(0));
                 if before.is_eligible == is_eligible {
                     spell.length = DurationMs(before.length.0 + elapsed);
+                }
+                if before.votes == spell.votes {
+                    spell.tenure = DurationMs(before.tenure.0 + elapsed);
                 }
             }
             (*id, spell)
@@ -62,6 +69,12 @@ impl Spells {
     /// its outages is shorter.
     pub(super) fn downtime(&self, id: MemberId) -> DurationMs {
         self.of(id).downtime
+    }
+
+    /// Returns for how long a member has had a vote, or has had none, as `votes` says.
+    pub(super) fn tenure(&self, id: MemberId, votes: bool) -> DurationMs {
+        let spell = Some(self.of(id)).filter(|it| it.votes == votes);
+        spell.map_or(DurationMs::ZERO, |it| it.tenure)
     }
 
     fn of(&self, id: MemberId) -> Spell {

@@ -1,5 +1,7 @@
 //! Runs the leader's steps on a model of the membership.
 
+mod eviction;
+
 use caprock_model::Millis;
 
 use super::*;
@@ -17,6 +19,7 @@ struct Cluster {
     barred: Members,
     spells: Spells,
     now: i64,
+    evicts: bool,
     /// The voters after each move.
     history: Vec<Members>,
 }
@@ -42,6 +45,7 @@ impl Cluster {
             barred: Members::new(),
             spells: Spells::default(),
             now: 0,
+            evicts: false,
             history: Vec::new(),
         }
     }
@@ -92,6 +96,7 @@ impl Cluster {
             barred: &self.barred,
             spells: &self.spells,
             delay,
+            evicts: self.evicts,
         };
         let step = seats.next()?;
         match step {
@@ -100,6 +105,11 @@ impl Cluster {
                 self.history.push(self.voters.clone());
                 for (id, intent) in &mut self.intents {
                     intent.part = change.part_after(*id, intent.part);
+                }
+            }
+            Step::Evict(eviction) => {
+                for (id, intent) in &mut self.intents {
+                    *intent = eviction.intent_after(*id, *intent);
                 }
             }
             Step::Remove(id) => drop(self.intents.remove(&id)),

@@ -4,7 +4,7 @@ use caprock_process::clock;
 use caprock_proto::caprock::registry::RecordUpdates;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::event_details::Severity;
-use caprock_raft_store::{Move, Reason, Step};
+use caprock_raft_store::{Eviction, Move, Reason, Step};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{Notice, notice};
@@ -59,6 +59,8 @@ pub async fn note_steps(store: &RegistryStore) {
     let mut steps = store.steps();
     loop {
         let notices = match steps.recv().await {
+            // The eviction has its own event.
+            Ok(Step::Remove(id)) if store.was_evicted(id) => continue,
             Ok(step) => describe_step(step),
             Err(RecvError::Lagged(count)) => {
                 tracing::warn!(count, "events of membership changes were lost");
@@ -83,6 +85,13 @@ fn describe_step(step: Step) -> Vec<Notice> {
     };
     let Move { from, to, reason } = match step {
         Step::Move(change) => change,
+        Step::Evict(Eviction { member, heir }) => {
+            let words = "was removed, because it has stayed unusable; it can join again";
+            let removed = notice("removed", member, "evicted", words).severity(Severity::Warning);
+            let words = format!("is a voter in place of member {member} permanently");
+            let promoted = heir.map(|heir| notice("promoted", heir, "evicted", &words));
+            return std::iter::once(removed).chain(promoted).collect();
+        }
         Step::Remove(old) => {
             let words = "was removed, because a new master has replaced it";
             return vec![notice("removed", old, "replaced", words)];
