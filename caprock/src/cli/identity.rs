@@ -66,7 +66,7 @@ pub struct UserFlags {
     pub user: String,
 }
 
-/// The flags that do not apply to a token for a place in the quorum.
+/// The flags that do not apply to a token for a voter or a replacement.
 const NOT_FOR_QUORUM: [&str; 4] = ["role", "name", "uses", "new_cluster"];
 
 #[derive(Debug, Args)]
@@ -79,8 +79,9 @@ pub struct CreateTokenFlags {
     /// Let one new master join the quorum as a voter
     #[arg(long, group = "place", conflicts_with_all = NOT_FOR_QUORUM)]
     pub voter: bool,
-    /// Let one new master join as a spare, which gets the vote of a voter that has failed
-    #[arg(long, group = "place", conflicts_with_all = NOT_FOR_QUORUM)]
+    /// Let a new master join as a spare, which gets the vote of a voter that has failed. With
+    /// --uses above 1, the leader also removes failed masters while the token is valid
+    #[arg(long, group = "place", conflicts_with_all = ["role", "name", "new_cluster"])]
     pub spare: bool,
     /// Let one new master take the place of the member with this ID, address or host, which is then
     /// removed permanently

@@ -193,7 +193,8 @@ fn rotate(query: &QueryFlags, keep_old: Duration) -> anyhow::Result<ExitCode> {
     }
     eprintln!(
         "Processes are renewing their certificates; `caprock cert list` shows the progress. Log \
-         in again and save a new snapshot: older snapshots contain the previous CA."
+         in again and save a new snapshot: older snapshots contain the previous CA. Join tokens \
+         stop working when the previous CA is retired: put new ones into the templates of machines."
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -144,11 +144,12 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
     let place = QuorumPlace {
         spare: flags.spare,
         replaces: 0,
+        reusable: flags.uses > 1,
     };
     let request = CreateTokenRequest {
         role: role_to_proto(caprock_tls::Role::Master).into(),
         lifetime_ms: u64::try_from(flags.ttl.as_millis()).unwrap_or(u64::MAX),
-        uses: 1,
+        uses: flags.uses,
         name: String::new(),
         place: Some(place),
         replaces: flags.replace.clone().unwrap_or_default(),
@@ -168,7 +169,12 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
                 sudo caprock-setup master --join MASTER\n  \
                 caprock master --join MASTER:5050 --join-token-file FILE --listen 0.0.0.0:5050 \
                 --data-dir DIR --tls require";
-    print(flags.output, &created, hint)
+    let evictions = if place.reusable {
+        "\nUntil the token expires or is revoked, the leader removes failed masters by itself."
+    } else {
+        ""
+    };
+    print(flags.output, &created, &format!("{hint}{evictions}"))
 }
 
 fn create(flags: &CreateTokenFlags, role: caprock_tls::Role) -> anyhow::Result<ExitCode> {

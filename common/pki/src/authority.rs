@@ -201,6 +201,12 @@ impl Authority {
     }
 }
 
+/// Returns when the CA with this certificate was created, to the second.
+pub fn creation_time(certificate: &[u8]) -> Option<SystemTime> {
+    let read = caprock_tls::Certificate::read(certificate).ok()?;
+    read.not_after.checked_sub(LIFETIME)
+}
+
 fn params(name: &str, begins: SystemTime, ends: SystemTime) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();

@@ -61,6 +61,19 @@ pub fn fingerprint(authority: &[u8]) -> String {
 }
 
 impl Masters {
+    /// Returns masters that are trusted if one of these CAs has signed their certificates. The
+    /// connections present no certificate.
+    ///
+    /// # Errors
+    /// Fails if the certificate of a CA is invalid.
+    pub fn of_authorities(
+        addresses: Vec<String>,
+        authorities: Vec<CertificateDer<'static>>,
+    ) -> Result<Self, IdentityError> {
+        let tls = trusting(authorities)?;
+        Ok(Self { addresses, tls })
+    }
+
     /// Connects to one master.
     ///
     /// # Errors

@@ -51,5 +51,9 @@ features! {
         Logout,
         /// The record of a run counts how often a machine has crashed under its task.
         MachineCrashes,
+        /// A token admits several spares, and the leader evicts failed members while it is valid.
+        ReusableTokens,
+        /// A join token records the CA that it pins.
+        TokenAuthority,
     }
 }

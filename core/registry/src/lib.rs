@@ -97,7 +97,7 @@ pub use migration::{IMPORTED_REGISTRATION, MESOS_REGISTRATION};
 pub use operation::{Operation, OperationUuid};
 pub use outcome::{Outcome, Rejection};
 pub use owners::{Accounts, OwnerUsage};
-pub use pki::PkiState;
+pub use pki::{PkiState, claimed_id, is_reusable};
 pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
 pub use registry::{Registry, entry};
 pub use removed::RemovedAgent;

@@ -279,3 +279,16 @@ impl Registry {
         found.len()
     }
 }
+
+/// Returns whether a token admits several masters to the quorum.
+pub fn is_reusable(token: &JoinTokenRecord) -> bool {
+    token.place.is_some_and(|it| it.reusable)
+}
+
+/// Returns the member ID that a token for the quorum has given to this claimant.
+pub fn claimed_id(token: &JoinTokenRecord, claimant: &[u8]) -> Option<u64> {
+    let mut claims = token.claims.iter().map(|it| (&it.claimant, it.member_id));
+    let only = (token.claimant[..] == *claimant).then_some(token.member_id);
+    let found = claims.find(|(it, _)| it[..] == *claimant).map(|(_, id)| id);
+    found.or(only).filter(|id| *id != 0)
+}

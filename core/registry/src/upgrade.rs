@@ -4,6 +4,7 @@
 
 use caprock_proto::caprock::registry::{Entry, entry::Command};
 
+use crate::pki::is_reusable;
 use crate::{FORMAT, Feature, REVISION};
 
 /// An entry that this build cannot apply. The member must stop, because others may have applied it.
@@ -53,7 +54,14 @@ pub(crate) fn check_revision(found: u32) -> Result<(), Unsupported> {
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
-pub fn to_revision(_entry: &mut Entry, _revision: u32) {}
+pub fn to_revision(entry: &mut Entry, revision: u32) {
+    if !Feature::TokenAuthority.is_in(revision)
+        && let Some(Command::CreateJoinToken(create)) = &mut entry.command
+        && let Some(token) = &mut create.token
+    {
+        token.authority.clear();
+    }
+}
 
 /// Returns the revision that all members need for an entry of the leader's state machine, because
 /// [`to_revision`] cannot remove the addition without changing what the entry means. The master
@@ -66,6 +74,14 @@ pub fn needed_revision(entry: &Entry) -> u32 {
         Some(Command::ChangeOpenings(_)) => Feature::Openings.revision(),
         Some(Command::ChangeSettings(_)) => Feature::Settings.revision(),
         Some(Command::EndLogin(_)) => Feature::Logout.revision(),
+        Some(Command::ClaimJoinToken(ref claim)) if claim.is_return => {
+            Feature::ReusableTokens.revision()
+        }
+        Some(Command::CreateJoinToken(ref create))
+            if (create.token.iter()).any(|it| is_reusable(it) || !it.claims.is_empty()) =>
+        {
+            Feature::ReusableTokens.revision()
+        }
         _ => 0,
     }
 }

@@ -53,6 +53,12 @@ const ADDED: &[(Feature, &str)] = &[
     (Feature::Logout, "SnapshotChunk.ended_tokens = 210"),
     (Feature::Logout, "EndedTokensRecord.principal = 1"),
     (Feature::Logout, "EndedTokensRecord.digests = 2"),
+    (Feature::ReusableTokens, "ClaimJoinToken.is_return = 230"),
+    (Feature::ReusableTokens, "JoinTokenRecord.claims = 230"),
+    (Feature::ReusableTokens, "QuorumPlace.reusable = 230"),
+    (Feature::ReusableTokens, "TokenClaim.claimant = 1"),
+    (Feature::ReusableTokens, "TokenClaim.member_id = 2"),
+    (Feature::TokenAuthority, "JoinTokenRecord.authority = 231"),
 ];
 
 /// A field of a message, or a value of an enum.

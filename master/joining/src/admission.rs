@@ -4,19 +4,18 @@ use std::net::SocketAddr;
 
 use caprock_master_access::Access;
 use caprock_master_keys::pki::Pki;
-use caprock_master_keys::pki::issue::{IssueRequest, check_leads, issue, propose};
+use caprock_master_keys::pki::issue::{IssueRequest, check_leads, issue};
 use caprock_master_state::config::MemberId;
 use caprock_master_state::events::{self, MemberChange};
 use caprock_pki::names::host_of;
-use caprock_pki::sha256;
 use caprock_proto::caprock::identity::{CreateTokenRequest, JoinQuorumRequest, JoinQuorumResponse};
-use caprock_proto::caprock::registry::entry::Command;
-use caprock_proto::caprock::registry::{
-    ClaimJoinToken, IdentityRole, JoinTokenRecord, QuorumPlace,
-};
+use caprock_proto::caprock::registry::{IdentityRole, QuorumPlace};
 use caprock_raft_store::{Enrollment, MemberError, MemberStatus};
+use caprock_registry::Feature;
 use caprock_tls::{Identity, Peer, Role};
 use tonic::Status;
+
+use crate::permit::Permit;
 
 /// Checks a request for a token that changes the members, and returns the place that it gives.
 pub(crate) fn check_new_token(
@@ -41,9 +40,18 @@ pub(crate) fn check_new_token(
             principal.unwrap_or("an anonymous user")
         )));
     }
-    if request.role() != IdentityRole::Master || request.uses != 1 || !request.name.is_empty() {
+    place.reusable = place.spare && request.uses > 1;
+    let has_valid_uses = place.reusable || request.uses == 1;
+    if request.role() != IdentityRole::Master || !has_valid_uses || !request.name.is_empty() {
         return Err(Status::invalid_argument(
-            "a token for a place in the quorum has the role master, one use and no name",
+            "a token for a place in the quorum has the role master and no name, and one use \
+             unless it is for spares",
+        ));
+    }
+    if place.reusable && !Feature::ReusableTokens.is_in(pki.store.common_revision()) {
+        return Err(Status::invalid_argument(
+            "a token for several spares needs log revision 12: finish the upgrade of all masters, \
+             and remove --pin-revision",
         ));
     }
     if !request.replaces.is_empty() {
@@ -108,17 +116,21 @@ pub(crate) async fn admit(
     request: JoinQuorumRequest,
 ) -> Result<JoinQuorumResponse, Status> {
     check_leads(pki)?;
-    let (token, place) = authenticate(pki, &request)?;
+    let permit = Permit::of(pki, &request)?;
     let members = pki.store.status().members;
-    let address = match members.iter().find(|it| it.id == token.member_id) {
+    let added = members.iter().find(|it| Some(it.id) == permit.member_id);
+    let mut place = permit.place;
+    let address = match added {
         Some(added) => added.address.clone(),
         // This precedes the claim, so that a mistake does not use up the token.
-        None => choose_address(pki, peer, &request, place).await?,
+        None => {
+            if place.reusable {
+                place.replaces = previous_occupant(pki, &request.address)?.unwrap_or(0);
+            }
+            choose_address(pki, peer, &request, place).await?
+        }
     };
-    let member_id = match token.member_id {
-        0 => claim(pki, &request).await?,
-        assigned => assigned,
-    };
+    let member_id = permit.claim(pki).await?;
     let wanted = IssueRequest {
         role: Role::Master,
         id: &member_id.to_string(),
@@ -158,35 +170,21 @@ pub(crate) async fn admit(
     })
 }
 
-/// Returns the token of a request. A used one is accepted only from the disk that has claimed it,
-/// and only until that disk has been admitted.
-fn authenticate(
-    pki: &Pki,
-    request: &JoinQuorumRequest,
-) -> Result<(JoinTokenRecord, QuorumPlace), Status> {
-    let denied = |problem: &str| {
-        Status::permission_denied(format!(
-            "the join token {problem}: create a new one with `caprock token create` and --voter, \
-             --spare or --replace"
-        ))
+/// Returns the member that had this address until it failed. A cloud may give the address of a dead
+/// machine to its successor, and no operator is there to name the member to replace.
+fn previous_occupant(pki: &Pki, address: &str) -> Result<Option<MemberId>, Status> {
+    let mut members = pki.store.status().members.into_iter();
+    let Some(id) = members.find(|it| it.address == address).map(|it| it.id) else {
+        return Ok(None);
     };
-    let registry = pki.published.registry_to_keep();
-    let token = registry.pki().token(&request.token_id);
-    let token = token.filter(|it| it.secret_hash == sha256(request.token_secret.as_bytes())[..]);
-    let token = token.ok_or_else(|| denied("is unknown, has expired or was revoked"))?;
-    let place = token.place;
-    let place = place.ok_or_else(|| denied("cannot change the members"))?;
-    let id = token.member_id;
-    if id == 0 && token.ends_ms <= caprock_process::clock::wall().0 {
-        return Err(denied("has expired"));
+    let usable = pki.store.eligible_members();
+    if usable.is_none_or(|it| it.contains(&id)) {
+        return Err(Status::unavailable(format!(
+            "member {id} has the address {address}, and has not failed: if this is another \
+             machine, correct its --advertise"
+        )));
     }
-    let is_spent = token.claimant != sha256(request.claim.as_bytes())[..]
-        || pki.store.has_joined(id)
-        || pki.store.removed_members().contains(&id);
-    if id != 0 && is_spent {
-        return Err(denied(&format!("was used by member {id}")));
-    }
-    Ok((JoinTokenRecord::clone(token), place))
+    Ok(Some(id))
 }
 
 /// Returns the address of a new member. One that takes the machine of the member that it replaces
@@ -231,20 +229,6 @@ async fn choose_address(
         return Ok(old.address);
     }
     Ok(address.clone())
-}
-
-/// Uses up the token, and returns the ID that the registry has chosen for it.
-async fn claim(pki: &Pki, request: &JoinQuorumRequest) -> Result<MemberId, Status> {
-    let claim = ClaimJoinToken {
-        id: request.token_id.clone(),
-        claimant: sha256(request.claim.as_bytes()).to_vec().into(),
-        lowest_member_id: pki.store.next_member_id(),
-    };
-    propose(pki, "", Command::ClaimJoinToken(claim)).await?;
-    let registry = pki.published.registry_to_keep();
-    let token = registry.pki().token(&request.token_id);
-    let id = token.map(|it| it.member_id).filter(|id| *id != 0);
-    id.ok_or_else(|| Status::unavailable("the token has just changed: try again"))
 }
 
 fn status_of(error: &MemberError) -> Status {

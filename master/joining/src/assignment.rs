@@ -20,6 +20,9 @@ pub(crate) struct Attempt {
     /// repeat the request and get the same ID.
     pub claim: String,
     pub assignment: Option<Assignment>,
+    /// The previous ID of this machine, if it has returned after an eviction instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evicted: Option<MemberId>,
 }
 
 /// What the leader has decided about this master.

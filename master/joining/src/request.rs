@@ -34,6 +34,7 @@ pub async fn join(config: &mut MasterConfig, tls: &Tls) -> anyhow::Result<()> {
         token: token.id(),
         claim: uuid::Uuid::new_v4().to_string(),
         assignment: None,
+        evicted: None,
     });
     attempt.store(&config.data_dir)?;
     // A service manager may have started this master under its old ID, on the new disk.
@@ -94,6 +95,7 @@ async fn request(
     };
     let published = own.published().await.address;
     Ok(JoinQuorumRequest {
+        former: None,
         token_id: token.id(),
         token_secret: token.secret(),
         claim: attempt.claim.clone(),

@@ -1,6 +1,7 @@
 //! Connects joins to a running master: its gRPC service for identities, and its background tasks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use caprock_master_keys::pki::Pki;
 use caprock_master_keys::pki::grpc::Joins;
@@ -13,7 +14,10 @@ use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::{admission, progress};
+use crate::{admission, permit, progress};
+
+/// The interval between checks whether a reusable token is valid.
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// The parts of the master that joins use.
 #[derive(Debug)]
@@ -22,11 +26,23 @@ pub struct Joining {
     pub secrets: Arc<SecretStore>,
 }
 
-/// Adds the task that follows this master's own join to `chores`.
+/// Adds the tasks that follow this master's own join and the reusable tokens to `chores`.
 pub fn start(chores: &mut JoinSet<()>, joining: &Joining) {
     let pki = Arc::clone(&joining.pki);
     let follow = move || progress::run(Arc::clone(&pki));
     chores.spawn(supervise::restarting("joining", follow));
+    let pki = Arc::clone(&joining.pki);
+    let allow = move || allow_evictions(Arc::clone(&pki));
+    chores.spawn(supervise::restarting("evictions", allow));
+}
+
+/// Lets the leader evict failed members only while new masters can join without an operator.
+async fn allow_evictions(pki: Arc<Pki>) {
+    loop {
+        let tokens = permit::reusable_tokens(pki.published.registry_to_keep().pki());
+        pki.store.set_evicts(!tokens.is_empty());
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 impl Joins for Joining {

@@ -7,6 +7,7 @@ use caprock_process::invalid_setting::InvalidSetting;
 use caprock_raft_store::offline;
 
 use crate::assignment::Attempt;
+use crate::returning;
 
 /// Sets the ID of this master and its entry in `quorum`. The ID stays 0 if the master has to
 /// [`join`](crate::join) first. `own_entry` finds the entry of this machine in `--quorum`.
@@ -21,6 +22,11 @@ pub fn find_place(
     own_entry: impl Fn(&MasterConfig) -> anyhow::Result<MemberId>,
 ) -> anyhow::Result<()> {
     let attempt = Attempt::load(&config.data_dir)?;
+    if let Some(attempt) = &attempt
+        && returning::resume(attempt, config)?
+    {
+        return Ok(());
+    }
     let assignment = attempt.as_ref().and_then(|it| it.assignment.as_ref());
     // An unreadable token is reported later, and only if it is needed.
     let token = member_token(config).ok().flatten();

@@ -29,8 +29,19 @@ pub fn member_of(data_dir: &Path) -> Result<Option<MemberId>, OpenError> {
 /// # Errors
 /// Fails like [`member_of`], or if the store cannot be deleted.
 pub fn discard_unadmitted(data_dir: &Path) -> Result<(), OpenError> {
+    if member_of(data_dir)?.is_some() {
+        return Ok(());
+    }
+    discard(data_dir)
+}
+
+/// Deletes the store of a stopped member, whose ID must never be used again.
+///
+/// # Errors
+/// Fails if the store cannot be deleted.
+pub fn discard(data_dir: &Path) -> Result<(), OpenError> {
     let path = db::path_in(data_dir);
-    if member_of(data_dir)?.is_some() || !path.exists() {
+    if !path.exists() {
         return Ok(());
     }
     // A crash must not leave half of a database, which would count as damaged.

@@ -6,15 +6,19 @@ use caprock_model::{AgentId, DurationMs, Millis};
 use caprock_proto::caprock::registry::{
     AuthorityRecord, CertificateRecord, ClaimJoinToken, CreateJoinToken, IdentityRole,
     IssueCertificate, JoinTokenRecord, ReplaceAuthorities, RevokeCertificates, RevokeJoinToken,
+    TokenClaim,
 };
 
 use super::agent::check_not_gone;
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
-use crate::pki::role_name;
+use crate::pki::{claimed_id, is_reusable, role_name};
 
 /// How long expired records are kept, to allow for clock skew.
 const REMEMBERED: DurationMs = DurationMs::from_secs(24 * 60 * 60);
+
+/// How many claims a reusable token remembers. A master repeats its claim only until it has joined.
+const CLAIMS_KEPT: usize = 64;
 
 /// Replaces the whole list of CAs.
 pub(super) fn replace(
@@ -53,8 +57,8 @@ pub(super) fn create_token(
     Ok(Outcome::Applied)
 }
 
-/// Gives a token for the quorum to the first master that claims it, with an ID that no other new
-/// master has or expects.
+/// Counts a use of a token for the quorum, and gives its claimant an ID that no other new master
+/// has or expects.
 pub(super) fn claim_token(
     registry: &mut Registry,
     now: Millis,
@@ -66,13 +70,14 @@ pub(super) fn claim_token(
     let pki = registry.pki();
     let token = pki.token(&claim.id).filter(|it| it.place.is_some());
     let token = token.ok_or(Rejection::UnknownToken)?;
-    if token.claimant == claim.claimant {
+    if claimed_id(token, &claim.claimant).is_some() {
         return Ok(Outcome::Applied);
     }
     if token.ends_ms <= now.0 {
         return Err(Rejection::TokenEnded);
     }
-    if token.member_id != 0 {
+    let is_free_of_charge = claim.is_return && is_reusable(token);
+    if token.member_id != 0 || (token.uses == 0 && !is_free_of_charge) {
         return Err(Rejection::TokenUsed);
     }
     // An operator who adds a master by hand has chosen its ID before it is a member.
@@ -80,16 +85,28 @@ pub(super) fn claim_token(
         let name = id.to_string();
         let mut tokens = pki.tokens().filter(|it| it.role() == IdentityRole::Master);
         let mut certificates = pki.certificates_of(IdentityRole::Master, &name);
-        certificates.next().is_none() && !tokens.any(|it| it.member_id == *id || it.name == name)
+        let expects = |it: &Arc<JoinTokenRecord>| {
+            it.member_id == *id || it.name == name || it.claims.iter().any(|it| it.member_id == *id)
+        };
+        certificates.next().is_none() && !tokens.any(expects)
     };
     let member_id = (claim.lowest_member_id..=u64::MAX).find(is_free);
     let member_id = member_id.ok_or_else(|| Rejection::Malformed("no ID is left".to_owned()))?;
-    let token = JoinTokenRecord {
-        uses: 0,
-        claimant: claim.claimant.to_vec().into(),
-        member_id,
-        ..JoinTokenRecord::clone(token)
-    };
+    let mut token = JoinTokenRecord::clone(token);
+    let claimant = claim.claimant.to_vec().into();
+    if is_reusable(&token) {
+        token.uses -= u32::from(!is_free_of_charge);
+        token.claims.push(TokenClaim {
+            claimant,
+            member_id,
+        });
+        let surplus = token.claims.len().saturating_sub(CLAIMS_KEPT);
+        token.claims.drain(..surplus);
+    } else {
+        token.uses = 0;
+        token.claimant = claimant;
+        token.member_id = member_id;
+    }
     Arc::make_mut(&mut registry.pki).put_token(token);
     Ok(Outcome::Applied)
 }

@@ -32,7 +32,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
-use crate::pki::{Pki, enrollment, names};
+use crate::pki::{Pki, enrollment, names, tokens};
 use crate::secrets::{self, SecretError, SecretStore};
 
 /// The maximum lifetime of a join token.
@@ -377,7 +377,12 @@ impl identities_server::Identities for CertificateService {
             return Err(Status::invalid_argument(text));
         }
         let now = clock::wall();
+        let registry = self.pki.published.registry_to_keep();
+        let mut authorities = registry.pki().authorities().iter();
+        let pinned = authorities.find(|it| token.pins(&it.certificate));
+        let authority = pinned.map(|it| sha256(&it.certificate).to_vec());
         let record = JoinTokenRecord {
+            authority: authority.unwrap_or_default().into(),
             id: token.id(),
             secret_hash: sha256(token.secret().as_bytes()).to_vec().into(),
             role: role.into(),
@@ -404,13 +409,12 @@ impl identities_server::Identities for CertificateService {
     ) -> Result<Response<ListTokensResponse>, Status> {
         operator(&request)?;
         let registry = self.pki.published.registry_to_keep();
-        let now = clock::wall().0;
-        let tokens = registry.pki().tokens();
-        let tokens = tokens.filter(|token| token.ends_ms > now);
+        let tokens = tokens::valid(registry.pki()).into_iter();
         let tokens = tokens.map(|token| JoinTokenRecord {
             secret_hash: Bytes::new(),
             claimant: Bytes::new(),
-            ..JoinTokenRecord::clone(token)
+            claims: Vec::new(),
+            ..token
         });
         let tokens = tokens.collect();
         Ok(Response::new(ListTokensResponse { tokens }))

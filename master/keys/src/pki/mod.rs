@@ -17,8 +17,9 @@ pub mod grpc;
 pub mod issue;
 mod keep;
 pub mod names;
-mod removed;
+pub mod removed;
 pub mod restore;
+pub mod tokens;
 mod unlock;
 
 use std::collections::BTreeSet;

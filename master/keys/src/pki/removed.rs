@@ -18,6 +18,9 @@ use super::enrollment::revoke;
 /// which they cannot do once its certificate is revoked.
 const TIME_TO_STOP: Duration = Duration::from_secs(10);
 
+/// The cause that is recorded for the certificates of a former member.
+pub const CAUSE: &str = "the member was removed";
+
 /// When this process learned of each removal. It may never have seen the member in the quorum: a
 /// new master that replaces the leader can be elected before it first looks.
 #[derive(Debug, Default)]
@@ -47,7 +50,7 @@ impl Removals {
             // A member that a recovery has dropped learns of it without a certificate.
             let was_dropped = certificates.iter().all(|it| predates_epoch(pki, it));
             if !certificates.is_empty() && (has_had_time || was_dropped) {
-                due.push((id, Bytes::new(), "the member was removed"));
+                due.push((id, Bytes::new(), CAUSE));
             }
         }
         for id in members.iter().map(|member| member.id.to_string()) {

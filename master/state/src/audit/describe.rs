@@ -150,6 +150,7 @@ fn join_token(create: &CreateJoinToken) -> Change {
     }
     if let Some(place) = token.place {
         text = match place.replaces {
+            0 if place.reusable => format!("{text}, to add up to {} spares", token.uses),
             0 if place.spare => format!("{text}, to add a spare"),
             0 => format!("{text}, to add a voter"),
             old => format!("{text}, to replace member {old}"),

@@ -139,6 +139,7 @@ fn token_for_the_quorum_gives_one_master_an_id_that_no_other_has() {
             id: id.to_owned(),
             claimant: claimant.into(),
             lowest_member_id: 4,
+            is_return: false,
         })
     };
     let mut cluster = Cluster::new();
@@ -162,4 +163,30 @@ fn token_for_the_quorum_gives_one_master_an_id_that_no_other_has() {
     assert_eq!(cluster.rejected(claim("first", "b")), Rejection::TokenUsed);
     let id_of = |token| cluster.registry.pki().token(token).unwrap().member_id;
     assert_eq!(["first", "second"].map(id_of), [4, 6]);
+}
+
+#[test]
+fn reusable_token_gives_each_claimant_its_own_id_and_a_return_costs_no_use() {
+    let claim = |claimant: &'static str, is_return| {
+        Command::ClaimJoinToken(ClaimJoinToken {
+            id: "group".to_owned(),
+            claimant: claimant.into(),
+            lowest_member_id: 4,
+            is_return,
+        })
+    };
+    let mut cluster = Cluster::new();
+    let mut create = create_token("group", IdentityRole::Master, 2);
+    if let Command::CreateJoinToken(CreateJoinToken { token: Some(token) }) = &mut create {
+        token.place.get_or_insert_default().reusable = true;
+    }
+    cluster.done(create);
+    for claimant in ["a", "a", "b", "a"] {
+        cluster.done(claim(claimant, false));
+    }
+    assert_eq!(cluster.rejected(claim("c", false)), Rejection::TokenUsed);
+    cluster.done(claim("d", true));
+    let token = cluster.registry.pki().token("group").unwrap();
+    let ids = ["a", "b", "c", "d"].map(|it| crate::pki::claimed_id(token, it.as_bytes()));
+    assert_eq!(ids, [Some(4), Some(5), None, Some(6)]);
 }
