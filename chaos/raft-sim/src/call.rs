@@ -69,6 +69,8 @@ pub enum Request {
     HasNoVote {
         id: MemberId,
     },
+    /// Asks the leader who is a member.
+    Roster,
     Transfer,
     Snapshot,
 }
@@ -79,6 +81,19 @@ pub enum Purpose {
     Voter,
     Spare,
     Replace(MemberId),
+}
+
+/// The members as a leader knows them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Roster {
+    pub members: Vec<MemberId>,
+    pub voters: Vec<MemberId>,
+    /// The members that are intended to vote.
+    pub seats: Vec<MemberId>,
+    /// The former members, whose removal is committed.
+    pub removed: Vec<MemberId>,
+    /// Those of them that were evicted.
+    pub evicted: Vec<MemberId>,
 }
 
 /// A member's response.
@@ -93,6 +108,7 @@ pub enum Response {
         applied: u64,
         weight: Option<f64>,
     },
+    Roster(Roster),
     /// The operator's request succeeded.
     Done,
     /// The request was rejected permanently.

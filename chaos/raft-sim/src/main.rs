@@ -93,6 +93,9 @@ fn main() -> anyhow::Result<ExitCode> {
             if choices.spares {
                 arguments.push("--spares".to_owned());
             }
+            if choices.group {
+                arguments.push("--group".to_owned());
+            }
             if let Some(fault) = &fault {
                 arguments.extend(["--fault".to_owned(), fault.clone()]);
             }

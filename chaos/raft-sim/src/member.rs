@@ -17,7 +17,9 @@ use futures::stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::call::{CLIENT_PORT, PEER_PORT, Purpose, Request, Response, address, receive, send};
+use crate::call::{
+    CLIENT_PORT, PEER_PORT, Purpose, Request, Response, Roster, address, receive, send,
+};
 use crate::event::{View, What};
 use crate::large_entries;
 use crate::machine::{Machine, Shared, first_of, rejection_of};
@@ -44,6 +46,7 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
             return Ok(());
         }
     };
+    store.set_evicts(world.plan().is_group);
     let server = tonic::transport::Server::builder().add_routes(store.routes());
     tokio::spawn(server.serve_with_incoming(incoming(peers)));
     tokio::spawn(serve_clients(
@@ -88,7 +91,7 @@ pub fn options(id: MemberId, world: &World) -> Options {
     // gone.
     let known = 1..=plan.members.max(id);
     let members = known.map(|id| (id, address(id))).collect();
-    let revision = if plan.spares > 0 {
+    let revision = if plan.spares > 0 || plan.is_group {
         caprock_registry::REVISION
     } else {
         0
@@ -224,6 +227,7 @@ async fn answer(store: &Store<Machine>, registry: &Shared, request: Request) -> 
             })
         }
         Request::HasNoVote { id } => confirm(store, id, |member| !member.voter),
+        Request::Roster => roster(store),
         Request::Snapshot => {
             store.take_snapshot().await;
             Response::Done
@@ -253,6 +257,29 @@ fn confirm(
         return Response::Done;
     }
     Response::Refused("not yet".to_owned())
+}
+
+/// Describes the members, if this one leads and no vote is changing.
+fn roster(store: &Store<Machine>) -> Response {
+    let status = store.status();
+    if !status.has_quorum_lease || status.members.iter().any(|it| it.vote_changes) {
+        return Response::NotLeader(status.leader.map(|leader| leader.member_id));
+    }
+    let ids = |condition: fn(&MemberStatus) -> bool| -> Vec<MemberId> {
+        let members = status.members.iter().filter(|it| condition(it));
+        members.map(|it| it.id).collect()
+    };
+    let removed = store.removed_members();
+    let evicted = removed.iter().copied().filter(|id| store.was_evicted(*id));
+    Response::Roster(Roster {
+        members: ids(|_| true),
+        voters: ids(|it| it.voter),
+        seats: ids(|it| {
+            it.intent.part == Part::Voter || (it.intent.part == Part::Manual && it.voter)
+        }),
+        evicted: evicted.collect(),
+        removed,
+    })
 }
 
 async fn write(store: &Store<Machine>, entry: Bytes) -> Response {

@@ -1,6 +1,7 @@
 //! A simulated operator, who grows and shrinks the quorum, replaces members that lost their disks,
 //! transfers leadership and requests snapshots.
 
+mod group;
 mod joins;
 
 use std::collections::BTreeSet;
@@ -36,6 +37,9 @@ pub async fn run(world: World) -> turmoil::Result {
         next_id: plan.members + 1,
         world,
     };
+    if plan.is_group {
+        return Box::pin(group::Group::run(operator)).await;
+    }
     if plan.spares > 0 {
         return Box::pin(joins::Joins::run(operator)).await;
     }
@@ -93,7 +97,9 @@ impl Operator {
         let mut target = self.any_voter();
         for _ in 0..tries {
             match ask(target, request).await {
-                Ok(response @ (Response::Done | Response::Refused(_))) => return Some(response),
+                Ok(response @ (Response::Done | Response::Refused(_) | Response::Roster(_))) => {
+                    return Some(response);
+                }
                 Ok(Response::NotLeader(Some(leader))) if leader != target => target = leader,
                 Ok(_) | Err(_) => target = self.any_voter(),
             }

@@ -61,6 +61,9 @@ pub struct Choices {
     /// Add one or two spares, and let the leaders carry out all joins and replacements
     #[arg(long, global = true)]
     pub spares: bool,
+    /// Replace lost members as a cloud group does, and let the leaders evict them
+    #[arg(long, global = true, conflicts_with_all = ["scenario", "timers"])]
+    pub group: bool,
 }
 
 /// The settings of one run.
@@ -112,6 +115,8 @@ pub struct Plan {
     pub spares: u64,
     /// The delay of a takeover; see `caprock_raft_store::Options`.
     pub spare_delay_ms: u64,
+    /// Whether the leaders evict failed members, and the operator only starts new ones.
+    pub is_group: bool,
 }
 
 impl Plan {
@@ -154,7 +159,20 @@ impl Plan {
             max_command_bytes: 1 << 20,
             spares: u64::from(choices.spares) * spares_rng.between(1, 2),
             spare_delay_ms: spares_rng.between(0, 1_200),
+            is_group: choices.group,
         };
+        if choices.group {
+            // The operator loses the disks itself, one at a time, and each loss takes a while.
+            return Self {
+                spares: spares_rng.between(0, 1),
+                wipe_from_ms: None,
+                rollback_from_ms: None,
+                heal_at_ms: 20_000,
+                workload_end_ms: 22_000,
+                rest_by_ms: 45_000,
+                ..plan
+            };
+        }
         // A cluster of three survives the loss of only one disk.
         let rollback_from_ms = plan
             .rollback_from_ms

@@ -129,3 +129,8 @@ fn spare_whose_loss_stops_the_cluster_is_found() {
 fn voter_that_never_gets_its_vote_back_is_found() {
     finds("SeatForgotten", WITH_SPARES, "has no vote");
 }
+
+#[test]
+fn eviction_that_shrinks_the_quorum_is_found() {
+    finds("SeatNotInherited", "--group", "has lost a seat");
+}

@@ -100,6 +100,16 @@ fn joins_and_spares_violate_no_property() {
     assert!(text.contains("spare_takes_over"), "{text}");
 }
 
+#[test]
+fn evictions_violate_no_property() {
+    let mut command = Command::new(PROGRAM);
+    command.args(["run", "--seeds=6", "--group"]);
+    let output = command.output().expect("the simulator can be started");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+    assert!(text.contains("voter_is_evicted"), "{text}");
+}
+
 /// Runs seeds with these timers until one fails, and returns the output.
 fn run_with_timers(timers: &str, seeds: &str) -> (bool, String) {
     let mut command = Command::new(PROGRAM);

@@ -23,6 +23,8 @@ pub(super) struct Seats {
     most_voters: usize,
     /// Members that are being removed, by the operator or by the script of a scenario.
     leaving: Members,
+    /// The number of voters, if it must never change because members are only evicted or replaced.
+    size: Option<u64>,
     /// The last view of the leader of the newest term.
     led: View,
 }
@@ -60,11 +62,17 @@ impl Seats {
         let is_unlimited = plan.scenario == Scenario::LostSpare;
         Self {
             most_voters: if is_unlimited { usize::MAX } else { 0 },
+            size: plan.is_group.then_some(plan.members),
             ..Self::default()
         }
     }
 
     fn check(&self, view: &View) -> Result<()> {
+        let count = view.members.iter().filter(|(_, votes)| *votes).count() as u64;
+        ensure!(
+            self.size.is_none_or(|size| size == count),
+            "the number of voters has changed: {view}"
+        );
         let voters = self.known_voters(view);
         for id in voters.difference(&self.known_voters(&self.led)) {
             ensure!(
