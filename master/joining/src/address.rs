@@ -70,3 +70,30 @@ pub(crate) async fn instead(config: &MasterConfig) -> Option<SocketAddr> {
     let is_usable = !ip.is_loopback() && ip.is_ipv4() == lost.is_ipv4();
     is_usable.then(|| SocketAddr::new(ip, lost.port()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No machine has this address, which is reserved for documentation.
+    const LOST: &str = "192.0.2.77";
+
+    #[test]
+    fn only_an_address_that_the_machine_once_had_is_given_up() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = MasterConfig {
+            data_dir: dir.path().to_owned(),
+            listen: "0.0.0.0:5050".parse().unwrap(),
+            ..MasterConfig::default()
+        };
+        config.quorum.insert(config.id, format!("{LOST}:5050"));
+        let ip = configured(&config).unwrap().ip();
+        assert!(!record(&config), "it may be translated");
+        assert!(!is_recorded(dir.path(), ip));
+        std::fs::write(dir.path().join(FILE), format!("{LOST}\n")).unwrap();
+        assert!(is_recorded(dir.path(), ip));
+
+        config.advertise = Some(format!("{LOST}:5050"));
+        assert_eq!(configured(&config), None);
+    }
+}

@@ -1,5 +1,6 @@
 //! Masters join the quorum with a token, and the leader assigns their IDs.
 
+mod group;
 mod spares;
 
 use std::path::PathBuf;
@@ -140,6 +141,24 @@ async fn token_gives_one_disk_one_id_whatever_is_interrupted() -> Result<()> {
     std::fs::remove_dir_all(&data)?;
     master.start_again()?;
     check_refused(&mut master, "was used by member 4").await
+}
+
+#[tokio::test]
+async fn failed_replacement_is_superseded_by_the_next_attempt() -> Result<()> {
+    let mut cluster = Cluster::start(3, 0).await?;
+    cluster.masters[2].kill();
+    let through = cluster.addresses();
+    let wrong = format!("--advertise=127.0.0.1:{}", free_ports(1)?[0]);
+    for (name, old) in [("first", "--replace=3"), ("second", "--replace=4")] {
+        token(&cluster, &[old]).await?;
+        let mut master = newcomer(&cluster, name, &through, &[&wrong])?;
+        wait_for_log(&master, "the leader has assigned an ID").await;
+        master.kill();
+    }
+    token(&cluster, &["--replace=3"]).await?;
+    let _master = newcomer(&cluster, "third", &through, &[])?;
+    wait_for_voters(&cluster, &[1, 2, 6]).await;
+    Ok(())
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ DOMAIN = "site.test"
 SERVERS = {"m1": 1, "m2": 2, "m3": 3}
 NAME_SERVERS = ["m1", "m2"]
 # These are off and empty until a test adds them.
-RESERVE = {"m4": 4, "m5": 5, "m6": 6}
+RESERVE = {f"m{number}": number for number in range(4, 10)}
 NUMBERS = {**SERVERS, **RESERVE, "laptop": 100}
 # The virtual environment and its interpreter. The machines have their own /usr.
 PYTHON = [Path(it) for it in sorted({sys.prefix, sys.base_prefix} - {"/usr"})]
