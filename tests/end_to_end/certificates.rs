@@ -292,7 +292,6 @@ async fn the_next_leader_revokes_a_member_that_was_removed() -> Result<()> {
     Ok(())
 }
 
-/// Follows the steps of docs/operating/security.md.
 #[tokio::test]
 async fn a_released_cluster_moves_to_tls_while_a_task_runs() -> Result<()> {
     let release = fixtures::release("a58e68a");
@@ -303,7 +302,8 @@ async fn a_released_cluster_moves_to_tls_while_a_task_runs() -> Result<()> {
         .context("no members")?
         .len();
     let credentials = r#"--credentials={"credentials":[{"principal":"alice","secret":"a"}]}"#;
-    let mut cluster = Cluster::start_masters(dir, &free_ports(members)?, &[credentials])?;
+    let flags = [credentials, "--administrators=alice"];
+    let mut cluster = Cluster::start_masters(dir, &free_ports(members)?, &flags)?;
     // Give this agent more memory than the fixture's agents have, because those are not running.
     cluster.start_agent(&[])?;
     restart(&mut cluster.agents[0], "--resources=cpus:64;mem:999999")?;

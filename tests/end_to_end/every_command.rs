@@ -129,7 +129,7 @@ const CASES: &[Case] = &[
     Until("caprock task list | grep doomed", "TASK_RUNNING"),
     Prints("caprock framework teardown doomed --yes", "removed"),
 
-    Prints("caprock team create shop --users $ME", "everyone may do everything"),
+    Prints("caprock team create shop --users $ME", "shop"),
     Prints("caprock team update shop --roles shop,store", "updated"),
     Prints("caprock team add shop ann bob --as admin $ANN", "bob in team shop: added as admin"),
     Prints("caprock team add shop bob", "bob in team shop: already a member as admin"),

@@ -44,7 +44,6 @@ async fn person_has_only_the_rights_of_teams_and_loses_them_when_revoked() -> Re
         &oidc,
         json!({"provider": {"issuer": url, "client_id": "caprock"}}).to_string(),
     )?;
-    // There are no ACLs, so every certificate is an administrator's.
     let flag = format!("--oidc={}", oidc.display());
     // Only a leader that has seen a person's token knows the groups.
     let flags = [&LASTING_LEADER[..], &[flag.as_str()]].concat();

@@ -15,7 +15,7 @@ use crate::command::Ended;
 const CREDENTIALS: &str = r#"--credentials={"credentials":[{"principal":"ann","secret":"a"}]}"#;
 
 /// Unless a test gives ACLs, `ann` may do as much as `admin`.
-const ACLS: &str = r#"--acls={"role_bindings":[{"role":"admin","principals":["admin","ann"]}]}"#;
+const ADMINISTRATORS: &str = "--administrators=admin,ann";
 
 /// Scripts see `$MASTERS`, `$GATEWAY`, `$SPARE` (an unused address), `$ME` (the user of the test)
 /// and `$ANN`, the flags with which `ann` logs in. The current context is `test`, with the
@@ -80,10 +80,8 @@ impl SecureCluster {
             format!("--quorum={}", quorum.collect::<Vec<_>>().join(",")),
             format!("--data-dir={}", self.path(&name).display()),
             CREDENTIALS.to_owned(),
+            ADMINISTRATORS.to_owned(),
         ];
-        if !flags.iter().any(|flag| flag.starts_with("--acls")) {
-            arguments.push(ACLS.to_owned());
-        }
         arguments.extend(flags.iter().map(ToString::to_string));
         let master = self.spawn("master", &name, address(id), &arguments)?;
         self.masters.push(master);

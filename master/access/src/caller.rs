@@ -83,6 +83,12 @@ impl Caller {
         self.acls.reloads() * 2 + u64::from(self.is_unrestricted)
     }
 
+    /// Returns whether the rules for the caller's source keep anybody from running any task.
+    pub fn is_enforced(&self) -> bool {
+        let is_open = self.is_unrestricted && !self.principal().is_some_and(is_master_principal);
+        !self.acls.rules(is_open).allows_all(Action::RunTasks, None)
+    }
+
     /// Refuses a login that has been granted nothing in a cluster without an ACL file. Some routes,
     /// such as the list of agents, have no action and would otherwise answer every login.
     ///

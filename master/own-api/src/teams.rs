@@ -324,7 +324,7 @@ fn visible(caller: &Caller, current: Option<&str>) -> Json<TeamList<'static>> {
     let teams = default.into_iter().chain(others.map(row)).collect();
     Json::of(&TeamList {
         current: current.unwrap_or(team::DEFAULT),
-        enforced: !caller.rules().allows_all(Action::RunTasks, None),
+        enforced: caller.is_enforced(),
         teams,
         sees_all_tasks: caller.allows_all(Action::ViewTasks),
         sees_all_roles: caller.allows_all(Action::ViewRoles),
