@@ -2,6 +2,7 @@
 
 mod choice;
 mod chores;
+mod live;
 mod parts;
 mod reload;
 mod settings;
@@ -37,7 +38,6 @@ use crate::http::ForwardingService;
 use crate::listen::Port;
 use crate::raft_threads::RaftThreads;
 use parts::{Master, Parts, assemble};
-use settings::leader_config;
 
 /// How long a stopping leader waits for another member to take over, once the others have a quorum
 /// without it.
@@ -126,14 +126,14 @@ async fn run_until_disk_full(
 ) -> anyhow::Result<()> {
     let checked = choice::check(config)?;
     let mistakes = config.read_files()?;
-    let mut leader_config = leader_config(config).map_err(invalid_setting::mark)?;
+    let mut leader_config = config.leader_config().map_err(invalid_setting::mark)?;
     let authenticator = Authenticator::new(config)?;
     let acls = Acls::new(config.acls.as_deref())?;
     open_files::raise()?;
     let listener = server::bind(config.listen)
         .with_context(|| format!("cannot listen on {}", config.listen))?;
     config.listen = listener.local_addr()?;
-    let dns = discovery::dns::Sockets::bind(&config.dns).await?;
+    let dns = discovery::Sockets::bind(&config.dns).await?;
     let tls = config.tls.start_master()?;
     // This follows the checks of the settings and the port, so that a mistake adds no member.
     if config.id == 0 {

@@ -224,7 +224,7 @@ groups:
           or caprock_health_problems{kind=~"reload_refused|agents_reload_refused"}
           or caprock_health_problems{kind="certificates_expiring"}
           or caprock_health_problems{kind=~"file_doubtful|agents_file_doubtful|agents_limited"}
-          or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable"})
+          or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable|dns_unavailable"})
         for: 15m
         labels:
           severity: warning

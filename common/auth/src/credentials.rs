@@ -55,6 +55,11 @@ impl Passwords {
         Ok(())
     }
 
+    /// Replaces the list with one that has been checked elsewhere.
+    pub fn replace(&self, credentials: Credentials) {
+        self.current.store(Arc::new(credentials));
+    }
+
     pub fn current(&self) -> Arc<Credentials> {
         self.current.load_full()
     }

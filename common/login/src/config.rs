@@ -211,21 +211,6 @@ impl Config {
         Ok(())
     }
 
-    /// Returns the settings, with the content of files in place of their paths.
-    pub fn content(&self) -> Value {
-        let secret = self
-            .provider
-            .iter()
-            .find_map(|it| it.client_secret.as_ref());
-        let authorities: BTreeSet<&[u8]> = self.authorities.iter().map(AsRef::as_ref).collect();
-        json!({
-            "provider": self.provider,
-            "client_secret": secret.map(|it| &it.0),
-            "pipelines": self.pipelines,
-            "authorities": authorities,
-        })
-    }
-
     /// Returns the settings as JSON that [`Self::parse`] accepts, and that names no file.
     pub fn to_json(&self) -> Value {
         let provider = self.provider.as_ref().map(|provider| {

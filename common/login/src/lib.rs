@@ -33,7 +33,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use caprock_auth::jwt::{self, Rejected};
 use caprock_auth::names::{GROUP, PERSON, PIPELINE};
-use caprock_process::{clock, doubtful_files};
+use caprock_process::clock;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -107,22 +107,10 @@ impl Default for Logins {
 }
 
 impl Logins {
-    /// Reads the file that a flag names. It contacts no issuer.
+    /// Replaces the settings, and ends the logins whose settings have changed. It contacts no
+    /// issuer.
     pub fn load(&self, flag: Option<&str>) -> anyhow::Result<()> {
         let config = flag.map(Config::read).transpose()?.unwrap_or_default();
-        doubtful_files::tolerate("--oidc", &config.mistakes);
-        self.apply(config)
-    }
-
-    /// Reads the file again, and refuses one with mistakes.
-    pub fn reload(&self, flag: Option<&str>) -> anyhow::Result<()> {
-        let config = flag.map(Config::read).transpose()?.unwrap_or_default();
-        doubtful_files::refuse(&config.mistakes)?;
-        self.apply(config)
-    }
-
-    /// Replaces the settings, and ends the logins whose settings have changed.
-    fn apply(&self, config: Config) -> anyhow::Result<()> {
         if let Some(provider) = &config.provider {
             provider.warn_of_private_accounts();
         }
@@ -148,11 +136,6 @@ impl Logins {
             None => name.starts_with(PERSON) && before.provider != now.provider,
         });
         Ok(())
-    }
-
-    /// Returns the settings that are in effect, including the client's secret.
-    pub fn content(&self) -> Value {
-        self.settings.load().config.content()
     }
 
     /// Returns whether people can log in.

@@ -86,14 +86,12 @@ impl Fake {
 
 const ANN: &str = "oidc:ann@example.com";
 
-#[tokio::test]
-async fn yaml_tag_is_tolerated_at_startup_and_refused_by_a_reload() {
+#[test]
+fn yaml_tag_is_reported_as_a_mistake() {
     let file = "{provider: {issuer: 'http://127.0.0.1:1', client_id: !env CLIENT}}";
-    let logins = Logins::default();
-    logins.load(Some(file)).unwrap();
-    let error = logins.reload(Some(file)).unwrap_err().to_string();
-    assert!(error.contains("YAML tag in line 1"), "{error}");
-    logins.reload(Some(&file.replace("!env ", ""))).unwrap();
+    let mistakes = |text: &str| crate::self_contained(text, false).unwrap().1.join("; ");
+    assert!(mistakes(file).contains("YAML tag in line 1"));
+    assert_eq!(mistakes(&file.replace("!env ", "")), "");
 }
 
 #[test]

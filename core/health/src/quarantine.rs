@@ -34,6 +34,7 @@ impl Quarantined {
                 Kind::Drain => ("drain", "drains"),
                 Kind::Machine => ("machine in maintenance", "machines in maintenance"),
                 Kind::Volume => ("deletion of a volume", "deletions of volumes"),
+                Kind::Setting => ("backup command", "backup commands"),
             };
             counted(*count, one, several)
         });

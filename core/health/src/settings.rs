@@ -25,6 +25,12 @@ pub(crate) fn check<'a>(
             format!("member {id} has logged a mistake in {flags}, such as a repeated key");
         check.report(Problem::new("file_doubtful", Warning, message).about(id));
     }
+    for status in members.clone().filter(|it| !it.dns_failure.is_empty()) {
+        let id = status.member.as_ref().map_or(0, |it| it.member_id);
+        let message = format!("member {id} serves no DNS: {}", status.dns_failure);
+        let problem = Problem::new("dns_unavailable", Warning, message);
+        check.report(problem.about(id).with_alarm());
+    }
     let mut pins = BTreeMap::<u32, BTreeSet<u64>>::new();
     for status in members.clone() {
         if let Some(pin) = status.log_revision.and_then(|it| it.pinned) {

@@ -90,6 +90,9 @@ fn issuer_or_file_that_any_member_cannot_use_is_a_warning() {
     expect(Ok, "", follower(|_| {}));
     let issuer = |it: &mut QuorumStatusResponse| it.issuer_failures.push("typo".to_owned());
     expect(Warning, "issuer_unusable!", follower(issuer));
+    expect(Warning, "dns_unavailable!", |it| {
+        it.quorum.own.dns_failure = "cannot listen on 0.0.0.0:53".to_owned();
+    });
     let file = |it: &mut QuorumStatusResponse| it.refused_files.push("--acls".to_owned());
     expect(Warning, "reload_refused!", follower(file));
     expect(Warning, "reload_refused!", |it| file(&mut it.quorum.own));

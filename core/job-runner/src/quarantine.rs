@@ -214,6 +214,10 @@ fn of_action(registry: &Registry, quarantined: &HeldAction) -> Option<Item> {
             let detail = format!("its deletion was pending on {}", host(&destroy.agent_id)?);
             (Kind::Volume, disk.persistence.as_ref()?.id.as_str(), detail)
         }
+        Action::BackupCommand(_) => {
+            let detail = "could overwrite the original cluster's backups; none is copied meanwhile";
+            (Kind::Setting, quarantined.item.as_str(), detail.to_owned())
+        }
     };
     Some(Item::new(kind, quarantined.item.clone(), name, detail))
 }

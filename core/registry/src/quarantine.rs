@@ -24,6 +24,9 @@ pub const AGENT_ITEM: &str = "agent/";
 /// The prefix of the item that stands for a framework whose removal is quarantined.
 pub const FRAMEWORK_ITEM: &str = "framework/";
 
+/// The name of the setting that copies backups, and of the item that holds it.
+pub const BACKUP_COMMAND: &str = "snapshot-command";
+
 /// The state of a cluster that was restored or recovered. It stays for the life of the cluster,
 /// because an agent may return at any time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -139,6 +142,16 @@ impl Registry {
         actions.filter(|it| self.would_have_effect(it))
     }
 
+    /// Returns whether the masters must not run the backup command yet.
+    pub fn holds_backup_command(&self) -> bool {
+        self.quarantine()
+            .is_some_and(|it| it.actions.contains_key(BACKUP_COMMAND))
+    }
+
+    fn has_backup_command(&self) -> bool {
+        (self.settings().encrypted.iter()).any(|name| name == BACKUP_COMMAND)
+    }
+
     /// Returns whether an action has been neither carried out nor overtaken by another change.
     fn would_have_effect(&self, quarantined: &HeldAction) -> bool {
         let agent = |id: &str| self.agent(&AgentId::from(id));
@@ -160,6 +173,7 @@ impl Registry {
                 let volume = volume.and_then(Result::ok);
                 self.awaits_report(&agent.id) || volume.is_some_and(|it| has_volume(agent, &it))
             }),
+            Some(Action::BackupCommand(_)) => self.has_backup_command(),
             None => false,
         }
     }

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use caprock_auth::acl::Rights;
 use caprock_auth::acl::{self, Action, BadAcls, Common};
 use caprock_login::Callers;
+use caprock_master_state::config::MasterConfig;
 use caprock_master_state::published::Published;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -107,10 +108,18 @@ impl Acls {
         Self { callers, ..self }
     }
 
-    /// Replaces the file.
-    pub fn set_file(&self, file: AclFile) {
-        self.file.store(Arc::new(file));
-        self.reloads.fetch_add(1, Ordering::SeqCst);
+    /// Applies the setting `acls`.
+    ///
+    /// # Errors
+    /// Fails if the ACLs are invalid. The previous ones then stay in force.
+    pub fn follow(&self, config: &MasterConfig) -> anyhow::Result<()> {
+        let file = config.acls.as_deref().map(serde_json::from_str::<AclFile>);
+        let file = file.transpose()?.unwrap_or_default();
+        if file.content != self.file.load().content {
+            self.file.store(Arc::new(file));
+            self.reloads.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(())
     }
 
     /// Replaces the principals that may do everything if there is no file.

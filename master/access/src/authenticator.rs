@@ -2,9 +2,11 @@
 //! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context;
-use caprock_auth::credentials::{self, Passwords};
+use arc_swap::ArcSwap;
+use caprock_auth::credentials::{self, Credentials, Passwords};
 use caprock_auth::policy::{Flag, Realm};
 use caprock_auth::{logout, names};
 use caprock_http::{Reply, reply};
@@ -17,6 +19,7 @@ use caprock_master_state::published::Published;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
+use parking_lot::Mutex;
 
 /// What the bearer token of a request proves. `bearer::admit` adds it to the request.
 #[derive(Debug, Clone)]
@@ -43,36 +46,49 @@ pub struct Authenticator {
     pub passwords: Passwords,
     pub logins: Logins,
     /// The realms in which even open peers must authenticate.
-    enabled: Vec<Flag>,
-    authenticates_agents: bool,
+    enabled: ArcSwap<Vec<Flag>>,
+    authenticates_agents: AtomicBool,
+    /// The text from which `logins` has its settings.
+    oidc: Mutex<Option<String>>,
     published: Option<Arc<Published>>,
 }
 
 impl Authenticator {
     /// Reads the credentials that the flags name.
     pub fn new(config: &MasterConfig) -> anyhow::Result<Self> {
+        let passwords = Passwords::read(config.credentials.as_deref(), config.needs_passwords())
+            .context("--credentials")?;
+        let this = Self {
+            passwords,
+            ..Self::default()
+        };
+        this.follow(config)?;
+        Ok(this)
+    }
+
+    /// Applies the passwords, the login providers and the `--authenticate-*` flags.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid, which then keeps its previous value.
+    pub fn follow(&self, config: &MasterConfig) -> anyhow::Result<()> {
         let flags = [
             (Flag::ReadOnly, config.authenticate_http_readonly),
             (Flag::ReadWrite, config.authenticate_http_readwrite),
             (Flag::HttpFrameworks, config.authenticate_http_frameworks),
             (Flag::Frameworks, config.authenticate_frameworks),
         ];
-        let needs_passwords = config.authenticate_agents
-            || config.authenticate_frameworks
-            || (config.oidc.is_none() && flags.iter().any(|(_, is_set)| *is_set));
-        let passwords = Passwords::read(config.credentials.as_deref(), needs_passwords)
-            .context("--credentials")?;
-        caprock_process::doubtful_files::tolerate("--credentials", passwords.current().mistakes());
         let enabled = flags.into_iter().filter(|(_, is_set)| *is_set);
-        let this = Self {
-            passwords,
-            logins: Logins::default(),
-            enabled: enabled.map(|(flag, _)| flag).collect(),
-            authenticates_agents: config.authenticate_agents,
-            published: None,
-        };
-        this.logins.load(config.oidc.as_deref()).context("--oidc")?;
-        Ok(this)
+        (self.enabled).store(Arc::new(enabled.map(|(flag, _)| flag).collect()));
+        (self.authenticates_agents).store(config.authenticate_agents, Ordering::SeqCst);
+        let credentials = Credentials::read(config.credentials.as_deref(), false);
+        self.passwords
+            .replace(credentials.context("--credentials")?);
+        let mut oidc = self.oidc.lock();
+        if *oidc != config.oidc {
+            self.logins.load(config.oidc.as_deref()).context("--oidc")?;
+            oidc.clone_from(&config.oidc);
+        }
+        Ok(())
     }
 
     /// Takes the revoked users and the logouts from this registry.
@@ -149,7 +165,7 @@ impl Authenticator {
 
     fn required_by(&self, realm: Realm, parts: &Parts) -> Option<Flag> {
         if is_open(parts) {
-            realm.required_by(&self.enabled)
+            realm.required_by(&self.enabled.load())
         } else {
             realm.flags().first().copied()
         }
@@ -193,7 +209,7 @@ impl Authenticator {
     /// # Errors
     /// Fails if the proof is wrong, or it is missing although agents must authenticate.
     pub fn mesos_agent(&self, proof: &str, is_open: bool) -> Result<Option<String>, &'static str> {
-        let is_optional = !self.authenticates_agents;
+        let is_optional = !self.authenticates_agents.load(Ordering::SeqCst);
         // Without agent authentication, any agent's certificate would be enough to pose as a Mesos
         // agent.
         if is_optional && !is_open {

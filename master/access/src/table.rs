@@ -165,7 +165,7 @@ pub fn check_call(access: &Access, parts: &Parts, name: &str) -> Result<Caller, 
 /// Fails if the ACLs deny the registration.
 pub fn check_registration(access: &Access, peer: Option<&Peer>) -> Result<(), Status> {
     let principal = peer.and_then(Peer::identity).map(Identity::id);
-    let refused = if principal.is_none() && access.config.authenticate_agents {
+    let refused = if principal.is_none() && access.published.config().authenticate_agents {
         "the masters have --authenticate-agents, so a Caprock agent needs a certificate: start \
          the agent with a join token, and start neither with --tls off"
             .to_owned()

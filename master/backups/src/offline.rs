@@ -176,6 +176,9 @@ pub(crate) fn create_directory(
     let prepared = ca::prepare(&mut registry, target, keys)?;
     let secret_keys = secrets::restore::select(&registry, keys)?;
     quarantine::begin(&mut registry, restart);
+    if restart == Restart::Restore {
+        registry.hold_backup_command();
+    }
     let quarantined = quarantine::list(&registry);
     file.chunks.clear();
     RegistryMachine::frozen(registry, published).write(&mut |piece| {

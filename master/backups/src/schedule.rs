@@ -19,7 +19,7 @@ use bytes::Bytes;
 use caprock_master_keys::keyring::{BackupKeys, KeyError};
 use caprock_master_keys::pki::Pki;
 use caprock_master_keys::pki::restore::{key_file_of, save_key};
-use caprock_master_state::config::{BackupFlags, MasterConfig};
+use caprock_master_state::config::BackupFlags;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
@@ -40,6 +40,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long the first snapshot waits for the CA and its key. A cluster need not have a CA.
 const KEY_TIMEOUT: Duration = Duration::from_secs(10);
 const READY_POLL: Duration = Duration::from_millis(500);
+/// How often a master checks whether a held command has been released.
+const RELEASE_POLL: Duration = Duration::from_secs(2);
 /// `--snapshot-command` may take one interval for each file, or this time if that is longer.
 const COMMAND_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
@@ -226,7 +228,6 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
 /// What scheduled snapshots use.
 #[derive(Debug)]
 pub struct BackupTask {
-    pub config: Arc<MasterConfig>,
     pub member: MemberInfo,
     pub store: RegistryStore,
     pub published: Arc<Published>,
@@ -237,8 +238,9 @@ pub struct BackupTask {
 /// Writes snapshots on schedule until the task is aborted.
 pub(crate) async fn run(task: Arc<BackupTask>) {
     let mut key_deadline = None;
+    let mut changes = task.published.settings.watch();
     loop {
-        let config = Arc::clone(&task.config);
+        let config = Arc::clone(&changes.borrow_and_update());
         task.backups.follow(&config);
         let pause = match (config.snapshot_dir(), task.store.cluster_id()) {
             (Some(dir), Some(cluster_id)) => {
@@ -248,7 +250,10 @@ pub(crate) async fn run(task: Arc<BackupTask>) {
             (Some(_), None) => READY_POLL,
             (None, _) => CHECK_INTERVAL,
         };
-        tokio::time::sleep(pause.min(CHECK_INTERVAL)).await;
+        tokio::select! {
+            Ok(()) = changes.changed() => {}
+            () = tokio::time::sleep(pause.min(CHECK_INTERVAL)) => {}
+        }
     }
 }
 
@@ -269,6 +274,9 @@ async fn back_up(
     let mut pause = saved.unwrap_or_else(report);
     let began = Instant::now();
     if let Some(command) = &flags.snapshot_command {
+        if !may_run_command(task) {
+            return pause.min(RELEASE_POLL);
+        }
         let limit = interval.max(COMMAND_TIMEOUT_MIN);
         if let Err(error) = copy_newest(&task.backups, series.clone(), command, limit).await {
             // The next attempt is for this snapshot within a minute, or for the next one.
@@ -276,6 +284,13 @@ async fn back_up(
         }
     }
     pause.saturating_sub(began.elapsed())
+}
+
+/// Returns whether this master knows that no restore holds the command. The restored cluster may
+/// be a copy, which would overwrite the backups of the original.
+fn may_run_command(task: &BackupTask) -> bool {
+    let registry = task.published.registry();
+    registry.cluster_id().is_some() && !registry.holds_backup_command()
 }
 
 /// Runs the command for the newest snapshot, unless it has succeeded for that one already.

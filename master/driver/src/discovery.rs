@@ -1,9 +1,10 @@
 //! Serves `caprock-discovery` over DNS and to `GET /services`, from this member's own registry.
 
-pub mod dns;
+mod dns;
 pub(crate) mod environment;
 mod forward;
 mod hosts;
+mod listeners;
 mod stale;
 mod udp;
 
@@ -15,11 +16,13 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwapOption;
 use caprock_discovery::Catalog;
 use caprock_master_state::chores::restarting;
-use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::{Published, Standing};
+use caprock_process::supervise;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
+
+pub use listeners::Sockets;
 
 /// How often the catalog is updated in the background, so that a query has few changes to apply.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,26 +37,31 @@ const RESUME_POLL: Duration = Duration::from_millis(10);
 /// use service discovery.
 #[derive(Debug)]
 pub struct Discovery {
-    config: Arc<MasterConfig>,
     store: RegistryStore,
     published: Arc<Published>,
     catalog: Arc<ArcSwapOption<Catalog>>,
     updating: Arc<Mutex<()>>,
     started: Instant,
     was_ready: AtomicBool,
+    failure: ArcSwapOption<String>,
 }
 
 impl Discovery {
-    pub fn new(config: Arc<MasterConfig>, store: RegistryStore, published: Arc<Published>) -> Self {
+    pub fn new(store: RegistryStore, published: Arc<Published>) -> Self {
         Self {
-            config,
             store,
             published,
             catalog: Arc::default(),
             updating: Arc::default(),
             started: Instant::now(),
             was_ready: AtomicBool::new(false),
+            failure: ArcSwapOption::empty(),
         }
+    }
+
+    /// Returns why this master does not serve DNS on an address of `dns-listen`.
+    pub fn dns_failure(&self) -> Option<String> {
+        self.failure.load_full().map(Arc::unwrap_or_clone)
     }
 
     /// Returns the standing of any catalog that is read afterwards. It waits briefly for a member
@@ -114,7 +122,8 @@ impl Discovery {
 /// Keeps the catalog up to date once it is in use.
 async fn run(discovery: Arc<Discovery>) {
     loop {
-        let is_used = discovery.catalog.load().is_some() || !discovery.config.dns.listen.is_empty();
+        let serves_dns = !discovery.published.config().dns.listen.is_empty();
+        let is_used = serves_dns || discovery.catalog.load().is_some();
         if discovery.has_caught_up() && is_used {
             discovery.catalog().await;
         }
@@ -124,8 +133,10 @@ async fn run(discovery: Arc<Discovery>) {
 
 /// Starts DNS, and the task that keeps the catalog current. `own` is the IP address that this
 /// master publishes.
-pub fn start(discovery: &Arc<Discovery>, dns: dns::Sockets, own: IpAddr) -> JoinSet<()> {
-    let mut tasks = dns.serve(discovery, own);
+pub fn start(discovery: &Arc<Discovery>, dns: Sockets, own: IpAddr) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    let listening = listeners::run(Arc::clone(discovery), dns, own);
+    tasks.spawn(supervise::essential("DNS", listening));
     tasks.spawn(restarting("service catalog", discovery, run));
     tasks
 }

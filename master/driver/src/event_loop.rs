@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_leader::{Effects, Input, Leader, SessionId, Term, TimerKey};
+use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::{Open, Published};
@@ -40,10 +41,9 @@ const STANDBY_INTERVAL: DurationMs = DurationMs(250);
 /// The settings of the driver.
 #[derive(Debug)]
 pub struct DriverSettings {
+    /// The loop replaces this whenever the settings of the cluster change.
     pub leader: caprock_leader::Config,
     pub scheduler_event_buffer: usize,
-    pub agent_ping_timeout: Duration,
-    pub max_agent_ping_timeouts: u32,
 }
 
 /// The leader's state machine, with the streams, timers and proposals that it works with.
@@ -52,6 +52,9 @@ pub struct Driver {
     member: MemberInfo,
     store: RegistryStore,
     published: Arc<Published>,
+    /// The configuration that the state machine has last been given.
+    config: Option<Arc<MasterConfig>>,
+    config_changes: watch::Receiver<Arc<MasterConfig>>,
 
     leader: Leader,
     followed: Leadership,
@@ -91,6 +94,7 @@ impl std::fmt::Debug for Driver {
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Wakeup {
     Leadership,
+    Settings,
     Members,
     Command(Command),
     Ended(Vec<Ended>),
@@ -119,6 +123,8 @@ impl Driver {
             leader: Leader::new(settings.leader.clone()),
             sessions: Sessions::new(settings.scheduler_event_buffer, closed_sender),
             announcements: Announcements::new(settings.leader.agent_ping_timeout),
+            config: None,
+            config_changes: published.settings.watch(),
             settings,
             member,
             store,
@@ -181,6 +187,7 @@ impl Driver {
                 Ok(()) => Wakeup::Leadership,
                 Err(_) => Wakeup::Stop,
             },
+            Ok(()) = self.config_changes.changed() => Wakeup::Settings,
             Ok(()) = self.member_addresses.changed() => Wakeup::Members,
             Some(ended) = self.ended.recv() => Wakeup::Ended(ended),
             Some(session) = self.closed.recv() => Wakeup::Closed(session),
@@ -204,6 +211,7 @@ impl Driver {
     fn turn(&mut self, wakeup: Wakeup) {
         // This comes first, so that a deposed leader handles nothing that is still queued.
         let leadership = self.leadership.borrow_and_update().clone();
+        self.follow_settings();
         if leadership != self.followed {
             self.follow_leadership(&leadership);
             self.followed = leadership;
@@ -214,10 +222,33 @@ impl Driver {
             Wakeup::Closed(session) => self.take_closed(session),
             Wakeup::Members => self.members_changed(),
             Wakeup::Reannounce if self.term.is_none() => self.announce_leader(),
-            Wakeup::Reannounce | Wakeup::Leadership | Wakeup::Timer | Wakeup::Stop => {}
+            Wakeup::Reannounce
+            | Wakeup::Leadership
+            | Wakeup::Settings
+            | Wakeup::Timer
+            | Wakeup::Stop => {}
         }
         self.take_waiting();
         self.finish_turn();
+    }
+
+    /// Gives the state machine the settings that are in effect, if they have changed.
+    fn follow_settings(&mut self) {
+        let config = self.published.config();
+        if (self.config.as_ref()).is_some_and(|it| Arc::ptr_eq(it, &config)) {
+            return;
+        }
+        match config.leader_config() {
+            Ok(leader) => {
+                self.settings.leader = leader.clone();
+                self.step(Input::Configured(Box::new(leader)));
+            }
+            Err(error) => tracing::error!(
+                error = format!("{error:#}"),
+                "cannot apply the settings of the leader; keeping the previous ones"
+            ),
+        }
+        self.config = Some(config);
     }
 
     fn take_waiting(&mut self) {

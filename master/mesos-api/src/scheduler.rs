@@ -413,7 +413,7 @@ fn streaming(
     let mut reply = match kept.filter(|_| error.is_none()) {
         Some(kept) => {
             let term = term.unwrap_or_default();
-            let stream = stream::direct(config, events, media, term);
+            let stream = stream::direct(&api.published.config(), events, media, term);
             api.gateway.keep_open(parts, kept, stream)
         }
         None => stream::open(config, &api.gateway, &parts, events, media),

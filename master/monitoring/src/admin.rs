@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use caprock_master_access::admission::{Admission, Kind, Permit};
 use caprock_master_backups::Backups;
+use caprock_master_driver::discovery::Discovery;
 use caprock_master_keys::secrets::{self, SecretStore};
 use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};
@@ -47,6 +48,7 @@ pub struct AdminService {
     pub leader_health: Arc<LeaderHealth>,
     pub secrets: Arc<SecretStore>,
     pub backups: Arc<Backups>,
+    pub discovery: Arc<Discovery>,
     /// The flags whose files the last reload has refused.
     pub refused_files: arc_swap::ArcSwap<Vec<String>>,
 }
@@ -96,6 +98,7 @@ impl AdminService {
             doubtful_files: caprock_process::doubtful_files::flags(),
             issuer_failures: self.secrets.access.authenticator.logins.failures(),
             file_certificate: file_certificate::validity(&self.tls),
+            dns_failure: self.discovery.dns_failure().unwrap_or_default(),
             backup: Some(self.backups.status()),
             service_account: Some(outages::report(&self.published)),
             log_revision: Some(LogRevision {

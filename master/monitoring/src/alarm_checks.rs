@@ -56,7 +56,7 @@ async fn lead(checks: &HealthSources, term: u64) {
         // The alarms about agents outlast an election, until the agents have attached again.
         let (registry, view) = (checks.published.registry_to_keep(), checks.published.view());
         problems.extend(agent_conditions::problems(&registry, &view, &alarms.raised));
-        let ping_timeout = Duration::from_millis(checks.config.agent_ping_timeout_ms);
+        let ping_timeout = Duration::from_millis(checks.published.config().agent_ping_timeout_ms);
         problems.extend(of_mass_loss(
             &view,
             &alarms.raised,

@@ -63,7 +63,7 @@ pub struct Sample {
 impl HealthSources {
     /// Returns the facts that are cheap to collect. A follower knows only those about itself.
     pub fn facts(&self) -> Facts {
-        let (config, own) = (&self.config, self.admin.status());
+        let (config, own) = (self.published.config(), self.admin.status());
         let member = own.member.as_ref().map_or(0, |it| it.member_id);
         let (leads, term) = (own.serving, own.term);
         let damage = self.store.snapshot_damage();

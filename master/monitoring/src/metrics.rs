@@ -235,7 +235,7 @@ fn gauges(from: &MetricSources, caller: &Caller) -> Values {
         from.store.leads(),
         &mut values,
     );
-    state_size::gauges(&from.config, &from.published, caller, &mut values);
+    state_size::gauges(&from.published, caller, &mut values);
     let registry = from.published.registry_to_keep();
     from.admission.gauges(&registry, caller, &mut values);
     let leads = from.store.leads();
@@ -254,7 +254,7 @@ fn gauges(from: &MetricSources, caller: &Caller) -> Values {
     if let Some(snapshot) = &snapshot {
         let mut uses = role_uses(snapshot, None);
         uses.retain(|role, _| caller.sees_role(role.as_str()));
-        let excluded = &from.config.fair_sharing_excluded_resource_names;
+        let excluded = &from.published.config().fair_sharing_excluded_resource_names;
         allocator::gauges(snapshot, &uses, excluded, &mut values);
         quota::gauges(snapshot, &uses, caller, &mut values);
         if from.config.publish_per_framework_metrics {

@@ -418,7 +418,8 @@ async fn check(
     if after.iter().any(is_assigned) {
         check_not_displaced(master, call, after.clone()).await?;
     }
-    let allowed = master.config.roles.as_ref();
+    let config = master.published.config();
+    let allowed = config.roles.as_ref();
     let is_unknown = |role: &&String| allowed.is_some_and(|all| !all.contains(role));
     if let Some(role) = team.roles.iter().find(is_unknown) {
         let text = format!("the masters' --roles do not allow the role '{role}'");

@@ -49,7 +49,7 @@ fn environments_in_use(master: &Master) -> InUse {
 }
 
 /// Starts DNS and the tasks that service discovery needs. They run until the event loop has ended.
-pub(super) fn start_discovery(master: &Master, dns: discovery::dns::Sockets) -> JoinSet<()> {
+pub(super) fn start_discovery(master: &Master, dns: discovery::Sockets) -> JoinSet<()> {
     let mut tasks = discovery::start(&master.discovery, dns, master.member.ip);
     tasks.spawn(restarting(
         "age of the state",

@@ -137,12 +137,12 @@ pub(super) async fn assemble(
         )
     });
     let gateway = gateway(&config, &store, &tls);
-    let (jobs, job_requests) = JobsHandle::new(Arc::clone(&published), config.root_submissions);
+    let (jobs, job_requests) = JobsHandle::new(Arc::clone(&published));
     let started_at = clock::now();
     let is_enabled = config.publish_per_framework_metrics;
     let framework_metrics = Arc::new(FrameworkMetrics::new(is_enabled, Arc::clone(&published)));
     let takeover = Arc::new(Takeover::new(config.await_import));
-    let discovery = Discovery::new(Arc::clone(&config), store.clone(), Arc::clone(&published));
+    let discovery = Discovery::new(store.clone(), Arc::clone(&published));
     let discovery = Arc::new(discovery);
     let agent_versions = Arc::new(AgentVersions::default());
     let answers = Arc::new(Answers::default());
@@ -161,9 +161,6 @@ pub(super) async fn assemble(
         caprock_relay = Relay::new(tls.link(Peer::Agent)),
         mesos_relay = Relay::new(mesos_agents::connector(&tls, &config))
     };
-    let job_context = part! {
-        JobContext: access, config, store, published, driver, jobs, agent_proxy, agent_versions
-    };
     let leader_health = part! { LeaderHealth: config, member, store, published, tls, health };
     let keys = part! { Keys: config, store, tls, keyring, needs };
     let pki = part! { Pki: config, store, published, authenticator, keys, keystore = keystore };
@@ -171,9 +168,12 @@ pub(super) async fn assemble(
         SecretStore: config, store, published, tls, access, keys,
         submitting = tokio::sync::RwLock::default(), signing_keys = KeyCache::default()
     };
+    let job_context = part! {
+        JobContext: access, secrets, store, published, driver, jobs, agent_proxy, agent_versions
+    };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        backups, refused_files = ArcSwap::default()
+        backups, discovery, refused_files = ArcSwap::default()
     };
     let health_sources = part! {
         HealthSources: config, store, published, admin, jobs, takeover,
@@ -220,10 +220,10 @@ pub(super) async fn assemble(
     };
 
     // These parts run in the background.
-    let backup_task = part! { BackupTask: config, member, store, published, pki, backups };
+    let backup_task = part! { BackupTask: member, store, published, pki, backups };
     let checker = part! { Checker: config, member, store, published, tls, verdicts };
     let job_runner = part! {
-        RunnerContext: config, store, published, tls, driver, jobs, framework_metrics
+        RunnerContext: store, published, tls, driver, jobs, framework_metrics
     };
     let freshness = part! { Freshness: config, store, published };
 
@@ -232,6 +232,7 @@ pub(super) async fn assemble(
         answers, backup_task, checker, discovery, freshness, health_sources, job_runner,
         leader_health, mesos_host, pki, secrets, server, takeover, access_service, joining
     };
+    super::live::follow_settings(&master);
     Ok(Parts {
         raft_threads,
         master,

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
 use caprock_gateway::{Gateway, GatewaySettings, LeaderAddress};
-use caprock_leader::config::{parse_min_allocatable, parse_sorter};
 use caprock_master_driver::DriverSettings;
 use caprock_master_monitoring::leader_health::Limits;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Shown;
-use caprock_model::{DurationMs, Invalid, Role};
 use caprock_raft_store::Options;
 use caprock_tls::{Role as Peer, Tls};
 
@@ -44,53 +41,6 @@ pub(super) fn store_options(config: &MasterConfig, tls: &Tls) -> Options {
     }
 }
 
-pub(super) fn leader_config(config: &MasterConfig) -> anyhow::Result<caprock_leader::Config> {
-    let duration = |ms: u64| DurationMs(i64::try_from(ms).unwrap_or(i64::MAX));
-    let roles = config
-        .roles
-        .as_ref()
-        .map(|roles| roles.iter().map(|role| Role::from(role.as_str())).collect());
-    Ok(caprock_leader::Config {
-        member_id: config.id,
-        allocation_interval: duration(config.allocation_interval_ms),
-        min_allocatable_resources: parse_min_allocatable(&config.min_allocatable_resources)
-            .context("--min-allocatable-resources")?,
-        filter_gpu_resources: config.filter_gpu_resources,
-        role_sorter: parse_sorter(&config.role_sorter).context("--role-sorter")?,
-        framework_sorter: parse_sorter(&config.framework_sorter).context("--framework-sorter")?,
-        placement: config
-            .placement
-            .parse()
-            .map_err(|error: Invalid| anyhow::anyhow!("--placement: {error}"))?,
-        excluded_from_shares: config
-            .fair_sharing_excluded_resource_names
-            .iter()
-            .cloned()
-            .collect(),
-        offer_timeout: config.offer_timeout_ms.map(duration),
-        agent_ping_timeout: duration(config.agent_ping_timeout_ms),
-        max_agent_ping_timeouts: config.max_agent_ping_timeouts,
-        agent_reregister_timeout: duration(config.agent_reregister_timeout_ms),
-        agent_removal_rate_limit: config
-            .agent_removal_rate_limit
-            .as_deref()
-            .map(str::parse)
-            .transpose()
-            .map_err(|error: Invalid| anyhow::anyhow!("--agent-removal-rate-limit: {error}"))?,
-        reattach_rate: config.reattach_rate,
-        mass_loss_percent: config.agent_mass_loss_percent,
-        mass_loss_minimum: config.agent_mass_loss_minimum,
-        recovery_removal_limit_percent: config.recovery_agent_removal_limit_percent,
-        orphan_grace: duration(config.orphan_task_grace_ms),
-        reconnect_grace: duration(config.framework_reconnect_grace_ms),
-        roles,
-        root_submissions: config.root_submissions,
-        sizes: config.sizes.limits(),
-        history: config.history_limits(),
-        ..caprock_leader::Config::default()
-    })
-}
-
 pub(super) fn driver_settings(
     config: &MasterConfig,
     leader: caprock_leader::Config,
@@ -98,8 +48,6 @@ pub(super) fn driver_settings(
     DriverSettings {
         leader,
         scheduler_event_buffer: config.scheduler_event_buffer,
-        agent_ping_timeout: Duration::from_millis(config.agent_ping_timeout_ms),
-        max_agent_ping_timeouts: config.max_agent_ping_timeouts,
     }
 }
 

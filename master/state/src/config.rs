@@ -2,6 +2,7 @@
 
 mod backups;
 mod dns;
+mod leader;
 mod overload;
 mod shown;
 mod sizes;

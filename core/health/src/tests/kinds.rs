@@ -131,6 +131,11 @@ pub const WARNINGS: &[Kind] = &[
         "[Renew the files](../operating/security.md#using-your-own-pki). No restart is needed.",
     ),
     kind(
+        "dns_unavailable",
+        "A master cannot listen on an address of the setting `dns-listen`, and keeps trying.",
+        "Free the port on that master, or choose another one.",
+    ),
+    kind(
         "issuer_unusable",
         "A master cannot fetch the keys of an issuer in `--oidc`, or the provider refuses the \
          cluster's client. Tokens of known keys work until they expire.",

@@ -31,6 +31,8 @@ pub enum Kind {
     Machine,
     /// A requested deletion of a persistent volume.
     Volume,
+    /// The command that copies backups.
+    Setting,
 }
 
 impl Kind {
@@ -38,7 +40,7 @@ impl Kind {
     pub fn action(self) -> &'static str {
         match self {
             Self::Agent => "stop waiting",
-            Self::Job | Self::Schedule => "run",
+            Self::Job | Self::Schedule | Self::Setting => "run",
             Self::Tasks | Self::Kill => "kill",
             Self::Framework => "tear down",
             Self::Drain => "drain",
@@ -57,6 +59,7 @@ impl Kind {
             Self::Drain => "reactivate",
             Self::Machine => "leave up",
             Self::Volume => "keep",
+            Self::Setting => "unset",
         }
     }
 

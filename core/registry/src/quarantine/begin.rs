@@ -6,10 +6,10 @@ use std::sync::Arc;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{
-    DrainAgent, HeldAction, HeldDestroy, JobRecord, LogGap, RequestKill,
+    DrainAgent, HeldAction, HeldBackupCommand, HeldDestroy, JobRecord, LogGap, RequestKill,
 };
 
-use super::Quarantine;
+use super::{BACKUP_COMMAND, Quarantine};
 use crate::{Machine, Registry, Set};
 
 /// How a cluster starts again after it has lost its quorum.
@@ -53,6 +53,17 @@ impl Registry {
         self.forget_submitters();
         self.quarantine = Some(Arc::new(quarantine));
         self.ledger = self.measure_all();
+    }
+
+    /// Adds the backup command to the quarantine that has begun. A recovery does not do that,
+    /// because it continues on a master that has run the command already.
+    pub fn hold_backup_command(&mut self) {
+        if self.has_backup_command()
+            && let Some(quarantine) = self.quarantine_mut()
+        {
+            let action = Action::BackupCommand(HeldBackupCommand {});
+            quarantine.add(BACKUP_COMMAND.to_owned(), action);
+        }
     }
 
     /// Stops the failover timeouts, and quarantines the requested kills. The job runner's kills

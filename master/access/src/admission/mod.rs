@@ -121,11 +121,11 @@ impl Admission {
         })
     }
 
-    /// Reads `--rate-limits` again. The calls that wait continue to wait under the new limits.
+    /// Applies the setting `rate-limits`. The calls that wait continue under the new limits.
     ///
     /// # Errors
     /// Fails if the limits cannot be read or are invalid. The previous ones then stay in force.
-    pub fn reload_rate_limits(&self, config: &MasterConfig) -> anyhow::Result<()> {
+    pub fn follow(&self, config: &MasterConfig) -> anyhow::Result<()> {
         let limits = rate_limits(config)?;
         for rates in &self.rates {
             rates.replace(limits.clone());

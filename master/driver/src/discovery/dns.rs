@@ -1,16 +1,15 @@
-//! The DNS server of a master: its UDP and TCP sockets.
+//! The DNS server of a master: answers the queries that arrive over UDP and TCP.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use arc_swap::ArcSwap;
 use caprock_discovery::Cluster;
 use caprock_discovery::dns::{Response, Server, Transport};
-use caprock_http::server;
 use caprock_master_state::config::DnsFlags;
 use caprock_master_state::machine::Leading;
 use caprock_process::open_files::Rank;
@@ -40,72 +39,63 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a socket error, such as a lack of file descriptors.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
-/// The bound sockets.
-#[derive(Debug)]
-pub struct Sockets(Vec<(udp::Socket, TcpListener)>);
+/// Answers the queries of all sockets.
+pub(super) struct Responder {
+    discovery: Arc<Discovery>,
+    hosts: Hosts,
+    server: ArcSwap<Server>,
+    /// The forwarder, with the addresses that it was created for.
+    upstream: ArcSwap<(Vec<SocketAddr>, Forwarder)>,
+}
 
-impl Sockets {
-    pub async fn bind(flags: &DnsFlags) -> anyhow::Result<Self> {
-        let mut sockets = Vec::new();
-        for &address in &flags.listen {
-            let bound = async {
-                let udp = udp::Socket::bind(address).await?;
-                let tcp = server::bind(udp.local_addr()?)?;
-                io::Result::Ok((udp, tcp))
-            };
-            let bound = bound.await;
-            let advice = match bound.as_ref().map_err(io::Error::kind) {
-                Err(io::ErrorKind::PermissionDenied) => {
-                    "; ports below 1024 need the capability CAP_NET_BIND_SERVICE"
-                }
-                Err(io::ErrorKind::AddrInUse) if address.ip().is_unspecified() => {
-                    "; a local resolver may use this port, so name one IP address of this host"
-                }
-                _ => "",
-            };
-            let failed = || format!("cannot listen on {address} (--dns-listen{advice})");
-            sockets.push(bound.with_context(failed)?);
-        }
-        Ok(Self(sockets))
-    }
-
-    /// Answers queries until the result is dropped.
-    pub fn serve(self, discovery: &Arc<Discovery>, own: IpAddr) -> JoinSet<()> {
-        let flags = &discovery.config.dns;
-        let responder = Arc::new(Responder {
-            discovery: Arc::clone(discovery),
-            server: Server {
-                domains: flags.domains.clone(),
-                ttl_seconds: flags.ttl_seconds,
-                forwards: !flags.forward.is_empty(),
-            },
-            hosts: Hosts::new(own),
-            forwarder: Forwarder::new(&flags.forward),
-        });
-        let mut tasks = JoinSet::new();
-        for (udp, tcp) in self.0 {
-            if let Ok(address) = udp.local_addr() {
-                tracing::info!(%address, "serving DNS");
-            }
-            let udp = serve_udp(Arc::clone(&responder), Arc::new(udp));
-            tasks.spawn(supervise::essential("DNS over UDP", udp));
-            let tcp = serve_tcp(Arc::clone(&responder), tcp);
-            tasks.spawn(supervise::essential("DNS over TCP", tcp));
-        }
-        tasks
+fn server_of(flags: &DnsFlags) -> Server {
+    Server {
+        domains: flags.domains.clone(),
+        ttl_seconds: flags.ttl_seconds,
+        forwards: !flags.forward.is_empty(),
     }
 }
 
-struct Responder {
-    discovery: Arc<Discovery>,
-    server: Server,
-    hosts: Hosts,
-    forwarder: Forwarder,
+fn upstream_of(flags: &DnsFlags) -> (Vec<SocketAddr>, Forwarder) {
+    (flags.forward.clone(), Forwarder::new(&flags.forward))
 }
 
 impl Responder {
+    pub fn new(discovery: &Arc<Discovery>, own: IpAddr) -> Self {
+        let config = discovery.published.config();
+        Self {
+            discovery: Arc::clone(discovery),
+            hosts: Hosts::new(own),
+            server: ArcSwap::from_pointee(server_of(&config.dns)),
+            upstream: ArcSwap::from_pointee(upstream_of(&config.dns)),
+        }
+    }
+
+    /// Applies these settings to later queries.
+    pub fn follow(&self, flags: &DnsFlags) {
+        if self.upstream.load().0 != flags.forward {
+            self.upstream.store(Arc::new(upstream_of(flags)));
+        }
+        self.server.store(Arc::new(server_of(flags)));
+    }
+
+    /// Adds the tasks that answer the queries of these sockets.
+    pub fn serve(
+        self: &Arc<Self>,
+        (udp, tcp): (udp::Socket, TcpListener),
+        tasks: &mut JoinSet<()>,
+    ) {
+        if let Ok(address) = udp.local_addr() {
+            tracing::info!(%address, "serving DNS");
+        }
+        let udp = serve_udp(Arc::clone(self), Arc::new(udp));
+        tasks.spawn(supervise::essential("DNS over UDP", udp));
+        let tcp = serve_tcp(Arc::clone(self), tcp);
+        tasks.spawn(supervise::essential("DNS over TCP", tcp));
+    }
+
     async fn respond(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let discovery = &*self.discovery;
+        let (discovery, server) = (&*self.discovery, self.server.load_full());
         let defers = discovery.standing().await.defers_to_others();
         let catalog = discovery.catalog().await;
         let masters = discovery.store.member_addresses().borrow().clone();
@@ -123,7 +113,7 @@ impl Responder {
                 pending.extend(known.is_none().then(|| name.to_owned()));
                 known.unwrap_or_default()
             };
-            let response = (self.server).answer(query, transport, cluster, &mut resolve, seed);
+            let response = server.answer(query, transport, cluster, &mut resolve, seed);
             (response, pending)
         };
         let (mut response, pending) = attempt();
@@ -138,7 +128,7 @@ impl Responder {
             Response::Send(bytes) if defers || stale::is_stale(&discovery.published) => {
                 tokio::time::sleep(stale::DELAY).await;
                 let records = stale::weaken(bytes).filter(|_| !defers);
-                records.or_else(|| stale::failure(&self.server, query, transport))
+                records.or_else(|| stale::failure(&server, query, transport))
             }
             Response::Send(bytes) => {
                 if stale::may_be_behind(&discovery.published) {
@@ -148,7 +138,8 @@ impl Responder {
             }
             Response::Ignore => None,
             Response::Forward { on_failure } => {
-                self.forwarder.forward(query, transport, on_failure).await
+                let upstream = self.upstream.load_full();
+                upstream.1.forward(query, transport, on_failure).await
             }
         }
     }

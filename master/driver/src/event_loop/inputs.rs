@@ -20,6 +20,8 @@ use crate::proposer::Ended;
 impl Driver {
     /// Handles a command. Any resulting proposals are attributed to its sender.
     pub(super) fn take_command(&mut self, command: Command) {
+        // The command may have been sent after a change that came during this turn.
+        self.follow_settings();
         let requester = match &command {
             Command::Subscribe { requester, .. }
             | Command::Call { requester, .. }

@@ -84,7 +84,9 @@ impl Driver {
 
     /// Builds the message with which a follower reports the current leader to agents.
     pub(super) fn leader_notice(&self) -> session::Standing {
-        let timeout = self.settings.agent_ping_timeout * self.settings.max_agent_ping_timeouts;
+        let config = &self.settings.leader;
+        let pings = i64::from(config.max_agent_ping_timeouts);
+        let timeout_ms = config.agent_ping_timeout.0.saturating_mul(pings);
         let leader = match &*self.leadership.borrow() {
             Leadership::Following(leader) => leader.clone(),
             _ => caprock_raft_store::Leader::default(),
@@ -99,7 +101,7 @@ impl Driver {
                 .cluster_id()
                 .unwrap_or_default()
                 .to_owned(),
-            ping_timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
+            ping_timeout_ms: u32::try_from(timeout_ms).unwrap_or(u32::MAX),
             ..session::Standing::default()
         }
     }

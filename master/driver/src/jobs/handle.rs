@@ -33,7 +33,6 @@ const READERS: usize = 4;
 pub struct JobsHandle {
     work: mpsc::Sender<Work>,
     published: Arc<Published>,
-    root_submissions: bool,
     last_known: Cache,
     pub(super) views: Arc<Views>,
     list_readers: Arc<Semaphore>,
@@ -51,7 +50,7 @@ impl std::fmt::Debug for JobsHandle {
 
 impl JobsHandle {
     /// Creates a handle and the receiver to pass to [`spawn`](super::spawn).
-    pub fn new(published: Arc<Published>, root_submissions: bool) -> (Self, Requests) {
+    pub fn new(published: Arc<Published>) -> (Self, Requests) {
         let (work, requests) = mpsc::channel(QUEUE);
         let (load, waiters) = Default::default();
         (
@@ -61,7 +60,6 @@ impl JobsHandle {
                 list_readers: Arc::new(Semaphore::new(READERS)),
                 job_readers: Arc::new(Semaphore::new(READERS)),
                 published,
-                root_submissions,
                 last_known: Cache::default(),
                 load,
                 waiters,
@@ -146,7 +144,7 @@ impl JobsHandle {
         let view = self.view(last_known).await?;
         let permit = Arc::clone(readers).acquire_owned().await.ok()?;
         let (caller, registry) = (caller.current(), self.published.registry_to_keep());
-        let root_submissions = self.root_submissions;
+        let root_submissions = self.published.config().root_submissions;
         let work = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let judge = Judge {
@@ -205,8 +203,8 @@ impl JobsHandle {
         work: W,
     ) -> impl FnOnce(&mut Jobs, Millis) -> T + use<T, W> {
         let (caller, published) = (caller.clone(), Arc::clone(&self.published));
-        let root_submissions = self.root_submissions;
         move |jobs: &mut Jobs, now| {
+            let root_submissions = published.config().root_submissions;
             let (caller, registry) = (caller.current(), published.registry_to_keep());
             let judge = Judge {
                 rights: &caller,

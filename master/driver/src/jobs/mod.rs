@@ -24,7 +24,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use caprock_job_runner::Jobs;
-use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
 use caprock_model::Millis;
@@ -66,7 +65,6 @@ pub struct Trace {
 /// The parts of the master that the job runner uses.
 #[derive(Debug)]
 pub struct RunnerContext {
-    pub config: Arc<MasterConfig>,
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub tls: Tls,
@@ -125,16 +123,19 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
                     biased;
                     changed = leadership.changed() => if changed.is_err() { return },
                     late = requests.recv() => if late.is_none() { return },
-                    () = tokio::time::sleep(standby::INTERVAL), if master.config.job_runner => {
-                        follower.follow(&master.published.registry_to_keep());
+                    () = tokio::time::sleep(standby::INTERVAL) => {
+                        if master.published.config().job_runner {
+                            follower.follow(&master.published.registry_to_keep());
+                        }
                     }
                 }
                 continue;
             }
         };
         let after = last_failure.take();
+        let config = master.published.config();
         let mode = match &after {
-            _ if !master.config.job_runner => Mode::Disabled,
+            _ if !config.job_runner => Mode::Disabled,
             Some(failure) if failure.is_crash() => Mode::Crashed(CRASH_PAUSE),
             _ => Mode::Enabled,
         };
@@ -143,8 +144,15 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
         load.disabled.store(disabled, Ordering::Relaxed);
         let standby = std::mem::take(&mut follower).standby;
         let ended = contain_panics(async {
-            let mut session =
-                Session::new(&master, (term, serial), mode, after.as_ref(), standby).await?;
+            let mut session = Session::new(
+                &master,
+                config,
+                (term, serial),
+                mode,
+                after.as_ref(),
+                standby,
+            )
+            .await?;
             let ended = session.run(&mut leadership, &mut requests).await;
             session.close();
             ended

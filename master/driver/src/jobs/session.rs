@@ -9,6 +9,7 @@ use caprock_job_runner::session::{self, Intervals};
 use caprock_job_runner::{Effects, Jobs, RestoreError, Standby, Write};
 use caprock_jobs::{QueueLimits, Record};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
+use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events;
 use caprock_model::{FrameworkId, Millis};
 use caprock_process::{clock, pauses, threads};
@@ -29,7 +30,7 @@ use crate::{Answer as CallAnswer, EventStream};
 const BATCH: usize = 512;
 
 const DISABLED: &str = "the job runner is disabled, so jobs can only be listed and cancelled: \
-                        restart the masters without --job-runner=false";
+                        run `caprock settings set job-runner true`";
 const CRASHED: &str = "the job runner has crashed and will restart in a few seconds; until then \
                        jobs can only be listed and cancelled: see the leader's log";
 
@@ -66,6 +67,9 @@ pub(super) enum Mode {
 /// The job runner while this member is the leader.
 pub(super) struct Session<'a> {
     master: &'a Arc<RunnerContext>,
+    /// The configuration with which this session has begun.
+    config: Arc<MasterConfig>,
+    changes: watch::Receiver<Arc<MasterConfig>>,
     term: u64,
     serial: u64,
     mode: Mode,
@@ -100,12 +104,14 @@ enum Wakeup {
     /// The time for the next step has come, or the supply has changed.
     Due,
     Leadership,
+    Settings,
     Stop,
 }
 
 impl<'a> Session<'a> {
     pub async fn new(
         master: &'a Arc<RunnerContext>,
+        config: Arc<MasterConfig>,
         (term, serial): (u64, u64),
         mode: Mode,
         after: Option<&Failure>,
@@ -125,18 +131,16 @@ impl<'a> Session<'a> {
             Mode::Crashed(_) => Ok(Jobs::restore_disabled(now, records, CRASHED.to_owned())),
         })?;
         jobs.begin_epoch(master.store.epoch());
-        let user = match master.config.root_submissions {
+        let user = match config.root_submissions {
             true => "root",
             false => "nobody",
         };
-        let roles = master.config.roles.as_ref();
+        let roles = config.roles.as_ref();
         jobs.configure(user, roles.map(|roles| roles.iter().cloned().collect()));
-        jobs.set_queue_limits(QueueLimits {
-            jobs: master.config.admission.max_queued_jobs,
-            tasks: master.config.admission.max_queued_tasks,
-        });
         Ok(Self {
             master,
+            config,
+            changes: master.published.settings.watch(),
             term,
             serial,
             mode,
@@ -145,7 +149,16 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Runs until this member stops being the leader, or the pause after a crash has elapsed.
+    /// Returns whether a setting has changed that is part of the runner's subscription.
+    fn is_outdated(&self) -> bool {
+        let (before, now) = (&self.config, self.master.published.config());
+        before.job_runner != now.job_runner
+            || before.root_submissions != now.root_submissions
+            || before.roles != now.roles
+    }
+
+    /// Runs until this member stops being the leader, the pause after a crash has elapsed, or the
+    /// session is outdated.
     pub async fn run(
         &mut self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -154,7 +167,7 @@ impl<'a> Session<'a> {
         let own = Some((self.term, self.serial));
         let (started, cluster) = (Instant::now(), Cluster(self.master));
         let mut zones = time_zones::Watcher::new();
-        while leadership.borrow().own() == own {
+        while leadership.borrow().own() == own && !self.is_outdated() {
             if matches!(self.mode, Mode::Crashed(pause) if started.elapsed() >= pause) {
                 break;
             }
@@ -164,7 +177,7 @@ impl<'a> Session<'a> {
             let (mut work, mut event) = (None, None);
             match self.wait(leadership, requests).await {
                 Wakeup::Stop => return Ok(()),
-                Wakeup::Leadership => continue,
+                Wakeup::Leadership | Wakeup::Settings => continue,
                 Wakeup::Due => {}
                 Wakeup::Work(first) => work = Some(first),
                 Wakeup::Event(Some(first)) => event = Some(first),
@@ -225,7 +238,12 @@ impl<'a> Session<'a> {
         let jobs = &mut self.core.jobs;
         jobs.set_wall_clock(now, clock::wall());
         let accounts = master.published.registry().accounts().clone();
-        jobs.set_state_space(accounts, master.config.sizes.max_state_size);
+        let config = master.published.config();
+        jobs.set_state_space(accounts, config.sizes.max_state_size);
+        jobs.set_queue_limits(QueueLimits {
+            jobs: config.admission.max_queued_jobs,
+            tasks: config.admission.max_queued_tasks,
+        });
         let framework = FrameworkId::from(jobs.framework_id());
         let more = std::iter::from_fn(|| self.stream.as_mut()?.events.try_recv().ok());
         let events = event
@@ -262,6 +280,7 @@ impl<'a> Session<'a> {
             }
         };
         tokio::select! {
+            Ok(()) = self.changes.changed() => Wakeup::Settings,
             changed = leadership.changed() => match changed {
                 Ok(()) => Wakeup::Leadership,
                 Err(_) => Wakeup::Stop,
@@ -325,8 +344,9 @@ impl<'a> Session<'a> {
             is_job_runner: true,
             ..Caller::default()
         };
+        let config = master.published.config();
         let claims = effects.claims.into_iter().map(|mut call| {
-            let (store, dns) = (&master.store, &master.config.dns);
+            let (store, dns) = (&master.store, &config.dns);
             crate::discovery::environment::add_to_launches(store, &master.tls, dns, &mut call);
             let tasks = session::task_ids(&call);
             let answer = (master.driver).job_call(caller.clone(), framework.as_str().into(), call);

@@ -9,7 +9,7 @@ use caprock_model::AgentId;
 use caprock_pki::client::role_to_proto;
 use caprock_pki::request::key_hash;
 use caprock_pki::sha256;
-use caprock_process::{clock, source};
+use caprock_process::clock;
 use caprock_proto::caprock::identity::JoinRequest;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::remove_agent::Removal;
@@ -29,28 +29,20 @@ use super::issue::propose;
 #[derive(Debug, Default)]
 pub(super) struct ReservedNames {
     listed: BTreeSet<String>,
-    /// Whether the ACLs could not be read a second time, for example from a pipe. Every name then
-    /// counts as reserved.
-    is_incomplete: bool,
 }
 
 impl ReservedNames {
     pub fn new(config: &MasterConfig) -> anyhow::Result<Self> {
         let mut listed: BTreeSet<String> = config.operators.iter().cloned().collect();
-        let acls = config.acls.as_deref().map(source::read).transpose()?;
-        if let Some(text) = acls.as_deref().filter(|text| !text.is_empty()) {
+        if let Some(text) = &config.acls {
             listed.extend(principals_in(serde_json::from_str(text)?));
         }
-        Ok(Self {
-            listed,
-            is_incomplete: acls.is_some_and(|text| text.is_empty()),
-        })
+        Ok(Self { listed })
     }
 
     fn contains(&self, name: &str, authenticator: &Authenticator) -> bool {
         // `master-ID` is the principal of a master's certificate.
         name.starts_with("master-")
-            || self.is_incomplete
             || self.listed.contains(name)
             || authenticator.password_of(name).is_some()
     }
@@ -135,7 +127,7 @@ fn by_credentials(pki: &Pki, role: Role, request: &JoinRequest) -> Result<String
             "wrong principal or secret: check --credentials of the masters",
         ));
     }
-    match pki.config.operators.contains(principal) {
+    match pki.published.config().operators.contains(principal) {
         true => Ok(principal.clone()),
         false => Err(Status::permission_denied(format!(
             "'{principal}' is not an operator: add it to --operators of the masters, or log in \

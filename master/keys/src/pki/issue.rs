@@ -42,7 +42,7 @@ pub async fn issue(pki: &Pki, wanted: IssueRequest<'_>) -> Result<Issued, Status
     let identity = Identity::new(&bundle.cluster, wanted.role, wanted.id)
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let now = SystemTime::now();
-    let lifetime = pki.keystore.lifetime;
+    let lifetime = pki.lifetime();
     let signed = authority.sign(wanted.request, &identity, wanted.names, now, lifetime);
     let signed = signed.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let issued = clock::wall();

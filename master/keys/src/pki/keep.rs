@@ -118,7 +118,7 @@ impl Keystore {
         let registry = pki.published.registry_to_keep();
         let cluster = registry.cluster_id().unwrap_or_default();
         let identity = Identity::new(cluster, Role::Master, &self.member.to_string())?;
-        let own = authority.issue_own(&identity, &self.names(), self.lifetime)?;
+        let own = authority.issue_own(&identity, &self.names(), pki.lifetime())?;
         tracing::info!("signed a certificate locally with the CA key");
         self.install(pki, own, false)
     }
@@ -139,7 +139,7 @@ impl Keystore {
             || record.is_some_and(|it| predates_epoch(pki, it))
             || !self.is_confirmed(logged, signing)
             || own.is_old(SystemTime::now(), Some(signing))
-            || own.hosts != self.names
+            || own.hosts != **self.names.load()
     }
 
     /// Returns whether the log shows that this master no longer depends on an older CA.

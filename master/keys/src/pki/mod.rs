@@ -66,6 +66,13 @@ pub struct Pki {
     pub keystore: Keystore,
 }
 
+impl Pki {
+    /// Returns the lifetime of new certificates.
+    fn lifetime(&self) -> Duration {
+        Duration::from_millis(self.published.config().certificate_lifetime_ms)
+    }
+}
+
 /// The certificate, keys and PKI settings of this master.
 #[derive(Debug)]
 pub struct Keystore {
@@ -73,11 +80,12 @@ pub struct Keystore {
     directory: CertificateDir,
     member: u64,
     /// Host names and addresses at which clients reach this master.
-    names: BTreeSet<String>,
+    names: ArcSwap<BTreeSet<String>>,
+    /// The IP address that this master publishes.
+    own_ip: IpAddr,
     pub keyring: Arc<Keyring>,
     /// Present if this process started with a new-cluster token.
     forming: Option<NewCluster>,
-    lifetime: Duration,
     /// False if the certificates come from an external PKI, or TLS is off.
     managed: bool,
     reserved: ArcSwap<enrollment::ReservedNames>,
@@ -138,14 +146,16 @@ impl Keystore {
         let outside = outside.context("--unlock-key-file")?;
         let previous = previous.context("--previous-unlock-key-file")?;
         let given = outside.into_iter().chain(previous).collect();
+        let names =
+            names::of_master(config, own).map_err(caprock_process::invalid_setting::mark)?;
         let mut keystore = Self {
             tls,
             directory: directory_in(&config.data_dir),
             member: config.id,
-            names: names::of_master(config, own).map_err(caprock_process::invalid_setting::mark)?,
+            names: ArcSwap::from_pointee(names),
+            own_ip: own,
             keyring: Arc::new(Keyring::load(&config.data_dir, given)?),
             forming: None,
-            lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,
             reserved: ArcSwap::from_pointee(enrollment::ReservedNames::new(config)?),
             state: Mutex::default(),
@@ -156,10 +166,16 @@ impl Keystore {
         Ok(keystore)
     }
 
-    /// Reads again which names `--acls` gives rights to.
-    pub fn reload_reserved_names(&self, config: &MasterConfig) -> anyhow::Result<()> {
-        let names = enrollment::ReservedNames::new(config)?;
-        self.reserved.store(Arc::new(names));
+    /// Applies the names that have rights, and those for this master's certificate. `keep` then
+    /// renews the certificate.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid, which then keeps its previous value.
+    pub fn follow(&self, config: &MasterConfig) -> anyhow::Result<()> {
+        let reserved = enrollment::ReservedNames::new(config)?;
+        self.reserved.store(Arc::new(reserved));
+        let names = names::of_master(config, self.own_ip)?;
+        self.names.store(Arc::new(names));
         Ok(())
     }
 
@@ -290,6 +306,6 @@ impl Keystore {
     }
 
     fn names(&self) -> Vec<String> {
-        self.names.iter().cloned().collect()
+        self.names.load().iter().cloned().collect()
     }
 }

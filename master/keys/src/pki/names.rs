@@ -65,12 +65,9 @@ async fn of_agent(pki: &Pki, wanted: &[String], from: IpAddr) -> Vec<String> {
     } else {
         reserved.extend(pki.keystore.names());
     }
-    reserved.extend(
-        pki.config
-            .tls_extra_names
-            .iter()
-            .filter_map(|it| extra_name(it)),
-    );
+    let config = pki.published.config();
+    let extra = config.tls_extra_names.iter();
+    reserved.extend(extra.filter_map(|it| extra_name(it)));
     let wanted = wanted.iter().take(AGENT_NAMES_MAX);
     let wanted = wanted.filter_map(|name| normalized(name));
     names.extend(wanted.filter(|name| !reserved.contains(name)));

@@ -109,7 +109,7 @@ pub fn admit_size(
     owner: &str,
     size: usize,
 ) -> Result<(), Box<Reply>> {
-    let quota = secrets.config.sizes.max_state_size;
+    let quota = secrets.published.config().sizes.max_state_size;
     let share = registry.accounts().share(owner, quota);
     caprock_model::sizes::admit(owner, share, size, Work::New).map_err(|full| {
         let term = secrets.store.status().term;

@@ -101,7 +101,11 @@ fn check_together(secrets: &SecretStore, settings: &Settings) -> Result<(), Chan
     let records = settings.records.iter();
     let values = records.filter_map(|(name, it)| Some((name.clone(), it.value.clone()?)));
     let own = std::sync::Arc::clone(&secrets.published.settings.own().borrow());
-    let checked = settings::overlaid(&own, &values.collect()).and_then(|it| it.validate());
+    let checked = settings::overlaid(&own, &values.collect()).and_then(|config| {
+        // A master cannot renew its certificate with an invalid name.
+        crate::pki::names::of_master(&config, config.listen.ip())?;
+        config.validate()
+    });
     checked.map_err(|error| ChangeError::Invalid(format!("{error:#}")))
 }
 

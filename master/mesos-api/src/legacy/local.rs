@@ -21,7 +21,7 @@ pub(super) fn version() -> Value {
 }
 
 pub(super) fn flags(api: &OperatorApi) -> Value {
-    json!({"flags": api.config.flags()})
+    json!({"flags": api.published.config().flags()})
 }
 
 /// Redirects to the leader, which may be this member, with 307.

@@ -145,7 +145,9 @@ fn write(
     out: &mut Vec<u8>,
 ) -> anyhow::Result<()> {
     match endpoint {
-        Endpoint::StateSummary => summary::state_summary(&api.config, &api.member, snapshot, out),
+        Endpoint::StateSummary => {
+            summary::state_summary(&api.published.config(), &api.member, snapshot, out)
+        }
         Endpoint::Slaves => slaves::slaves(snapshot, parameters.get("slave_id"), out),
         Endpoint::Frameworks => {
             frameworks::frameworks(snapshot, parameters.get("framework_id"), out);
@@ -153,7 +155,8 @@ fn write(
         Endpoint::Tasks => tasks::page(snapshot, parameters, out)?,
         Endpoint::Roles => {
             let may_see = |role: &str| caller.sees_role(role);
-            let whitelist = api.config.roles.as_deref();
+            let config = api.published.config();
+            let whitelist = config.roles.as_deref();
             serde_json::to_writer(out, &roles::roles(snapshot, whitelist, may_see))?;
         }
         _ => state::state(api, snapshot, caller.allows(Action::ViewFlags, None), out),

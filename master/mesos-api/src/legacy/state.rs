@@ -15,8 +15,9 @@ pub fn state(api: &OperatorApi, snapshot: &Snapshot, shows_flags: bool, out: &mu
         }
         about_master(o, api, snapshot);
         if shows_flags {
-            o.field("flags", api.config.flags());
-            o.optional("cluster", api.config.cluster.as_ref());
+            let config = api.published.config();
+            o.field("flags", config.flags());
+            o.optional("cluster", config.cluster.as_ref());
         }
         o.list("slaves", snapshot.reachable_agents(), |o, agent| {
             slaves::fields(o, snapshot, agent);

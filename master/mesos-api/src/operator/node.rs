@@ -19,7 +19,7 @@ pub(super) fn health(context: &Context<'_>) -> Reply {
 }
 
 pub(super) fn flags(context: &Context<'_>) -> Reply {
-    let flags = context.api.config.flags().into_iter();
+    let flags = context.api.published.config().flags().into_iter();
     let mut shown = of_type(response::Type::GetFlags);
     let flags = flags
         .map(|(name, value)| Flag {

@@ -41,7 +41,7 @@ fn build(api: &OperatorApi, snapshot: &Snapshot, caller: &Caller, kind: call::Ty
     let may_view = |role: &str| caller.sees_role(role);
     match kind {
         call::Type::GetRoles => {
-            let mut roles = roles(snapshot, api.config.roles.as_deref());
+            let mut roles = roles(snapshot, api.published.config().roles.as_deref());
             roles.roles.retain(|role| may_view(&role.name));
             Response {
                 get_roles: Some(roles),

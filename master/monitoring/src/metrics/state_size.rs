@@ -1,7 +1,6 @@
 //! The size of the replicated state, as metrics.
 
 use caprock_master_access::Caller;
-use caprock_master_state::config::MasterConfig;
 use caprock_master_state::published::Published;
 use caprock_process::metrics::{Family, Values};
 
@@ -13,13 +12,9 @@ static OWNER_BYTES: Family = Family {
     help: "Size of the replicated state that one of the 20 largest owners holds",
 };
 
-pub(crate) fn gauges(
-    config: &MasterConfig,
-    published: &Published,
-    caller: &Caller,
-    values: &mut Values,
-) {
-    let (registry, quota) = (published.registry_to_keep(), config.sizes.max_state_size);
+pub(crate) fn gauges(published: &Published, caller: &Caller, values: &mut Values) {
+    let registry = published.registry_to_keep();
+    let quota = published.config().sizes.max_state_size;
     let (used, history) = (registry.state_bytes(), registry.history_bytes());
     values.set("caprock/state/size_bytes", used as f64);
     values.set("caprock/state/quota_bytes", quota as f64);

@@ -83,7 +83,7 @@ pub(super) async fn show(reader: &Reader, caller: &Parts) -> Built {
     });
     Ok(json!({
         "cluster_id": own.cluster_id,
-        "cluster": console.config.cluster,
+        "cluster": console.published.config().cluster,
         "may": reader.may.general(),
         "teams": teams::choices(reader),
         "member": own_id,

@@ -12,7 +12,8 @@ use super::{Amounts, Built, Reader, not_found};
 pub(super) fn show(reader: &Reader) -> Built {
     let (console, caller) = (&reader.console, &reader.caller);
     let snapshot = Snapshot::take(&console.published);
-    let mut rows = role_uses(&snapshot, console.config.roles.as_deref())
+    let config = console.published.config();
+    let mut rows = role_uses(&snapshot, config.roles.as_deref())
         .into_iter()
         .filter(|(role, _)| reader.sees_role(role.as_str()))
         .map(|(role, used)| {

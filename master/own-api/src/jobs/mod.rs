@@ -17,7 +17,7 @@ use caprock_master_access::Access;
 use caprock_master_driver::DriverHandle;
 use caprock_master_driver::agent_versions::AgentVersions;
 use caprock_master_driver::jobs::JobsHandle;
-use caprock_master_state::config::MasterConfig;
+use caprock_master_keys::secrets::SecretStore;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
 
@@ -27,7 +27,7 @@ use crate::agent_proxy::AgentProxy;
 #[derive(Debug)]
 pub struct JobContext {
     pub access: Arc<Access>,
-    pub config: Arc<MasterConfig>,
+    pub secrets: Arc<SecretStore>,
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub driver: DriverHandle,

@@ -14,6 +14,7 @@ use caprock_leader::Reply as Verdict;
 use caprock_master_access::Caller;
 use caprock_master_driver::Answer;
 use caprock_master_driver::jobs::Trace;
+use caprock_master_keys::settings;
 use caprock_master_state::audit::{self, Requester};
 use caprock_process::clock;
 use caprock_proto::call::OperatorChange;
@@ -93,6 +94,12 @@ async fn resolve(
         match item.kind {
             Kind::Job | Kind::Schedule | Kind::Tasks => of_jobs.push(item.clone()),
             Kind::Agent => dropped.push(item.item.clone()),
+            Kind::Setting => {
+                if discard {
+                    unset(master, caller, &item.name).await?;
+                }
+                dropped.push(item.item.clone());
+            }
             Kind::Framework | Kind::Kill | Kind::Machine | Kind::Volume if discard => {
                 dropped.push(item.item.clone());
             }
@@ -117,6 +124,12 @@ async fn resolve(
             refusals.join("; ")
         ))),
     }
+}
+
+async fn unset(master: &JobContext, caller: &Caller, name: &str) -> Result<(), Failure> {
+    let values = [(name, None)];
+    let changed = settings::change(&master.secrets, caller.principal(), &values).await;
+    changed.map_err(|error| Failure::Unavailable(format!("Cannot unset {name}: {error}")))
 }
 
 fn audit_record(principal: Option<&str>, items: &[Item], verb: &str) -> AuditRecord {
@@ -178,7 +191,7 @@ async fn call_leader(
             framework_id: framework.into(),
         }),
         // An earlier item has made this one unnecessary.
-        (None, None) => return Ok(()),
+        (None, None) | (Some(Action::BackupCommand(_)), _) => return Ok(()),
     };
     let change = caller
         .approve_quarantined(Box::new(change))

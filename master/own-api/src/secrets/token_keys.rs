@@ -75,7 +75,8 @@ fn configuration(secrets: &SecretStore) -> OpenIdConfiguration {
         let address = own.map_or_else(|| secrets.config.listen.to_string(), |it| it.address);
         format!("{scheme}://{address}")
     };
-    let url = secrets.config.token_issuer.clone().unwrap_or_else(own_url);
+    let issuer = secrets.published.config().token_issuer.clone();
+    let url = issuer.unwrap_or_else(own_url);
     OpenIdConfiguration {
         issuer: tokens::issuer(secrets),
         jwks_uri: format!("{}/.well-known/jwks.json", url.trim_end_matches('/')),

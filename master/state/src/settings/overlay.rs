@@ -2,8 +2,7 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Context, anyhow, bail, ensure};
-use caprock_leader::config::{Placement, RateLimit, parse_min_allocatable};
+use anyhow::{anyhow, bail, ensure};
 use caprock_process::source;
 use caprock_registry::settings::Flags;
 use caprock_tls::Mode;
@@ -61,8 +60,6 @@ pub fn default_of(setting: &Setting) -> Option<String> {
 /// Parses settings as flags. The other fields have their defaults.
 fn parse<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> anyhow::Result<MasterConfig> {
     let flags = values.map(|(name, text)| format!("--{name}={text}"));
-    // `--snapshot-command` requires this flag, which is no setting of the cluster.
-    let flags = flags.chain(["--snapshot-dir=.".to_owned()]);
     let matches = command().try_get_matches_from(flags).map_err(|error| {
         let text = error.to_string();
         let first = text.split("\n\n").next().unwrap_or_default();
@@ -119,9 +116,5 @@ pub fn check(setting: &Setting, text: &str) -> anyhow::Result<()> {
              start one master with --dns-listen"
         );
     }
-    parse_min_allocatable(&config.min_allocatable_resources).context("invalid resources")?;
-    config.placement.parse::<Placement>()?;
-    let rate = config.agent_removal_rate_limit.as_deref();
-    rate.map(str::parse::<RateLimit>).transpose()?;
-    Ok(())
+    config.leader_config().map(drop)
 }

@@ -4,7 +4,7 @@
 use crate::config::MasterConfig;
 
 /// The setting that runs a command on every master.
-pub const BACKUP_COMMAND: &str = "snapshot-command";
+pub const BACKUP_COMMAND: &str = caprock_registry::quarantine::BACKUP_COMMAND;
 /// Each master adds the names of its own flag to those of this setting.
 pub const EXTRA_NAMES: &str = "tls-extra-names";
 

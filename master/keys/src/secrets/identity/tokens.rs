@@ -61,7 +61,7 @@ pub(super) fn own_audience(registry: &Registry) -> String {
 
 /// Returns the `iss` of the tokens that this master signs.
 pub fn issuer(secrets: &SecretStore) -> String {
-    let configured = secrets.config.token_issuer.clone();
+    let configured = secrets.published.config().token_issuer.clone();
     configured.unwrap_or_else(|| own_audience(&secrets.published.registry()))
 }
 

@@ -42,13 +42,14 @@ pub(crate) struct SubmitQuery {
 impl Request {
     /// Parses a submission, and makes the checks that do not need the runner's state.
     async fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
-        oversized::check(body, self.master.config.admission.max_queued_jobs)?;
+        let config = self.master.published.config();
+        oversized::check(body, config.admission.max_queued_jobs)?;
         let mut specs = specs(body)?;
         self.keep_users(&mut specs).await?;
         let judge = Judge {
             rights: &self.caller,
             registry: &self.master.published.registry(),
-            root_submissions: self.master.config.root_submissions,
+            root_submissions: config.root_submissions,
         };
         for spec in &mut specs {
             self.assign_team(spec)?;
