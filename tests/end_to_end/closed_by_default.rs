@@ -169,10 +169,16 @@ async fn master_exits_and_names_the_remedy_if_nobody_could_use_it() -> Result<()
     let of_three = launcher.masters(&addresses, &addresses).remove(0);
     let alone = |id, flag: &str| launcher.master(id, addresses[0]).args([flag]);
     for (spec, remedy) in [
-        (of_three, "caprock token create --new-cluster"),
+        (of_three.clone(), "caprock token create --new-cluster"),
+        (
+            of_three.args(["--open=10.0.0.0/8"]),
+            "caprock token create --new-cluster",
+        ),
         (alone(4, "--tls=allow"), "--open"),
         (alone(5, "--tls=off"), "--open"),
     ] {
+        // An earlier case may have left its message in the log.
+        std::fs::write(&spec.log, "")?;
         let mut master = Process::launch(spec, ports[0])?;
         ensure!(!master.ended().await.success());
         ensure!(master.log().contains(remedy), master.log());

@@ -23,7 +23,7 @@ pub mod tokens;
 mod unlock;
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -179,6 +179,17 @@ impl Keystore {
         Ok(())
     }
 
+    /// Returns whether the other masters would refuse this one without a certificate. The wide
+    /// opening may be for other networks than theirs; a host name is assumed to be inside.
+    fn needs_certificate(&self, config: &MasterConfig) -> bool {
+        let is_outside = |address: &String| {
+            let address = address.parse::<SocketAddr>();
+            address.is_ok_and(|it| self.tls.mode_from(it.ip()) == Mode::Require)
+        };
+        let are_all_outside = config.quorum.len() > 1 && config.quorum.values().all(is_outside);
+        self.tls.mode() == Mode::Require || (are_all_outside && config.tls.open_to_users.is_empty())
+    }
+
     async fn begin(&mut self, config: &MasterConfig) -> anyhow::Result<()> {
         let token = config.join.token().context("the join token")?;
         // Such a token has done its work by now, or is meant for another master.
@@ -198,7 +209,7 @@ impl Keystore {
         // `keep` replaces the certificate as soon as the local log, which holds the CA, has been
         // read.
         tracing::warn!("the stored certificate is expired or not valid yet; reissuing it");
-        if self.tls.mode() == Mode::Require {
+        if self.needs_certificate(config) {
             self.tls.replace(Material {
                 authorities: own.authorities,
                 ..Material::default()
@@ -248,7 +259,7 @@ impl Keystore {
                 return self.join(config, &token, None).await.map(Some);
             }
             Some(AnyToken::New(it)) if !can_reissue || it.until() > SystemTime::now() => it,
-            _ if self.tls.mode() != Mode::Require => return Ok(None),
+            _ if !self.needs_certificate(config) => return Ok(None),
             _ if config.initial_members().len() == 1 => NewCluster::new(FORMING)?,
             _ if can_reissue => return Ok(None),
             _ => bail!(
