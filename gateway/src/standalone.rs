@@ -4,7 +4,7 @@
 mod masters;
 pub(crate) mod stand_in;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use caprock_process::invalid_setting::InvalidSetting;
 use caprock_process::open_files::{self, Rank};
 use caprock_process::own_address::Own;
 use caprock_process::supervise;
-use caprock_tls::Role;
+use caprock_tls::{IpNet, Mode, Role, Tls};
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -171,6 +171,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
         limits: config.limits.clone(),
     };
     let tls = config.tls.start()?;
+    let of_clients = for_clients(tls.clone(), config.tls.tls);
     // Gateways without certificates may share a directory, as they do by default.
     let own_path = |name: &str| {
         config
@@ -210,8 +211,23 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     };
     tracing::info!(listen = %config.listen, masters = ?config.masters, "gateway started");
     let cors = config.cors_allow_origin;
-    server::serve(listener, service, tls, cors, shutdown, DRAIN).await;
+    server::serve(listener, service, of_clients, cors, shutdown, DRAIN).await;
     Ok(())
+}
+
+/// Returns the TLS settings of the gateway's port. Plaintext gives a client no rights, because the
+/// leader authenticates every request.
+fn for_clients(tls: Tls, flag: Option<Mode>) -> Tls {
+    match flag {
+        None => tls.with_plain_text_from_here(),
+        Some(Mode::Allow | Mode::Off) => tls.with_plaintext_networks(&everywhere()),
+        Some(Mode::Require) => tls,
+    }
+}
+
+fn everywhere() -> Vec<IpNet> {
+    let all: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    all.map(|it| IpNet::new_assert(it, 0)).into()
 }
 
 /// Returns the numeric form of `--advertise`.

@@ -7,6 +7,7 @@ use caprock_gateway::libmesos::Drivers;
 use caprock_http::limits::Limits;
 use caprock_http::server::{AnyBody, Service, Uncharged, any_body};
 use caprock_http::{accept, reply};
+use caprock_master_access::openings::{self, NEEDS_TLS};
 use caprock_master_access::{self as access, Access};
 use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
 use caprock_master_keys::bearer::{self, TokenAccess};
@@ -15,10 +16,11 @@ use caprock_master_state::announcement;
 use caprock_master_state::audit::Requester;
 use caprock_master_state::config::MemberId;
 use caprock_master_state::epochs::{clients, probe};
+use caprock_model::opening::Purpose;
 use caprock_process::open_files::Rank;
 use caprock_proto::caprock::raft::raft_server;
 use caprock_proto::caprock::session::{agent_session_server, mesos_agent_session_server};
-use caprock_tls::{Mode, Peer, Role};
+use caprock_tls::{Peer, Role};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
@@ -28,9 +30,6 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::http::Server;
-
-const NEEDS_TLS: &str =
-    "This port accepts plaintext only from Mesos agents: use https:// instead of http://.";
 
 /// Slow clients must not cost the cluster a member or an agent. Raft's responses are small, and the
 /// queues of agents have their own limits.
@@ -86,12 +85,18 @@ impl Service for Port {
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {
-        // Where TLS is required, a plaintext connection is accepted only because of
-        // --plaintext-mesos-agents.
         let peer = request.extensions().get::<Peer>();
-        let is_for_agents = peer.is_some_and(|it| it.mode == Mode::Require && !it.is_encrypted);
+        let narrow = peer.filter(|it| openings::is_narrow_plaintext(it));
+        let narrow = narrow.map(|it| it.address.ip());
+        let authenticator = &self.access.authenticator;
+        let may_use =
+            |purpose| narrow.is_none_or(|it| authenticator.is_opened(&it.into(), purpose));
         let is_grpc = accept::is_grpc(request.headers());
-        if is_for_agents && (is_grpc || !caprock_libprocess::is_message(&request)) {
+        let is_covered = caprock_libprocess::is_message(&request)
+            || [Purpose::Frameworks, Purpose::Read, Purpose::Write]
+                .into_iter()
+                .any(may_use);
+        if narrow.is_some() && (is_grpc || !is_covered) {
             return reply::bad_request(NEEDS_TLS).map(any_body);
         }
         if is_grpc {
@@ -106,12 +111,17 @@ impl Service for Port {
         }
         if caprock_libprocess::is_message(&request) {
             let (agents, drivers) = (Arc::clone(&self.mesos_agents), Arc::clone(&self.drivers));
+            let refused = narrow.filter(|_| !may_use(Purpose::Frameworks));
+            let authenticator = Arc::clone(authenticator);
             let take = move |letter| async move {
-                match agents.is_from_agent(&letter) {
-                    true => agents.take(letter).await,
-                    false if is_for_agents => Err(reply::bad_request(NEEDS_TLS).into()),
-                    false => drivers.take(letter).await,
+                if agents.is_from_agent(&letter) {
+                    return agents.take(letter).await;
                 }
+                if let Some(address) = refused {
+                    (authenticator.callers).note(address, None, Some(Purpose::Frameworks), None);
+                    return Err(reply::bad_request(NEEDS_TLS).into());
+                }
+                drivers.take(letter).await
             };
             let answer = caprock_libprocess::receive(request, self.limits.clone(), take);
             return answer.await.map(any_body);

@@ -241,7 +241,6 @@ fn start_server(
     let (stopping, stop) = oneshot::channel::<()>();
     let stopped = async { drop(stop.await) };
     let tls = master.tls.clone();
-    let tls = tls.with_plaintext_networks(&master.config.plaintext_mesos_agents);
     let serving = server::serve(listener, port, tls, cors, stopped, DRAIN);
     let serving = tokio::spawn(supervise::essential("server", serving));
     (stopping, serving)

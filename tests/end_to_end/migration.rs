@@ -413,11 +413,7 @@ async fn mesos_agents_authenticate_obey_drains_and_stay_when_tls_is_required() -
             "mesos.internal.PongSlaveMessage",
             "only TLS",
         ),
-        (
-            "127.0.0.1/32",
-            "mesos.scheduler.Call",
-            "only from Mesos agents",
-        ),
+        ("127.0.0.1/32", "mesos.scheduler.Call", "No opening admits"),
     ] {
         let master = &mut cluster.masters[0];
         master.kill();

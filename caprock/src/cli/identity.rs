@@ -88,8 +88,8 @@ pub struct CreateTokenFlags {
     #[arg(long, value_name = "MEMBER", group = "place", conflicts_with_all = NOT_FOR_QUORUM)]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub replace: Option<String>,
-    /// Bind the token to this operator name, agent id or member id. Without it, an operator can
-    /// only choose a name that is unused and has no rights of its own
+    /// Bind the token to this operator name, gateway name, agent id or member id. Without it, an
+    /// operator can only choose a name that is unused and has no rights of its own
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub name: Option<String>,
     /// Lifetime of the token

@@ -417,7 +417,9 @@ impl<S: Service> Port for Connections<S> {
             request.extensions_mut().insert(state.pipeline.clone());
         }
         let probation = Arc::clone(&state.probation);
-        request.extensions_mut().insert(state.peer.clone());
+        request
+            .extensions_mut()
+            .insert(self.tls().current(&state.peer));
         request.extensions_mut().insert(state.dialled);
         if is_http2 {
             request.extensions_mut().insert(state.last_read.clone());

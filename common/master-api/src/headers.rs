@@ -20,6 +20,8 @@ pub const PRINCIPAL: HeaderName = HeaderName::from_static("caprock-principal");
 pub const CLIENT: HeaderName = HeaderName::from_static("caprock-client");
 /// `1` if the client of a forwarded request comes from the wide opening, and otherwise `0`.
 pub const OPEN: HeaderName = HeaderName::from_static("caprock-open");
+/// Marks a forwarded request whose client uses plaintext.
+pub const PLAINTEXT: HeaderName = HeaderName::from_static("caprock-plaintext");
 /// The CRAM-MD5 proof of a libmesos driver, or empty if it has none.
 pub const DRIVER_PROOF: HeaderName = HeaderName::from_static("caprock-driver-proof");
 /// Marks a 503 from a member that is not the leader and has not processed the request.
@@ -154,8 +156,12 @@ pub fn is_open(parts: &Parts) -> bool {
 /// is this process's own, for which the receiver decides by the connection.
 pub fn mark_source(parts: &Parts, headers: &mut HeaderMap) {
     headers.remove(OPEN);
+    headers.remove(PLAINTEXT);
     if let Some(peer) = parts.extensions.get::<Peer>() {
         headers.insert(OPEN, HeaderValue::from(u16::from(peer.is_open())));
+        if !peer.is_encrypted {
+            headers.insert(PLAINTEXT, HeaderValue::from_static("1"));
+        }
     }
 }
 

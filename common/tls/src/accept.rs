@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustls::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,6 +20,9 @@ use crate::trust::Side;
 const HANDSHAKE: u8 = 22;
 /// How long a rejected client may take to read the reason.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of rejected plaintext requests that are remembered.
+const REJECTED_MAX: usize = 256;
+const PATH_BYTES_MAX: usize = 128;
 
 /// The reason why a connection was not accepted. It has already been logged.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +64,7 @@ impl Tls {
         if self.allows_plaintext_from(&peer) {
             return Ok((Stream::plain(tcp), peer));
         }
-        let rejection = tokio::time::timeout(REJECTION_TIMEOUT, refuse_plain_text(tcp));
+        let rejection = tokio::time::timeout(REJECTION_TIMEOUT, refuse_plain_text(self, tcp));
         if let Ok(Err(error)) = rejection.await {
             tracing::debug!(%error, "the client did not read the rejection");
         }
@@ -111,6 +114,20 @@ impl Tls {
         Ok((Stream::accepted(stream), peer))
     }
 
+    /// Remembers a rejected request, so that an operator can see which opening is missing.
+    fn note_rejection(&self, from: SocketAddr, request: &[u8]) {
+        let target = request.split(|it| *it == b' ').nth(1).unwrap_or_default();
+        let path = target.split(|it| *it == b'?').next().unwrap_or_default();
+        let path = String::from_utf8_lossy(&path[..path.len().min(PATH_BYTES_MAX)]).into_owned();
+        let host = from.ip().to_canonical();
+        let mut rejected = self.shared.rejected.lock();
+        rejected.retain(|(other_host, other_path, _)| *other_host != host || *other_path != path);
+        if rejected.len() >= REJECTED_MAX {
+            rejected.pop_front();
+        }
+        rejected.push_back((host, path, Instant::now()));
+    }
+
     fn complain(&self, from: SocketAddr, error: &NotAccepted) {
         let NotAccepted::Refused(cause) = error else {
             return tracing::debug!(%from, %error, "cannot accept a connection");
@@ -127,10 +144,11 @@ impl Tls {
 }
 
 /// Sends the rejection in the client's protocol, HTTP/1.1 or HTTP/2.
-async fn refuse_plain_text(mut tcp: TcpStream) -> io::Result<()> {
+async fn refuse_plain_text(tls: &Tls, mut tcp: TcpStream) -> io::Result<()> {
     const TEXT: &str = "This port accepts only TLS: use https:// instead of http://.\n";
     let mut request = [0; 4096];
     let length = tcp.read(&mut request).await?;
+    tls.note_rejection(tcp.peer_addr()?, &request[..length]);
     let answer = match request[..length].starts_with(b"PRI") {
         true => go_away(TEXT.trim_end()),
         false => format!(

@@ -1,10 +1,11 @@
 //! The settings of both sides of a connection, which may be replaced at any time.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
@@ -110,6 +111,8 @@ pub(crate) struct Shared {
     pub(crate) now: watch::Sender<Arc<Settings>>,
     file_validity: watch::Sender<Option<Validity>>,
     pub(crate) complaints: Complaints,
+    /// The rejected plaintext requests, oldest first.
+    pub(crate) rejected: Mutex<VecDeque<(IpAddr, String, Instant)>>,
 }
 
 /// The settings derived from one [`Material`].
@@ -159,6 +162,7 @@ impl Tls {
                 now: watch::Sender::new(Arc::new(settings)),
                 file_validity: watch::Sender::new(None),
                 complaints: Complaints::default(),
+                rejected: Mutex::default(),
             }),
             plain_from_here: false,
             plain_networks: Arc::default(),
@@ -342,15 +346,34 @@ impl Tls {
         }
     }
 
+    /// Returns the peer of a connection for its next request. It is no longer open if its source
+    /// has left the wide opening.
+    pub fn current(&self, peer: &Peer) -> Peer {
+        let mut current = peer.clone();
+        if peer.is_open() && !peer.is_open_by_user {
+            current.mode = self.mode_from(peer.address.ip());
+        }
+        current
+    }
+
+    /// Returns the senders of recently rejected plaintext requests, with their paths and times.
+    pub fn rejected_plaintext(&self) -> Vec<(IpAddr, String, Instant)> {
+        self.shared.rejected.lock().iter().cloned().collect()
+    }
+
     async fn opening_changed(&self, peer: &Peer) {
         // Reconnecting would interrupt Raft and the agents' sessions, which need no opening.
         let role = peer.identity().map(Identity::role);
         if peer.is_open_by_user || matches!(role, Some(Role::Master | Role::Agent)) {
             return std::future::pending().await;
         }
-        let mut openings = self.shared.openings.subscribe();
-        while self.mode_from(peer.address.ip()) == peer.mode
-            && (peer.is_encrypted || self.allows_plaintext_from(peer))
+        let (mut openings, host) = (self.shared.openings.subscribe(), peer.address.ip());
+        // A scheduler may lose its tasks with its connection, so one that has a narrow opening
+        // stays connected. Its later requests are judged by `Self::current`.
+        let is_narrow = || sources::contains(&self.shared.openings.borrow().narrow, host);
+        while is_narrow()
+            || (self.mode_from(host) == peer.mode
+                && (peer.is_encrypted || self.allows_plaintext_from(peer)))
         {
             if openings.changed().await.is_err() {
                 return;

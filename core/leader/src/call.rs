@@ -207,6 +207,7 @@ impl LeaderState {
 
 fn check_principal(framework: &Framework, caller: &Caller) -> Result<(), Reply> {
     if let Some(principal) = &caller.principal
+        && !caller.is_by_opening
         && let Some(registered) = &framework.info.principal
         && principal != registered
     {

@@ -77,6 +77,9 @@ pub enum TimerKey {
 pub struct Caller {
     /// Authenticated principal, if authentication is on.
     pub principal: Option<String>,
+    /// Whether the principal is that of an opening. It only authorizes the call, so the framework
+    /// keeps the principal that it names, or none.
+    pub is_by_opening: bool,
     /// The `Mesos-Stream-Id` header of the request.
     pub stream_id: Option<String>,
     /// The term that the call is addressed to. `None` accepts any term.

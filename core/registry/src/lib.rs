@@ -32,6 +32,7 @@ mod agent;
 mod apply;
 mod attempts;
 mod audit;
+pub mod closing;
 mod diff;
 mod digest;
 mod drain;

@@ -17,10 +17,12 @@ use caprock_proto::caprock::admin::{
     LeaderChange, QuorumStatusRequest, QuorumStatusResponse, WatchLeaderRequest,
 };
 use caprock_raft_store::{Leader, Leadership};
-use caprock_tls::Connector;
+use caprock_tls::{Connector, Mode};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::transport;
+
+use super::everywhere;
 
 /// The delay before reconnecting to a master.
 const RETRY: Duration = Duration::from_millis(200);
@@ -267,7 +269,7 @@ impl Masters {
         });
     }
 
-    /// Takes the members from a leader, unless a newer one is known.
+    /// Takes the members and the wide opening from a leader, unless a newer one is known.
     fn learn(self: &Arc<Self>, status: QuorumStatusResponse) {
         let mut state = self.state.lock();
         let is_newer = |claim: &LeaderChange| {
@@ -275,6 +277,16 @@ impl Masters {
         };
         if state.claims.values().any(is_newer) {
             return;
+        }
+        // The leader admits the clients in its wide opening, so they may use plaintext here too.
+        // The previous release reports none, and its gateways accepted plaintext from everywhere.
+        let networks = status.wide_opening.map_or_else(everywhere, |wide| {
+            let networks = wide.networks.iter();
+            networks.filter_map(|it| it.parse().ok()).collect()
+        });
+        let tls = self.connector.tls();
+        if tls.open_mode() != Mode::Require {
+            tls.set_narrow_sources(&networks);
         }
         let members = Members {
             cluster_id: status.cluster_id,

@@ -1,6 +1,7 @@
 //! Authenticates the callers of a master by password, token or certificate (Mesos:
 //! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,10 +17,14 @@ use caprock_master_api::headers::{DRIVER_PROOF, certified_principal, is_open};
 use caprock_master_state::audit::Run;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::published::Published;
+use caprock_model::opening::{Origin, Purpose};
+use caprock_tls::Tls;
 use http::header::WWW_AUTHENTICATE;
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use parking_lot::Mutex;
+
+use crate::openings::Callers;
 
 /// What the bearer token of a request proves. `bearer::admit` adds it to the request.
 #[derive(Debug, Clone)]
@@ -50,7 +55,9 @@ pub struct Authenticator {
     authenticates_agents: AtomicBool,
     /// The text from which `logins` has its settings.
     oidc: Mutex<Option<String>>,
-    published: Option<Arc<Published>>,
+    pub(crate) published: Option<Arc<Published>>,
+    pub(crate) tls: Option<Tls>,
+    pub callers: Callers,
 }
 
 impl Authenticator {
@@ -91,11 +98,18 @@ impl Authenticator {
         Ok(())
     }
 
-    /// Takes the revoked users and the logouts from this registry.
+    /// Takes the revoked users, the logouts and the narrow openings from this registry.
     #[must_use]
     pub fn with_revocations_of(self, published: &Arc<Published>) -> Self {
         let published = Some(Arc::clone(published));
         Self { published, ..self }
+    }
+
+    /// Takes the wide opening from this process's TLS state.
+    #[must_use]
+    pub fn with_wide_opening_of(self, tls: &Tls) -> Self {
+        let tls = Some(tls.clone());
+        Self { tls, ..self }
     }
 
     /// Returns why the bearer token of a request was not accepted.
@@ -185,11 +199,19 @@ impl Authenticator {
     }
 
     /// Returns the principal of an HTTP request. As in Mesos, an open peer has none if the realm
-    /// needs none.
+    /// needs none. A request without credentials may get that of a narrow opening.
     ///
     /// # Errors
     /// Returns a 401 response for missing or wrong credentials.
     pub fn authenticate(&self, realm: Realm, parts: &Parts) -> Result<Option<String>, Box<Reply>> {
+        self.check_plaintext(realm, parts)?;
+        self.verify(realm, parts).or_else(|refusal| {
+            let principal = self.opened_as(realm, parts).map(Some);
+            principal.ok_or_else(|| Self::unvouched(parts).unwrap_or(refusal))
+        })
+    }
+
+    fn verify(&self, realm: Realm, parts: &Parts) -> Result<Option<String>, Box<Reply>> {
         if let Some(proof) = parts.headers.get(DRIVER_PROOF)
             && realm == Realm::Scheduler
         {
@@ -204,21 +226,29 @@ impl Authenticator {
             .ok_or_else(|| Self::refusal(parts).map_or_else(|| unauthorized(flag), refused))
     }
 
-    /// Returns the principal that a Mesos agent's CRAM-MD5 proof establishes.
+    /// Returns the principal that a Mesos agent's CRAM-MD5 proof establishes, or else that of the
+    /// opening of its address.
     ///
     /// # Errors
     /// Fails if the proof is wrong, or it is missing although agents must authenticate.
-    pub fn mesos_agent(&self, proof: &str, is_open: bool) -> Result<Option<String>, &'static str> {
-        let is_optional = !self.authenticates_agents.load(Ordering::SeqCst);
+    pub fn mesos_agent(
+        &self,
+        proof: &str,
+        is_open: bool,
+        address: Option<IpAddr>,
+    ) -> Result<Option<String>, &'static str> {
+        let origin = address.map(Origin::from).unwrap_or_default();
+        let opened_as = self.principal_at(&origin, Purpose::MesosAgents);
+        let is_optional = !self.authenticates_agents.load(Ordering::SeqCst) || opened_as.is_some();
         // Without agent authentication, any agent's certificate would be enough to pose as a Mesos
         // agent.
-        if is_optional && !is_open {
-            return Err("outside an opening, Mesos agents need --authenticate-agents");
+        if is_optional && !is_open && !self.is_opened(&origin, Purpose::MesosAgents) {
+            return Err("admit it with `caprock cluster open ADDRESS --for mesos-agents`");
         }
         let passwords = self.passwords.current();
         match cram_md5::principal(&passwords, proof) {
             Some(principal) => Ok(Some(principal.to_owned())),
-            None if is_optional && (proof.is_empty() || passwords.is_empty()) => Ok(None),
+            None if is_optional && (proof.is_empty() || passwords.is_empty()) => Ok(opened_as),
             None if proof.is_empty() => {
                 Err("the masters have --authenticate-agents: start the agent with --credential")
             }
@@ -280,7 +310,7 @@ mod tests {
 
     fn from_peer(mode: Mode) -> Parts {
         let (mut parts, ()) = http::Request::new(()).into_parts();
-        let own = std::net::IpAddr::from([10, 0, 0, 1]);
+        let own = IpAddr::from([10, 0, 0, 1]);
         let peer = Peer::plain((own, 4000).into(), own, mode);
         parts.extensions.insert(peer);
         parts
@@ -325,7 +355,10 @@ mod tests {
         let mut config = MasterConfig::default();
         for is_open in [true, false] {
             let authenticator = Authenticator::new(&config).unwrap();
-            assert_eq!(authenticator.mesos_agent("", is_open).is_ok(), is_open);
+            assert_eq!(
+                authenticator.mesos_agent("", is_open, None).is_ok(),
+                is_open
+            );
         }
         config.plaintext_mesos_agents = vec!["10.0.0.0/8".parse().unwrap()];
         assert!(config.validate().is_err());
@@ -356,7 +389,7 @@ mod tests {
     #[test]
     fn certificate_cannot_prove_a_name_of_the_provider() {
         for (name, is_accepted) in [("ann", true), ("oidc:ann", false), ("group:ops", false)] {
-            let own = std::net::IpAddr::from([10, 0, 0, 1]);
+            let own = IpAddr::from([10, 0, 0, 1]);
             let mut peer = Peer::plain((own, 4000).into(), own, Mode::Require);
             let certificate = caprock_tls::Certificate {
                 identity: None,

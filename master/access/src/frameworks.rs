@@ -11,7 +11,8 @@ use crate::{Acls, owners, secrets, users};
 
 impl Acls {
     /// Records in `sender` which parts of a call the ACLs deny, and binds the call to the
-    /// framework's team. A framework acts as the principal that it subscribed with.
+    /// framework's team. A framework acts as the principal that it subscribed with, or as that of
+    /// its opening.
     ///
     /// # Errors
     /// Returns why an UPDATE_FRAMEWORK is denied.
@@ -24,7 +25,8 @@ impl Acls {
     ) -> Result<(), Invalid> {
         let find = |id: Option<&FrameworkId>| Some(&*registry.framework(&id?.into())?.info);
         let rights = |info: &FrameworkInfo| {
-            let principal = info.principal.as_deref().or(sender.principal.as_deref());
+            let claimed = info.principal.as_deref().filter(|_| !sender.is_by_opening);
+            let principal = claimed.or(sender.principal.as_deref());
             Rights::new(self.rules(is_open), principal)
         };
         if let Some(subscribe) = &mut call.subscribe {

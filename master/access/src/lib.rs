@@ -14,6 +14,7 @@
 //! `caprock_job_runner::access`. The rules themselves are in `caprock-access`.
 //!
 //! `members` checks the names in a change of a team.
+//! [`openings`] gives principals to requests without credentials.
 //! `frameworks` authorizes the calls of schedulers, with `users`, `secrets` and `operations`.
 //! `service` gives agents the teams for their own decisions.
 //!
@@ -30,6 +31,7 @@ pub mod frameworks;
 pub mod leadership;
 mod lookups;
 pub mod members;
+pub mod openings;
 mod operations;
 pub mod owners;
 pub mod reads;

@@ -8,10 +8,12 @@ use caprock_auth::{credentials, logout};
 use caprock_master_api::headers::DRIVER_PROOF;
 use caprock_master_state::published::Published;
 use caprock_model::FrameworkId;
+use caprock_model::opening::Purpose;
 use http::HeaderMap;
 use http::request::Parts;
 
 use crate::caller::is_unrestricted;
+use crate::openings::Entrance;
 use crate::{Acls, Authenticator};
 
 /// The access with which an operator's request began.
@@ -21,6 +23,7 @@ pub struct Grant<'a> {
     acls: &'a Arc<Acls>,
     standing: Standing,
     is_unrestricted: bool,
+    entrance: Entrance,
     /// The digest of the request's token.
     token: Option<String>,
 }
@@ -40,6 +43,7 @@ impl<'a> Grant<'a> {
             acls,
             standing: Standing::new(principal, headers, acls.rules(is_unrestricted), passwords),
             is_unrestricted,
+            entrance: authenticator.entrance(parts),
             token: logout::digest_of(headers),
         }
     }
@@ -52,8 +56,10 @@ impl<'a> Grant<'a> {
             .principal()
             .map(str::to_owned)
             .zip(self.token.clone());
+        let entrance = self.entrance.clone();
         async move {
             while !authenticator.has_expired(standing.principal())
+                && !entrance.is_closed(&authenticator, standing.principal())
                 && (login.iter()).all(|(name, it)| authenticator.check_logged_in(name, it).is_ok())
                 && !standing.is_lost(
                     acls.rules(is_unrestricted),
@@ -74,8 +80,7 @@ pub struct Tenure {
     pub acls: Arc<Acls>,
     pub published: Arc<Published>,
     pub principal: Option<String>,
-    /// Whether the scheduler comes from the wide opening.
-    pub is_open: bool,
+    pub entrance: Entrance,
 }
 
 impl Tenure {
@@ -111,17 +116,18 @@ impl Tenure {
 
     fn may_keep(&self, id: &FrameworkId) -> bool {
         let registry = self.published.registry();
-        registry.framework(id).is_none_or(|framework| {
-            let principal = framework
-                .info
-                .principal
-                .as_ref()
-                .or(self.principal.as_ref());
-            (self.acls).may_keep_framework(
-                self.is_open,
-                principal.map(String::as_str),
-                &framework.info,
-            )
-        })
+        let Some(framework) = registry.framework(id) else {
+            return true;
+        };
+        let (info, is_open) = (&framework.info, self.entrance.is_open(&self.authenticator));
+        // A stream from the wide opening continues under a narrow one when that is closed.
+        let is_wide = is_open && self.principal.is_none();
+        if let Some(origin) = self.entrance.anonymous.as_ref().filter(|_| !is_wide) {
+            let opened_as = self.authenticator.principal_at(origin, Purpose::Frameworks);
+            return opened_as
+                .is_some_and(|it| self.acls.may_keep_framework(is_open, Some(&it), info));
+        }
+        let principal = info.principal.as_deref().or(self.principal.as_deref());
+        self.acls.may_keep_framework(is_open, principal, info)
     }
 }

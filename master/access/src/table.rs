@@ -3,7 +3,7 @@
 //! `listen` calls [`check_peer`] for HTTP and [`check_grpc`] for gRPC. `http::server` applies the
 //! rule of each route, and [`check_call`] that of each call of the operator API.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
@@ -186,10 +186,15 @@ pub fn check_registration(access: &Access, peer: Option<&Peer>) -> Result<(), St
 ///
 /// # Errors
 /// Returns the reason why the agent may not register.
-pub fn check_mesos_agent(access: &Access, proof: &str, is_open: bool) -> anyhow::Result<()> {
+pub fn check_mesos_agent(
+    access: &Access,
+    proof: &str,
+    is_open: bool,
+    address: Option<IpAddr>,
+) -> anyhow::Result<()> {
     let principal = access
         .authenticator
-        .mesos_agent(proof, is_open)
+        .mesos_agent(proof, is_open, address)
         .map_err(|reason| anyhow!(reason))?;
     if access.acls.may_register_agent(principal.as_deref()) {
         return Ok(());

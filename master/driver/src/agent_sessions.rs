@@ -33,6 +33,8 @@ use crate::takeover::Takeover;
 
 /// The metadata key of a Mesos agent's CRAM-MD5 proof, which the leader verifies again.
 pub const PROOF: &str = "caprock-agent-proof-bin";
+/// The metadata key of a Mesos agent's IP address, by which the leader finds its opening.
+pub const ADDRESS: &str = "caprock-agent-address-bin";
 
 /// The number of orders that are queued for an agent before its stream is closed.
 const ORDER_BUFFER: usize = 4_096;
@@ -115,7 +117,11 @@ impl MesosAgentSession for AgentService {
             .unwrap_or_default();
         // The master that the agent is connected to has checked its source.
         let may_be_open = self.access.tls.has_wide_opening();
-        access::check_mesos_agent(&self.access, &String::from_utf8_lossy(&proof), may_be_open)
+        let address = request.metadata().get_bin(ADDRESS);
+        let address =
+            address.and_then(|it| str::from_utf8(&it.to_bytes().ok()?).ok()?.parse().ok());
+        let proof = String::from_utf8_lossy(&proof);
+        access::check_mesos_agent(&self.access, &proof, may_be_open, address)
             .map_err(|error| Status::permission_denied(error.to_string()))?;
         if self.takeover.awaits_import() {
             let text = "Mesos agents are accepted after `caprock migrate import`; to do without an \

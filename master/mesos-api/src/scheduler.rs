@@ -91,7 +91,8 @@ async fn read_and_pass(
         return Ok(reply::empty(StatusCode::ACCEPTED));
     }
     let (call, from_body, body) = read(&parts.headers, body, &api.config.limits).await?;
-    let caller = caller(principal, &parts.headers, from_body)?;
+    let mut caller = caller(principal, &parts.headers, from_body)?;
+    caller.is_by_opening = (api.authenticator).is_by_opening(caller.principal.as_deref(), &parts);
     let place = admit(api, &caller, &call)?;
     let principal = caller.principal.as_deref();
     let arrival = (api.admission).arrive(&api.published.registry(), principal, &call)?;
@@ -327,7 +328,7 @@ async fn subscribe(
         acls: Arc::clone(&api.acls),
         published: Arc::clone(&api.published),
         principal: caller.principal.clone(),
-        is_open: headers::is_open(&parts),
+        entrance: api.authenticator.entrance(&parts),
     };
     let answer = api.driver.subscribe(caller, framework_id, subscribe).await;
     drop(slot);
@@ -383,7 +384,7 @@ fn admit(api: &SchedulerApi, caller: &Caller, call: &Call) -> Result<OpenCall, B
     place.ok_or_else(|| too_many("Too many concurrent calls (--max-calls-per-framework)"))
 }
 
-/// Applies the ACLs to a call.
+/// Applies the ACLs to a call, and notes how its scheduler gets in.
 fn authorize(
     api: &SchedulerApi,
     parts: &Parts,
@@ -392,7 +393,27 @@ fn authorize(
 ) -> Result<(), Box<Reply>> {
     let (registry, is_open) = (api.published.registry(), headers::is_open(parts));
     let authorized = (api.acls).authorize_call(&registry, is_open, call, caller);
-    authorized.map_err(|error| Box::new(reply::text(StatusCode::FORBIDDEN, error.0)))
+    authorized.map_err(|error| Box::new(reply::text(StatusCode::FORBIDDEN, error.0)))?;
+    let (authenticator, principal) = (&api.authenticator, caller.principal.as_deref());
+    let info = call.subscribe.as_ref().map(|it| &it.framework_info);
+    if let Some(opened_as) = principal.filter(|_| caller.is_by_opening)
+        && let Some(claimed) = info.and_then(|it| it.principal.as_deref())
+        && !authenticator.may_claim(opened_as, claimed)
+    {
+        caller.denied_subscription = Some(format!(
+            "The principal '{claimed}' has its own credentials or opening, and this scheduler is \
+             admitted as '{opened_as}': authenticate, or open its source with --as {claimed}"
+        ));
+    }
+    // A framework that has tasks has made one of these calls to this leader.
+    if matches!(call.r#type(), call::Type::Subscribe | call::Type::Accept)
+        && caller.denied_subscription.is_none()
+        && let Some(id) = &call.framework_id
+    {
+        let scheduler = authenticator.scheduler(principal, parts);
+        (authenticator.callers).note_scheduler(&registry, FrameworkId::from(id), scheduler);
+    }
+    Ok(())
 }
 
 /// Builds the response with a scheduler's event stream, and the headers that gateways need.

@@ -20,7 +20,7 @@ use caprock_proto::caprock::admin::{
     AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, LogRevision, Member,
     MemberIntent, MemberRole, MembersResponse, PromoteMemberRequest, QuorumStatusRequest,
     QuorumStatusResponse, RemoveMemberRequest, Replication, SaveSnapshotRequest, SnapshotPiece,
-    TransferLeaderRequest, TransferLeaderResponse, Validity, WatchLeaderRequest,
+    TransferLeaderRequest, TransferLeaderResponse, Validity, WatchLeaderRequest, WideOpening,
 };
 use caprock_raft_store::{
     Leader, Leadership, MemberError, MemberStatus, Part, Remedy, Role, TransferError,
@@ -101,6 +101,9 @@ impl AdminService {
             dns_failure: self.discovery.dns_failure().unwrap_or_default(),
             backup: Some(self.backups.status()),
             service_account: Some(outages::report(&self.published)),
+            wide_opening: Some(WideOpening {
+                networks: (self.tls.open_networks().iter().map(ToString::to_string)).collect(),
+            }),
             log_revision: Some(LogRevision {
                 current: revision,
                 committed: revision != 0,

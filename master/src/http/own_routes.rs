@@ -41,7 +41,7 @@ impl Server {
         }
         let principal = match self.authenticate_task(route, &mut parts).await? {
             Some(name) => Some(name),
-            None => (self.authenticator).authenticate(route.row.rule.realm, &parts)?,
+            None => self.authenticator.admit(route.row.rule, &parts)?,
         };
         let grant = route.signature.streams.then(|| {
             let (authenticator, acls) = (&self.authenticator, &self.acls);

@@ -74,6 +74,7 @@ impl Server {
         let (mut parts, body) = request.into_parts();
         adopt_standard_key(&mut parts.headers);
         adopt_source(&self.secrets.access.tls, &mut parts);
+        self.authenticator.limit_vouching(&mut parts);
         let is_from_console = console::password_login::is_from_console(&parts.headers);
         console::password_login::resolve(&self.authenticator, &self.published, &mut parts.headers);
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
@@ -108,7 +109,7 @@ impl Server {
         {
             pipeline.settled().await;
         }
-        let principal = self.authenticator.authenticate(route.rule.realm, &parts)?;
+        let principal = self.authenticator.admit(route.rule, &parts)?;
         let grant = self.grant(route.endpoint, principal.as_deref(), &parts);
         let is_proxied = route.endpoint == Endpoint::AgentProxy;
         // The input of a session is a request that stays open.

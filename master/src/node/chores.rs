@@ -28,6 +28,10 @@ pub(super) fn start(master: &Arc<Master>, raft_threads: Option<Handle>) -> JoinS
     chores.spawn(restarting("keys of issuers", master, |master| async move {
         master.server.authenticator.logins.keep_keys().await;
     }));
+    allow_plaintext(master);
+    chores.spawn(restarting("openings", master, |master| async move {
+        follow_openings(&master).await;
+    }));
     caprock_master_keys::chores::start(
         &mut chores,
         &master.pki,
@@ -37,6 +41,27 @@ pub(super) fn start(master: &Arc<Master>, raft_threads: Option<Handle>) -> JoinS
     caprock_master_joining::start(&mut chores, &master.joining);
     caprock_master_backups::start(&mut chores, &master.backup_task);
     chores
+}
+
+/// Lets the sources of narrow openings connect in plaintext.
+fn allow_plaintext(master: &Master) {
+    let published = &master.access.published;
+    let mut networks = published.openings().borrow().networks();
+    networks.extend(&published.config().plaintext_mesos_agents);
+    master.tls.set_narrow_sources(&networks);
+}
+
+async fn follow_openings(master: &Master) {
+    let published = &master.access.published;
+    let (mut openings, mut settings) = (published.openings(), published.settings.watch());
+    loop {
+        allow_plaintext(master);
+        tokio::select! {
+            Ok(()) = openings.changed() => {}
+            Ok(()) = settings.changed() => {}
+            else => return,
+        }
+    }
 }
 
 /// Lets the cleanup of secrets ask the job runner.

@@ -115,6 +115,7 @@ pub(super) async fn assemble(
     let keyring = Arc::clone(&keystore.keyring);
     let settings = Effective::new(Arc::clone(&config), Some(keyring.clone()));
     let published = Arc::new(Published::new(shown(&config)).with_settings(settings));
+    let authenticator = authenticator.with_wide_opening_of(&tls);
     let authenticator = Arc::new(authenticator.with_revocations_of(&published));
     let acls = acls.with_groups_of(&authenticator.logins.callers);
     let acls = Arc::new(acls.with_teams_of(&published));
@@ -159,7 +160,7 @@ pub(super) async fn assemble(
     let agent_proxy = part! {
         AgentProxy: config, tls, published, session_log,
         caprock_relay = Relay::new(tls.link(Peer::Agent)),
-        mesos_relay = Relay::new(mesos_agents::connector(&tls, &config))
+        mesos_relay = Relay::new(mesos_agents::connector(&tls))
     };
     let leader_health = part! { LeaderHealth: config, member, store, published, tls, health };
     let keys = part! { Keys: config, store, tls, keyring, needs };
@@ -207,7 +208,7 @@ pub(super) async fn assemble(
         OperatorApi: config, member, started_at, store, published, driver, access, admission,
         metrics, answers, logging_level, streams = Subscribers::default()
     };
-    let migration = part! { Migration: published, driver, agent_versions, takeover };
+    let migration = part! { Migration: access, published, driver, agent_versions, takeover };
     let timeline = part! { Timeline: member, store, published };
     let own_routes = part! {
         OwnRoutes: admission, console, discovery, driver, job_context, jobs, metrics, migration,

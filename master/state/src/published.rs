@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use arc_swap::{ArcSwap, Guard};
 use caprock_leader::LeaderView;
 use caprock_model::Millis;
+use caprock_model::opening::Openings;
 use caprock_process::clock;
 use caprock_quorum::outages::Watch;
 use caprock_quorum::staleness::Evidence;
@@ -89,6 +90,7 @@ pub struct Published {
     /// Wakes the job runner when the view has a supply that its waiting jobs have not seen.
     pub new_supply: Notify,
     pki: watch::Sender<Arc<PkiState>>,
+    openings: watch::Sender<Arc<Openings>>,
     changes: broadcast::Sender<Arc<Change>>,
     /// Held from the first change of a batch until the registry has them all.
     applying: Mutex<()>,
@@ -131,6 +133,7 @@ impl Published {
             view: ArcSwap::default(),
             new_supply: Notify::new(),
             pki: watch::Sender::default(),
+            openings: watch::Sender::default(),
             changes: broadcast::Sender::new(CHANGE_BUFFER),
             applying: Mutex::default(),
             current_at_ms: AtomicI64::new(0),
@@ -185,11 +188,20 @@ impl Published {
         self.pki.subscribe()
     }
 
+    /// Watches the narrow openings.
+    pub fn openings(&self) -> watch::Receiver<Arc<Openings>> {
+        self.openings.subscribe()
+    }
+
     pub fn set_registry(&self, registry: Registry) {
         let _deriving = self.deriving.lock();
         if !Arc::ptr_eq(self.registry().settings(), registry.settings()) {
             self.settings.derive(&registry);
         }
+        self.openings.send_if_modified(|published| {
+            let previous = std::mem::replace(published, Arc::clone(registry.openings()));
+            !Arc::ptr_eq(&previous, published)
+        });
         self.pki.send_if_modified(|published| {
             let changed = !Arc::ptr_eq(published, registry.pki());
             if changed {

@@ -6,5 +6,6 @@ pub mod allocation;
 pub mod audit;
 pub mod clients;
 pub mod events;
+pub mod openings;
 pub mod revoked_users;
 pub mod teams;

@@ -137,7 +137,7 @@ impl LeaderState {
         if info.id.as_ref().is_some_and(|id| is_reserved_id(&id.value)) && !caller.is_job_runner {
             return Err(Denial::error(SubscribeError::Invalid, RESERVED_ID));
         }
-        if info.principal.is_none() {
+        if info.principal.is_none() && !caller.is_by_opening {
             info.principal.clone_from(&caller.principal);
         }
         let is_retry = match &first_key {
@@ -251,7 +251,8 @@ impl LeaderState {
             suppressed: known.suppressed.clone(),
         });
         self.sessions.begin(session.id, framework.clone());
-        let principal = info.principal.clone().unwrap_or_default();
+        let principal = caller.principal.clone().or_else(|| info.principal.clone());
+        let principal = principal.unwrap_or_default();
         let creates = first_key.clone().filter(|_| !is_retry);
         let creates = creates.map(|key| (info.principal.clone(), key));
         let command = SubscribeFramework {
@@ -477,6 +478,7 @@ fn check_call(
     let invalid = |error: Invalid| Invalid(format!("Failed to validate scheduler::Call: {error}"));
     validate::scheduler_call(&call).map_err(invalid)?;
     if let Some(principal) = &caller.principal
+        && !caller.is_by_opening
         && let Some(claimed) = &subscribe.framework_info.principal
         && principal != claimed
     {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use caprock_master_access::Authenticator;
 use caprock_master_state::config::MasterConfig;
 use caprock_model::AgentId;
+use caprock_model::opening::Source;
 use caprock_pki::client::role_to_proto;
 use caprock_pki::request::key_hash;
 use caprock_pki::sha256;
@@ -187,6 +188,17 @@ fn by_token(
             .any(|it| it.token == token.id && it.revoked_ms.is_some())
     {
         return Err(denied("has no uses left"));
+    }
+    if role == Role::Gateway && token.name.is_empty() {
+        let (openings, source) = (registry.openings(), Source::Gateway(id.clone()));
+        let has_rights = openings.iter().any(|it| *it.source == source)
+            || openings.earlier_gateways().contains(&id);
+        if has_rights && !records.iter().any(|it| it.token == token.id) {
+            return Err(Status::permission_denied(format!(
+                "{source} has an opening, and the join token is not bound to it: create one with \
+                 `caprock token create --role gateway --name {id}`"
+            )));
+        }
     }
     if role == Role::Operator && token.name.is_empty() {
         let is_taken = records

@@ -84,7 +84,10 @@ async fn exchange(
     let proof = cram_md5::proof(&challenge, &response);
     // The registration checks whether this agent is inside the opening.
     let may_be_open = agents.host.access.tls.has_wide_opening();
-    let principal = agents.host.authenticator.mesos_agent(&proof, may_be_open);
+    let principal = agents
+        .host
+        .authenticator
+        .mesos_agent(&proof, may_be_open, Some(agent.1));
     principal.map_err(anyhow::Error::msg)?;
     agents.proofs.lock().insert(agent.clone(), proof.clone());
     link.send(cram_md5::verdict(true)).await?;

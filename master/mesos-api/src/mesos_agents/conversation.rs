@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::MesosAgents;
 use super::takeover::mesos_takes_over;
 use super::transport::{self, Route};
-use super::upstream::Upstream;
+use super::upstream::{Proof, Upstream};
 
 /// How long an agent may be silent. An agent that wants to register retries at least once a minute,
 /// so a silent agent has moved to another master.
@@ -26,7 +26,7 @@ pub(super) async fn run(
     agents: &MesosAgents,
     agent: &Pid,
     route: &Route,
-    proof: String,
+    proof: Proof,
     mut inbox: mpsc::Receiver<FromMesos>,
 ) -> io::Result<()> {
     let host = &agents.host;

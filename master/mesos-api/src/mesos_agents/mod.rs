@@ -25,7 +25,9 @@ use caprock_http::tally::Tally;
 use caprock_http::{Reply, reply};
 use caprock_libprocess::scheduler::{self, FromScheduler};
 use caprock_libprocess::{Letter, Message, Pid};
+use caprock_master_access::openings::NEEDS_TLS;
 use caprock_master_access::{Access, Authenticator};
+use caprock_master_api::responses::openings::OpeningKind;
 use caprock_master_api::table::AGENT_MESSAGES;
 use caprock_master_driver::DriverHandle;
 use caprock_master_driver::takeover::Takeover;
@@ -34,6 +36,7 @@ use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
 use caprock_mesos::agent::{self, BadMessage, FromMesos, Outgoing};
+use caprock_model::opening::Purpose;
 use caprock_process::supervise;
 use caprock_process::threads;
 use caprock_tls::Tls;
@@ -45,6 +48,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use transport::Route;
+use upstream::Proof;
 
 pub use transport::connector;
 
@@ -89,7 +93,7 @@ impl MesosAgents {
     /// Starts to accept Mesos agents.
     pub fn start(host: Arc<Host>, advertised: Option<SocketAddr>) -> Arc<Self> {
         let agents = Arc::new(Self {
-            connector: connector(&host.tls, &host.config),
+            connector: connector(&host.tls),
             host,
             advertised,
             conversations: Mutex::default(),
@@ -144,7 +148,7 @@ impl MesosAgents {
         letter.admit(AGENT_MESSAGES)?;
         let (peer, from) = (peer_of(&letter)?, &letter.from);
         let refusal = |error| reply::text(StatusCode::FORBIDDEN, format!("{from}: {error}"));
-        transport::check(peer).map_err(refusal)?;
+        self.check_transport(peer).map_err(refusal)?;
         let sender = (from.clone(), peer.address.ip());
         let name = letter.message.name.trim_start_matches(PACKAGE);
         if name.starts_with("Authenticat") {
@@ -170,10 +174,36 @@ impl MesosAgents {
         Ok(())
     }
 
+    /// Checks that a sender has an opening, or else the TLS or the flag that it needs.
+    fn check_transport(&self, peer: &Peer) -> anyhow::Result<()> {
+        let (host, address) = (&self.host, peer.address.ip().to_canonical());
+        let purpose = Purpose::MesosAgents;
+        let note = |kind| (host.authenticator.callers).note(address, None, Some(purpose), kind);
+        if peer.is_open() {
+            note(Some(OpeningKind::Wide));
+        } else if host.authenticator.is_opened(&address.into(), purpose) {
+            note(Some(OpeningKind::Narrow));
+            return Ok(());
+        } else if !peer.is_encrypted {
+            let config = host.published.config();
+            let mut networks = config.plaintext_mesos_agents.iter();
+            if !networks.any(|it| it.contains(&address)) {
+                note(None);
+                anyhow::bail!(NEEDS_TLS);
+            }
+        }
+        Ok(transport::check(peer)?)
+    }
+
     /// Returns the proof of an agent's principal, after checking that the agent may register.
     fn proof_of(&self, sender: &Sender, is_open: bool) -> Result<String, Box<Reply>> {
         let proof = self.proofs.lock().get(sender).cloned().unwrap_or_default();
-        let checked = caprock_master_access::check_mesos_agent(&self.host.access, &proof, is_open);
+        let checked = caprock_master_access::check_mesos_agent(
+            &self.host.access,
+            &proof,
+            is_open,
+            Some(sender.1),
+        );
         let refusal = |text| reply::text(StatusCode::FORBIDDEN, format!("{}: {text}", sender.0));
         checked.map_err(refusal)?;
         Ok(proof)
@@ -230,6 +260,10 @@ impl MesosAgents {
         conversations.insert(sender.clone(), inbox.clone());
         let agents = Arc::clone(self);
         self.running.spawn(async move {
+            let proof = Proof {
+                text: proof,
+                address: sender.1,
+            };
             let run = conversation::run(&agents, &sender.0, &route, proof, messages);
             if let Err(error) = Box::pin(run).await {
                 tracing::warn!(agent = %sender.0, %error, "lost the connection to a Mesos agent");

@@ -4,21 +4,19 @@ use std::io;
 use std::time::Duration;
 
 use caprock_libprocess::{Link, Pid, is_gone};
-use caprock_master_state::config::MasterConfig;
 use caprock_tls::{Connector, Mode, NotAllowed, Peer, Role, Tls};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns a connector that tries TLS, and then plaintext where the flags allow it.
-pub fn connector(tls: &Tls, config: &MasterConfig) -> Connector {
-    let networks = &config.plaintext_mesos_agents;
-    let tls = tls.clone().with_plaintext_networks(networks);
+/// Returns a connector that tries TLS, and then plaintext where an opening or a flag allows it.
+pub fn connector(tls: &Tls) -> Connector {
+    let tls = tls.clone().with_plaintext_to_narrow_sources();
     tls.link(Role::Agent).with_fallback_on_any_error()
 }
 
-/// Checks the certificate of a sender. Plaintext is checked when the connection is accepted.
+/// Checks the certificate of a sender. The caller has checked a sender that uses plaintext.
 pub(super) fn check(peer: &Peer) -> Result<(), NotAllowed> {
     match peer.is_encrypted {
         true => peer.check_role(&[Role::Agent]),
@@ -36,8 +34,7 @@ pub(super) struct Route {
 
 impl Route {
     /// Returns the route back to a sender. If TLS is required, the connector always decides whether
-    /// plaintext is allowed, because the sender's PID may name an address outside
-    /// `--plaintext-mesos-agents`.
+    /// plaintext is allowed, because the sender's PID may name an address outside the opening.
     pub fn back_to(peer: &Peer, master_pid: String, connector: &Connector) -> Self {
         let tries_tls = peer.is_encrypted || peer.mode == Mode::Require;
         Self {

@@ -1,12 +1,13 @@
 //! The gRPC session with the current leader on behalf of one Mesos agent. A leader connects to
 //! itself like any other member.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::Context;
 use caprock_gateway::LeaderAddress;
 use caprock_libprocess::Pid;
-use caprock_master_driver::agent_sessions::PROOF;
+use caprock_master_driver::agent_sessions::{ADDRESS, PROOF};
 use caprock_proto::caprock::session::mesos_agent_session_client::MesosAgentSessionClient;
 use caprock_proto::caprock::session::{FromAgent, FromMaster, Hello, from_agent};
 use caprock_tls::{Connector, Role};
@@ -30,10 +31,18 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
+/// What the leader needs to authenticate an agent.
+pub(super) struct Proof {
+    /// The CRAM-MD5 proof, or empty if the agent has none.
+    pub text: String,
+    /// The address that its messages come from.
+    pub address: IpAddr,
+}
+
 /// The current session of an agent.
 pub(super) struct Upstream {
     agent: Pid,
-    proof: String,
+    proof: Proof,
     /// The pause before the next session. It grows while sessions are short.
     backoff: Duration,
     session: Session,
@@ -47,7 +56,7 @@ struct Session {
 }
 
 impl Upstream {
-    pub fn open(host: &Host, agent: &Pid, proof: String, hello: Hello) -> Self {
+    pub fn open(host: &Host, agent: &Pid, proof: Proof, hello: Hello) -> Self {
         Self {
             session: Session::open(host, agent, &proof, hello, Duration::ZERO),
             agent: agent.clone(),
@@ -86,14 +95,16 @@ impl Upstream {
 }
 
 impl Session {
-    fn open(host: &Host, agent: &Pid, proof: &str, hello: Hello, pause: Duration) -> Self {
+    fn open(host: &Host, agent: &Pid, proof: &Proof, hello: Hello, pause: Duration) -> Self {
         let (outbox, outgoing) = mpsc::channel(OUTBOX);
         let (received, incoming) = mpsc::channel(1);
         let hello = Box::new(from_agent::Message::Hello(hello));
         let messages = futures::stream::iter([hello]).chain(ReceiverStream::new(outgoing));
         let mut request = tonic::Request::new(messages.map(from_agent));
-        let proof = MetadataValue::from_bytes(proof.as_bytes());
-        request.metadata_mut().insert_bin(PROOF, proof);
+        for (key, value) in [(PROOF, &proof.text), (ADDRESS, &proof.address.to_string())] {
+            let value = MetadataValue::from_bytes(value.as_bytes());
+            request.metadata_mut().insert_bin(key, value);
+        }
         let leader = LeaderAddress::new(host.store.leadership());
         let connector = host.tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
         let agent = agent.clone();

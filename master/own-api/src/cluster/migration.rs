@@ -1,20 +1,23 @@
 //! The endpoints behind `caprock migrate`, and the kinds and versions of agents.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use caprock_http::{Reply, reply};
 use caprock_leader::MigrationStep;
-use caprock_master_access::Caller;
 use caprock_master_access::reads::Snapshot;
+use caprock_master_access::{Access, Caller};
 use caprock_master_driver::agent_versions::AgentVersions;
 use caprock_master_driver::takeover::Takeover;
 use caprock_master_driver::{Answer, DriverHandle};
 use caprock_master_state::published::Published;
 use caprock_mesos::migrate::{AwaitedFramework, Progress};
+use caprock_model::opening::Purpose;
 use caprock_model::{Confinement, Protection};
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::Import;
+use caprock_registry::closing::Ways;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -25,6 +28,7 @@ use crate::api::{self, Done, Input, Json, Operation, State};
 #[derive(Debug)]
 pub struct Migration {
     pub published: Arc<Published>,
+    pub access: Arc<Access>,
     pub driver: DriverHandle,
     pub agent_versions: Arc<AgentVersions>,
     pub takeover: Arc<Takeover>,
@@ -84,8 +88,38 @@ pub(crate) async fn import(
     caller: Caller,
     Imported(import): Imported,
 ) -> api::Answer<Done> {
+    check_openings(&migration, &import)?;
     let step = MigrationStep::Import(Box::new(import));
     Ok(migrate(&migration, &caller, step).await.into())
+}
+
+/// Refuses to import an agent that the masters would not admit after the switch.
+fn check_openings(migration: &Migration, import: &Import) -> api::Answer<()> {
+    let (config, registry) = (migration.published.config(), migration.published.registry());
+    // Agents with certificates of this PKI and with passwords need no opening.
+    if config.authenticate_agents && config.tls.tls_ca.is_some() {
+        return Ok(());
+    }
+    let wide = migration.access.tls.open_networks();
+    let ways = Ways {
+        wide: &wide,
+        narrow: registry.openings(),
+        mesos_agents: &config.plaintext_mesos_agents,
+    };
+    let agents = import.agents.iter();
+    let agents = agents.filter_map(|it| it.report.as_ref()?.agent.as_ref());
+    let addresses = agents.filter_map(|it| Some(it.address.parse::<SocketAddr>().ok()?.ip()));
+    let mut outside =
+        addresses.filter(|it| !ways.admits(&(*it).into(), Some(Purpose::MesosAgents)));
+    let Some(address) = outside.next() else {
+        return Ok(());
+    };
+    let text = format!(
+        "No opening admits the Mesos agent at {address}, so it could not switch: run `caprock \
+         cluster open {address} --for mesos-agents`. `caprock migrate check` prints the openings \
+         for all agents"
+    );
+    Err(Box::new(reply::text(StatusCode::CONFLICT, text)))
 }
 
 pub(crate) async fn finish(
