@@ -32,6 +32,7 @@ pub mod manage_agent;
 pub mod master;
 pub mod migrate;
 pub mod offers;
+pub mod openings;
 pub mod outage;
 pub mod quorum;
 pub mod quota;

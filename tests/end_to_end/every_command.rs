@@ -52,6 +52,9 @@ const CASES: &[Case] = &[
     Prints("caprock user revoke oidc:Eve@example.com", "oidc:eve@example.com: revoked"),
     Prints("caprock user revoked", "oidc:eve@example.com"),
     Prints("caprock user restore oidc:eve@example.com", "restored"),
+    Prints("caprock cluster open 192.0.2.5 --for frameworks,read --as ann", "192.0.2.5: opened"),
+    Prints("caprock cluster openings", "frameworks,read"),
+    Prints("caprock cluster close 192.0.2.5", "192.0.2.5: closed"),
     Prints("caprock agent list", "node-b"),
     Prints("caprock run --name hi --user $ME --command 'echo hello'", "hello"),
     Prints("caprock task run --user $ME --mem 0.1GB --command 'echo hi' -o json 2> /dev/null \

@@ -24,6 +24,11 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ("Show what went wrong overnight", "--since 12h --severity warning"),
         ("Follow the events of a job", "--job web -f"),
     ]),
+    ("cluster open", &[
+        ("Admit the Mesos agents of a network", "10.1.0.0/16 --for mesos-agents"),
+        ("Admit the scheduler of a machine", "10.2.0.5 --for frameworks,read --as marathon"),
+        ("Admit the local clients of a gateway", "gateway/spark --for frameworks --as spark"),
+    ]),
     ("cluster drill", &[
         ("Show that every master can lead", ""),
         ("Test real faults with your own scripts", "--break ./power-off --repair ./power-on"),

@@ -2,18 +2,20 @@
 
 mod mesos;
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use caprock_auth::acl::Action;
-use caprock_client::Operator;
+use caprock_client::{ClientError, Operator};
 use caprock_mesos::migrate::{self, Assessment, Finding, Level, Progress, Source};
+use caprock_model::opening::Purpose;
 use caprock_proto::mesos::v1::master::{Call, call};
 use indicatif::ProgressBar;
 use serde_json::json;
 
 use super::interaction::{confirm, report};
-use super::lookup;
+use super::{lookup, openings};
 use crate::block_on;
 use crate::cli::{MigrateCommand, MigrateFlags, QueryFlags};
 use crate::output::{self, Fact, Format, Row, visible};
@@ -40,6 +42,7 @@ impl Row for Finding {
 async fn check(from: &str, format: Format) -> anyhow::Result<ExitCode> {
     let mut mesos = Mesos::new(from)?;
     let mut source = mesos.state().await?;
+    source.scheduler_addresses = mesos.scheduler_addresses().await?;
     let flags = mesos.flags().await.map(|flags| source.flags = flags);
     let actions: Vec<&str> = Action::ALL.iter().map(|action| action.name()).collect();
     let mut assessment = migrate::check(&source, &actions);
@@ -64,9 +67,16 @@ async fn check(from: &str, format: Format) -> anyhow::Result<ExitCode> {
 
 fn print_assessment(assessment: &Assessment) -> anyhow::Result<()> {
     output::print(Format::Table, &assessment.findings, "findings")?;
+    // The commands are comments, so that everything after the table is a valid file.
+    let openings = assessment
+        .openings
+        .iter()
+        .flat_map(|it| ["#   ", it.as_str(), "\n"]);
     let text = format!(
-        "\n# For `caprock master --config FILE`. Add id, advertise, quorum and data-dir.\n{}",
-        toml::to_string(&assessment.config)?
+        "\n# For `caprock master --config FILE`. Add id, advertise, quorum and data-dir.\n{}\n\
+         # Before the import, admit the agents and frameworks:\n{}",
+        toml::to_string(&assessment.config)?,
+        String::from_iter(openings)
     );
     output::write_out(output::visible_lines(&text).as_bytes())
 }
@@ -175,9 +185,35 @@ async fn import_settings(operator: &Operator, source: &Source) -> anyhow::Result
 }
 
 async fn status(query: &QueryFlags) -> anyhow::Result<ExitCode> {
-    let progress = progress(&lookup::operator(&query.target)).await?;
+    let operator = lookup::operator(&query.target);
+    let progress = progress(&operator).await?;
+    let callers = match openings::fetch(&operator).await {
+        // Masters of the previous release have no openings.
+        Err(error)
+            if matches!(
+                error.downcast_ref(),
+                Some(ClientError::Status { status: 404, .. })
+            ) =>
+        {
+            Vec::new()
+        }
+        list => list?.callers,
+    };
+    let refused = |purpose| {
+        let all = callers.iter().filter(|it| it.purpose == Some(purpose));
+        let (refused, admitted): (Vec<_>, Vec<_>) = all.partition(|it| it.admitted_by.is_none());
+        let refused = refused.into_iter().filter(|it| {
+            let mut others = admitted.iter();
+            !others.any(|other| other.address == it.address && other.age_ms <= it.age_ms)
+        });
+        Vec::from_iter(BTreeSet::from_iter(refused.map(openings::source_of)))
+    };
+    let (schedulers, agents) = (refused(Purpose::Frameworks), refused(Purpose::MesosAgents));
     if matches!(query.output, Format::Json) {
-        output::print_one(&progress)?;
+        let mut shown = serde_json::to_value(&progress)?;
+        shown["refused_schedulers"] = json!(schedulers);
+        shown["refused_agents"] = json!(agents);
+        output::print_one(&shown)?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut facts = vec![Fact::new("phase", &progress.phase)];
@@ -194,6 +230,8 @@ async fn status(query: &QueryFlags) -> anyhow::Result<ExitCode> {
         ("running Mesos master", &progress.mesos_masters),
         ("unreachable agent", &progress.unreachable_agents),
         ("missing agent", &progress.awaited_agents),
+        ("refused agent", &agents),
+        ("refused scheduler", &schedulers),
     ] {
         facts.extend(values.iter().map(|value| Fact::new(name, value)));
     }

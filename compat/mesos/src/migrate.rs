@@ -1,17 +1,19 @@
 //! Assesses and converts the state of a running Mesos master, for `caprock migrate`.
 //!
-//! Reading order: [`Source`], `lost`, `check` with `flags` and `acls`, `import`.
+//! Reading order: [`Source`], `lost`, `check` with `flags`, `acls` and `openings`, `import`.
 
 mod acls;
 mod check;
 mod flags;
 mod import;
 mod lost;
+mod openings;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use caprock_proto::mesos::v1::maintenance::Schedule;
 use caprock_proto::mesos::v1::master::response::{
@@ -41,6 +43,8 @@ pub struct Source {
     pub down_machines: Vec<MachineId>,
     /// The unreachable and gone agents, unless the master does not serve its registry.
     pub lost: Option<LostAgents>,
+    /// The addresses of the schedulers by framework ID, as far as they are known.
+    pub scheduler_addresses: BTreeMap<String, IpAddr>,
 }
 
 impl Source {

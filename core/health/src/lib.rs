@@ -7,6 +7,7 @@ mod agents;
 mod backups;
 mod mismatch;
 mod names;
+mod openings;
 mod quarantine;
 mod quorum;
 mod seats;
@@ -41,6 +42,8 @@ pub struct Facts {
     pub capacity: Option<Capacity>,
     pub work: Option<Work>,
     pub migration: Migration,
+    /// The narrow openings, in words.
+    pub openings: Vec<String>,
     pub quarantined: Quarantined,
     pub state: Option<StateSize>,
     pub certificates: Option<Certificates>,
@@ -59,6 +62,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         backups::check(members.clone()),
         settings::check(members.clone()),
         names::check(members),
+        openings::check(facts.quorum.own.wide_opening.as_ref(), &facts.openings),
         facts.migration.check(),
         facts.quarantined.check(),
         facts.state.as_ref().map(StateSize::check),

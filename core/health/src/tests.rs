@@ -65,6 +65,17 @@ fn expect(status: Status, kinds: &str, change: impl FnOnce(&mut Facts)) {
 }
 
 #[test]
+fn openings_are_remarks() {
+    expect(Ok, "wide_opening", |facts| {
+        let wide = facts.quorum.own.wide_opening.get_or_insert_default();
+        wide.networks.push("10.0.0.0/8".to_owned());
+    });
+    expect(Ok, "narrow_openings", |facts| {
+        facts.openings.push("10.2.0.5 for read".to_owned());
+    });
+}
+
+#[test]
 fn names_that_any_member_cannot_resolve_are_a_remark() {
     let unresolved = |facts: &mut Facts| {
         facts.quorum.own.unresolved_addresses = vec!["m3:5050".to_owned()];

@@ -328,7 +328,7 @@ mod tests {
 
     fn authenticator() -> Authenticator {
         Authenticator {
-            enabled: vec![Flag::HttpFrameworks],
+            enabled: ArcSwap::from_pointee(vec![Flag::HttpFrameworks]),
             ..Authenticator::default()
         }
     }

@@ -12,6 +12,7 @@ pub mod cluster;
 pub mod console;
 pub mod events;
 pub mod jobs;
+mod openings;
 pub mod revoked_users;
 pub mod routes;
 mod secrets;

@@ -2,6 +2,7 @@
 //! neither cluster receives the other's credentials.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -94,6 +95,7 @@ impl Mesos {
                 .schedule,
             down_machines: status.down_machines,
             lost,
+            scheduler_addresses: BTreeMap::new(),
         })
     }
 
@@ -106,6 +108,38 @@ impl Mesos {
         };
         let lost = LostAgents::from_registry(&registry, master_id).map(Some);
         lost.with_context(|| format!("cannot read the Mesos master at {}", self.name()))
+    }
+
+    /// Finds the machines of the schedulers. Mesos knows the address of a libmesos driver, and of
+    /// other schedulers only the host name that they report.
+    pub async fn scheduler_addresses(&mut self) -> anyhow::Result<BTreeMap<String, IpAddr>> {
+        #[derive(Deserialize)]
+        struct Summary {
+            frameworks: Vec<Framework>,
+        }
+        #[derive(Deserialize)]
+        struct Framework {
+            id: String,
+            pid: Option<String>,
+            hostname: Option<String>,
+        }
+        let summary = match self.send(Method::GET, "/state-summary", Vec::new()).await {
+            Err(error) if error.is::<NotServed>() => return Ok(BTreeMap::new()),
+            other => other?,
+        };
+        let summary: Summary =
+            serde_json::from_slice(&summary).with_context(|| self.not_mesos())?;
+        let locate = |framework: Framework| {
+            let pid = framework.pid.as_deref().and_then(|it| it.split_once('@'));
+            let of_driver = pid.and_then(|(_, address)| address.parse::<SocketAddr>().ok());
+            let address = of_driver.or_else(|| {
+                let host = framework.hostname.as_ref().filter(|it| !it.is_empty())?;
+                let found = caprock_resolver::resolve_blocking(&format!("{host}:{DEFAULT_PORT}"));
+                found.ok()?.into_iter().next()
+            })?;
+            Some((framework.id, address.ip()))
+        };
+        Ok(summary.frameworks.into_iter().filter_map(locate).collect())
     }
 
     pub async fn flags(&mut self) -> anyhow::Result<BTreeMap<String, String>> {

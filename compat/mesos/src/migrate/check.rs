@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use caprock_proto::mesos::v1::master::response::get_agents;
 use serde::Serialize;
 
-use super::{Source, flags, import};
+use super::{Source, flags, import, openings};
 
 /// The maximum number of names in one finding.
 const NAMED: usize = 5;
@@ -40,6 +40,8 @@ pub struct Assessment {
     pub findings: Vec<Finding>,
     /// The flags of `caprock master` that are equivalent to those of the Mesos master.
     pub config: BTreeMap<String, String>,
+    /// The commands that admit the agents and frameworks.
+    pub openings: Vec<String>,
 }
 
 impl Assessment {
@@ -105,6 +107,7 @@ pub fn check(source: &Source, actions: &[&str]) -> Assessment {
     }
     check_agents(source, &mut out);
     check_frameworks(source, &mut out);
+    openings::derive(source, &mut out);
     let machines = source.down_machines.iter();
     out.warn_of(
         "maintenance",

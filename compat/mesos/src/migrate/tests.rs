@@ -296,3 +296,18 @@ fn check_translates_flags_and_names_blockers() {
         ["flags", "agents"]
     );
 }
+
+#[test]
+fn check_prints_an_opening_for_each_agent_and_scheduler() {
+    let mut source = source(&[]);
+    let info = &mut source.frameworks.frameworks[0].framework_info;
+    (info.name, info.principal) = ("Spark Pi; $(reboot)".to_owned(), None);
+    let unknown = check(&source, &[]);
+    let of_agent = "caprock cluster open 10.0.0.1 --for mesos-agents";
+    assert_eq!(unknown.openings, [of_agent]);
+    let mut messages = unknown.findings.iter().map(|it| &it.message);
+    assert!(messages.any(|it| it.contains("open ADDRESS")));
+    source.scheduler_addresses = [("f".to_owned(), [10, 2, 0, 5].into())].into();
+    let of_scheduler = "caprock cluster open 10.2.0.5 --for frameworks,read --as Spark-Pi-reboot";
+    assert_eq!(check(&source, &[]).openings, [of_agent, of_scheduler]);
+}

@@ -274,6 +274,16 @@ pub const REMARKS: &[Kind] = &[
         "Remove the pin when you no longer need a [way back](../operating/upgrading.md).",
     ),
     kind(
+        "wide_opening",
+        "The networks of `--open` need neither TLS nor credentials.",
+        "Unless you trust them, [close the cluster](../mesos/openings.md#closing-an-opening).",
+    ),
+    kind(
+        "narrow_openings",
+        "[Openings](../mesos/openings.md) admit some sources without credentials.",
+        "Close those that `caprock cluster openings` shows without recent callers.",
+    ),
+    kind(
         "member_behind",
         "A master is catching up with the log.",
         "Wait. `caprock quorum status` shows its progress.",

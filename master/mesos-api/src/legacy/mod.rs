@@ -146,7 +146,7 @@ fn write(
 ) -> anyhow::Result<()> {
     match endpoint {
         Endpoint::StateSummary => {
-            summary::state_summary(&api.published.config(), &api.member, snapshot, out)
+            summary::state_summary(&api.published.config(), &api.member, snapshot, out);
         }
         Endpoint::Slaves => slaves::slaves(snapshot, parameters.get("slave_id"), out),
         Endpoint::Frameworks => {

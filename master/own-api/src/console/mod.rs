@@ -25,7 +25,7 @@ mod members;
 mod overview;
 pub mod pages;
 pub mod password_login;
-mod peers;
+pub(crate) mod peers;
 mod permissions;
 mod roles;
 mod secrets;

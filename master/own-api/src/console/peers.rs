@@ -18,7 +18,7 @@ use super::Console;
 const RECEIVED_BYTES_MAX: usize = 2 << 20;
 
 /// Returns the body of a successful response.
-pub(super) async fn get(
+pub(crate) async fn get(
     console: &Console,
     caller: &Parts,
     address: &str,

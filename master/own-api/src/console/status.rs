@@ -10,6 +10,7 @@ use caprock_master_access::reads::Snapshot;
 use caprock_master_api::NO_LEADER;
 use caprock_master_monitoring::health_facts;
 use caprock_model::FrameworkId;
+use caprock_model::opening::Purpose;
 use caprock_process::clock;
 use http::StatusCode;
 
@@ -51,6 +52,12 @@ fn add_costly_facts(reader: &Reader, jobs: Option<Census>, facts: &mut Facts) {
     }
     facts.capacity = Some(capacity);
     facts.certificates = Some(console.health_sources.certificates());
+    if reader.allows_all(Action::ViewFlags) {
+        for ((source, _), purposes) in snapshot.registry.openings().grouped() {
+            let purposes = Purpose::list(&purposes);
+            facts.openings.push(format!("{source} for {purposes}"));
+        }
+    }
 
     let work = facts.work.get_or_insert_default();
     let (listed, others) = jobs.map(|it| (it.listed, it.others)).unzip();

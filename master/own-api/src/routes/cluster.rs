@@ -13,7 +13,7 @@ use crate::cluster::{
 };
 use crate::console::pages;
 use crate::jobs::{drains, restore};
-use crate::{audit, events};
+use crate::{audit, events, openings};
 
 const VIEW_ALL: Acl = Filter(&[ViewRoles, ViewFrameworks, ViewTasks]);
 const ADMINISTER: Acl = Require(ManageMembers);
@@ -68,6 +68,17 @@ pub(super) fn routes() -> Vec<Route> {
         leader(POST, "/quorum/transfer-leader", ReadWrite, ADMINISTER,
             "Transfer leadership to the member in `{\"to\": ID}`")
             .named("transferLeadership").to(pages::transfer_leadership),
+        leader(GET, "/openings", Query, ADMINISTER, "Openings, and their recent callers")
+            .named("listOpenings").to(openings::list),
+        local(GET, "/openings/callers", Query, ADMINISTER,
+            "Recent callers of the openings at this master")
+            .named("listOpeningCallers").to(openings::own_callers),
+        leader(POST, "/openings", Identity, Require(ManageTokens),
+            "Admit a source without credentials, for some purposes")
+            .named("createOpening").idempotent().to(openings::open),
+        leader(POST, "/openings/close", Identity, Require(ManageTokens),
+            "Close the wide opening, or the openings of a source")
+            .named("closeOpening").retry(Retry::Exclusive).to(openings::close),
         leader(GET, "/migration", Query, ADMINISTER, "State of the migration from Mesos")
             .named("getMigration").to(migration::show),
         leader(POST, "/migration-import", Identity, ADMINISTER,

@@ -86,6 +86,13 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
             let path = format!("/teams/{}", team.name);
             vec![Probe::reserved(request(path, r#"{"users": ["root"]}"#))]
         }
+        "GET /openings" | "GET /openings/callers" => {
+            vec![Probe::reserved(request(path.to_owned(), ""))]
+        }
+        "POST /openings" | "POST /openings/close" => {
+            let body = json!({"source": "192.0.2.1", "purposes": ["mesos-agents"]});
+            vec![Probe::reserved(Request::post(path, body))]
+        }
         "GET /revoked-users" => vec![Probe::reserved(request(path.to_owned(), ""))],
         "PUT /revoked-users/{principal}" | "DELETE /revoked-users/{principal}" => {
             let path = "/revoked-users/oidc:ann@example.com".to_owned();
