@@ -15,6 +15,7 @@ use caprock_gateway::libmesos::{self, Drivers};
 use caprock_http::server;
 use caprock_master_access::{Acls, Authenticator};
 use caprock_master_driver::{discovery, jobs};
+use caprock_master_joining::{Restart, Watch};
 use caprock_master_keys::pki::Keystore;
 use caprock_master_keys::pki::grpc::CertificateService;
 use caprock_master_keys::secrets;
@@ -78,6 +79,14 @@ async fn run_until(
             corrected = Some(*address);
             continue;
         }
+        let error = match error.downcast::<Restart>() {
+            Ok(restart) => {
+                restart.prepare(&mut config)?;
+                corrected = None;
+                continue;
+            }
+            Err(error) => error,
+        };
         if !is_disk_full(&error) {
             return Err(error);
         }
@@ -143,6 +152,8 @@ async fn run_until_disk_full(
         }
         leader_config.member_id = config.id;
     }
+    let (watch, config) = Watch::start(config).await;
+    let config = &config;
     let published = match corrected {
         Some(corrected) => corrected,
         None => member::own_address(config).published().await,
@@ -192,7 +203,7 @@ async fn run_until_disk_full(
         member = master.member.id, address = %master.member.address, "master started"
     );
 
-    let failure = wait_for_stop(&master, published, hangups, shutdown).await;
+    let failure = wait_for_stop(&master, published, &watch, hangups, shutdown).await;
     master.gateway.prepare_to_stop();
     drop(announcement);
     chores.abort_all();
@@ -251,6 +262,7 @@ fn start_server(
 async fn wait_for_stop(
     master: &Arc<Master>,
     published: Published,
+    watch: &Watch,
     hangups: &mut Signal,
     shutdown: impl Future<Output = ()>,
 ) -> Option<anyhow::Error> {
@@ -269,6 +281,7 @@ async fn wait_for_stop(
             tracing::info!(address = master.member.address, "address resolved; reinitializing");
             Some(AddressResolved(corrected).into())
         }
+        restart = watch.restart(&master.joining) => Some(restart.into()),
         never = reload::on(hangups, master) => match never {},
         never = master.answers.evict_expired() => match never {},
     }
