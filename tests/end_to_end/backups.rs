@@ -1,6 +1,7 @@
 //! What survives a backup and a change of keys: job IDs and secrets.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use caprock_tests::cluster::{free_ports, test_dir};
@@ -195,14 +196,87 @@ async fn backup_fails_until_the_command_has_copied_a_usable_snapshot() -> Result
     fs::create_dir(&remote)?;
     eventually("a copy with its key", async || {
         ensure!(metric("caprock/snapshots/last_success_secs").await? > 0.0);
-        let files = fs::read_dir(&remote)?.flatten().map(|it| it.path());
-        let snapshots = files.filter(|it| it.extension().is_some_and(|it| it == "snapshot"));
-        let newest = snapshots.max().context("no copy")?;
+        let newest = snapshots_in(&remote)?.pop().context("no copy")?;
         let shown = output(&["snapshot", "inspect", &newest.display().to_string()]).await?;
         ensure!(shown.contains(".snapshot.key"), shown);
         Ok(())
     })
     .await;
+    Ok(())
+}
+
+/// Returns the snapshots in a directory, oldest first.
+fn snapshots_in(dir: &Path) -> Result<Vec<PathBuf>> {
+    let files = fs::read_dir(dir)?.flatten().map(|it| it.path());
+    let snapshots = files.filter(|it| it.extension().is_some_and(|it| it == "snapshot"));
+    let mut snapshots = Vec::from_iter(snapshots);
+    snapshots.sort();
+    Ok(snapshots)
+}
+
+#[tokio::test]
+async fn snapshots_that_overlap_rotations_have_their_keys() -> Result<()> {
+    let dir = test_dir()?;
+    let backups = dir.path().join("backups");
+    let flag = format!("--snapshot-dir={}", backups.display());
+    let flags = [&flag, "--snapshot-interval=1secs", "--snapshot-retain=999"];
+    let mut cluster = Cluster::start_masters(dir, &free_ports(3)?, &flags)?;
+    set_secret(&cluster).await?;
+    let before = snapshots_in(&backups).map_or(0, |it| it.len());
+    eventually("rotations during twelve snapshots", async || {
+        succeeds(&cluster, "cert rotate-ca --yes").await;
+        ensure!(snapshots_in(&backups)?.len() >= before + 12);
+        Ok(())
+    })
+    .await;
+    cluster.kill_masters(0..3);
+    for file in &snapshots_in(&backups)?[before..] {
+        output(&["snapshot", "rehearse", &file.display().to_string()]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn restore_holds_the_command_until_it_is_released() -> Result<()> {
+    let dir = test_dir()?;
+    let remote = dir.path().join("remote");
+    fs::create_dir(&remote)?;
+    let to = remote.display();
+    let command = format!(r#"--snapshot-command=cp "$SNAPSHOT_FILE" {to}/"#);
+    let flags = [&command, "--snapshot-interval=1secs"];
+    let mut cluster = Cluster::start_masters(dir, &free_ports(1)?, &flags)?;
+    let file = path(&cluster, "saved.snapshot");
+    // The master stores its flag a moment after it has begun to serve.
+    shows(&cluster, "cluster audit", "snapshot-command").await;
+    succeeds(&cluster, &format!("snapshot save {file}")).await;
+    cluster.masters[0].kill();
+    fs::rename(&remote, cluster.dir.path().join("earlier"))?;
+    fs::create_dir(&remote)?;
+
+    output(&["snapshot", "rehearse", &file]).await?;
+    restore(&mut cluster, &file).await?;
+    shows(&cluster, "restore status", "snapshot-command").await;
+    // Without --snapshot-dir, the snapshots are in the data directory.
+    let local = cluster.dir.path().join("master-1/backups");
+    eventually("two local snapshots", async || {
+        ensure!(snapshots_in(&local)?.len() >= 2);
+        Ok(())
+    })
+    .await;
+    ensure!(snapshots_in(&remote)?.is_empty());
+
+    succeeds(&cluster, "restore resolve setting/snapshot-command --yes").await;
+    eventually("a copy", async || {
+        ensure!(!snapshots_in(&remote)?.is_empty());
+        Ok(())
+    })
+    .await;
+
+    // Discarding the item removes the command, although this master still has the flag.
+    restore(&mut cluster, &file).await?;
+    shows(&cluster, "restore status", "snapshot-command").await;
+    succeeds(&cluster, "restore resolve --all --discard --yes").await;
+    shows(&cluster, "status", "no backup is configured").await;
     Ok(())
 }
 

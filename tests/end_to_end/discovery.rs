@@ -26,7 +26,7 @@ const ACLS: &str = r#"--acls={"view_tasks":[
     {"principals":{"type":"ANY"},"users":{"type":"ANY"}}]}"#;
 
 /// Waits until the output of `dig` for this query contains `expected`.
-async fn dig(port: u16, query: &str, expected: &str) {
+pub async fn dig(port: u16, query: &str, expected: &str) {
     eventually(query, async || {
         let mut dig = tokio::process::Command::new("dig");
         dig.args([&format!("@{DNS_HOST}"), "-p", &port.to_string()]);
@@ -54,16 +54,18 @@ async fn endpoints(master: &str, count: usize) -> Vec<String> {
 async fn every_master_answers_over_http_and_dns_even_without_a_leader() -> Result<()> {
     let flags = [CREDENTIALS, ACLS];
     let mut cluster = Cluster::start_with(3, 0, &flags).await?;
-    let ports = free_ports(3)?;
+    let ports = free_ports(4)?;
     for (at, master) in cluster.masters.iter_mut().enumerate() {
         master.kill();
         master.set_flag(&format!("--dns-listen={DNS_HOST}:{}", ports[at]));
-        if at == 2 {
-            master.set_flag("--dns-domains=other.example");
-            master.set_flag(&format!("--dns-forward={DNS_HOST}:{}", ports[0]));
-        }
         master.start_again()?;
     }
+    let relay = [
+        &*format!("--dns-listen={DNS_HOST}:{}", ports[3]),
+        &format!("--dns-forward={DNS_HOST}:{}", ports[0]),
+        "--dns-domains=other.example",
+    ];
+    let _other_cluster = Cluster::start_with(1, 0, &relay).await?;
     cluster.start_agent(&[])?;
     let web = json!({"name": "web", "command": "exec sleep 900", "count": 2,
         "named_ports": {"admin": "auto", "http": "auto"},
@@ -88,10 +90,10 @@ async fn every_master_answers_over_http_and_dns_even_without_a_leader() -> Resul
     let record = format!("0 1 {port} 127-0-0-1.addr.caprock.\n");
     for transport in ["+notcp", "+tcp"] {
         let query = format!("_http._web._tcp.JOBS.caprock SRV +short {transport}");
-        dig(ports[1], &query, &record).await;
-        dig(ports[2], &query, &record).await;
+        for &port in &ports[1..] {
+            dig(port, &query, &record).await;
+        }
     }
-    dig(ports[2], "web.jobs.other.example +short", "127.0.0.1").await;
     dig(dns, "web.jobs.caprock AAAA", "status: NOERROR").await;
     dig(dns, "nothing.jobs.caprock", "status: NXDOMAIN").await;
     dig(dns, "example.invalid", "status: REFUSED").await;
@@ -143,7 +145,8 @@ async fn every_master_answers_over_http_and_dns_even_without_a_leader() -> Resul
         Ok(())
     })
     .await;
-    assert_eq!(endpoints(&master, 1).await, [endpoint]);
+    let listed = wire::get_with(&master, "/services/web?format=text&port=http", &[ANN]).await?;
+    assert_eq!(listed.text().trim_end(), endpoint);
     dig(dns, "web.jobs.caprock +short", "127.0.0.1").await;
     Ok(())
 }

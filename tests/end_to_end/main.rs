@@ -61,6 +61,7 @@ mod leaderless;
 mod libmesos;
 mod limits;
 mod live_access;
+mod live_settings;
 mod log_rotation;
 mod logging;
 mod logins;

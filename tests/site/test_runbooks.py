@@ -209,7 +209,7 @@ def test_rclone_copies_a_complete_backup_to_another_machine(package: Path) -> No
         laptop.run("mkdir /srv/offsite; systemd-run rclone serve webdav /srv/offsite --addr :8080")
         remote = f"[offsite]\ntype = webdav\nurl = http://{laptop.address}:8080\n"
         (site.shared / "rclone.conf").write_text(remote)
-        master.run("echo 'snapshot-interval = \"5secs\"' >>/etc/caprock/master.toml")
+        master.run("caprock settings set snapshot-interval 5secs")
 
         as_reader(master, example)
 

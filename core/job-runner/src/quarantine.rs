@@ -17,7 +17,7 @@ use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::held_action::Action;
 use caprock_proto::caprock::registry::{HeldAction, JobRecord};
 use caprock_registry::Registry;
-use caprock_registry::quarantine::{AGENT_ITEM, FRAMEWORK_ITEM, Restart};
+use caprock_registry::quarantine::{AGENT_ITEM, BACKUP_COMMAND, FRAMEWORK_ITEM, Restart};
 
 use crate::job::{Job, Phase, Run};
 
@@ -216,7 +216,7 @@ fn of_action(registry: &Registry, quarantined: &HeldAction) -> Option<Item> {
         }
         Action::BackupCommand(_) => {
             let detail = "could overwrite the original cluster's backups; none is copied meanwhile";
-            (Kind::Setting, quarantined.item.as_str(), detail.to_owned())
+            (Kind::Setting, BACKUP_COMMAND, detail.to_owned())
         }
     };
     Some(Item::new(kind, quarantined.item.clone(), name, detail))

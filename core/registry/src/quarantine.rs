@@ -24,8 +24,10 @@ pub const AGENT_ITEM: &str = "agent/";
 /// The prefix of the item that stands for a framework whose removal is quarantined.
 pub const FRAMEWORK_ITEM: &str = "framework/";
 
-/// The name of the setting that copies backups, and of the item that holds it.
+/// The name of the setting that copies backups.
 pub const BACKUP_COMMAND: &str = "snapshot-command";
+/// The item that holds that setting.
+const BACKUP_COMMAND_ITEM: &str = "setting/snapshot-command";
 
 /// The state of a cluster that was restored or recovered. It stays for the life of the cluster,
 /// because an agent may return at any time.
@@ -145,7 +147,7 @@ impl Registry {
     /// Returns whether the masters must not run the backup command yet.
     pub fn holds_backup_command(&self) -> bool {
         self.quarantine()
-            .is_some_and(|it| it.actions.contains_key(BACKUP_COMMAND))
+            .is_some_and(|it| it.actions.contains_key(BACKUP_COMMAND_ITEM))
     }
 
     fn has_backup_command(&self) -> bool {

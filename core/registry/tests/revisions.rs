@@ -46,6 +46,7 @@ const ADDED: &[(Feature, &str)] = &[
     (Feature::Settings, "SettingRecord.given = 4"),
     (Feature::Settings, "GivenFlag.member = 1"),
     (Feature::Settings, "GivenFlag.digest = 2"),
+    (Feature::Settings, "HeldAction.backup_command = 6"),
     (Feature::Logout, "Entry.end_login = 210"),
     (Feature::Logout, "EndLogin.principal = 1"),
     (Feature::Logout, "EndLogin.tokens = 2"),

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_proto::caprock::admin::Member;
 use caprock_proto::mesos::v1::TaskState;
 use caprock_tests::cluster::free_ports;
+use caprock_tests::process::launcher;
 use caprock_tests::{Cluster, Framework, Process, eventually};
 
 use crate::command;
@@ -190,6 +191,39 @@ async fn repeated_request_gets_the_same_id() -> Result<()> {
     ensure!(ask("another", &address).await.is_err());
     assert_eq!(members(&cluster).await?.len(), 2);
     Ok(())
+}
+
+#[tokio::test]
+async fn master_with_only_a_token_and_an_address_leads_with_the_clusters_settings() -> Result<()> {
+    let flags = [
+        "--root-submissions=false",
+        r#"--acls={"role_bindings": [{"role": "admin", "principals": ["admin"]},
+            {"role": "viewer", "principals": ["ann"]}]}"#,
+    ];
+    let mut cluster = SecureCluster::start("127.0.0.1", &[], &flags).await?;
+    cluster
+        .output("caprock token create --voter >voter")
+        .await?;
+    let port = free_ports(1)?[0];
+    let master = launcher(cluster.dir.path()).closed().process("new").args([
+        "master".to_owned(),
+        format!("--listen=127.0.0.1:{port}"),
+        format!("--data-dir={}", cluster.path("new").display()),
+        format!("--join={}", cluster.masters[0].address()),
+        format!("--join-token-file={}", cluster.path("voter").display()),
+    ]);
+    cluster.masters.push(Process::launch(master, port)?);
+    cluster.until("cat new/join-status", "has a vote").await;
+    let transfer = "caprock quorum transfer-leader --to 4";
+    cluster.until(transfer, "member 4").await;
+
+    let at_new = format!("--masters 127.0.0.1:{port}");
+    let list = format!("caprock job list $ANN {at_new}");
+    cluster.until(&list, "").await;
+    let create = format!("caprock token create --role agent $ANN {at_new}");
+    cluster.fails(&create, "manage_tokens").await?;
+    let as_root = "caprock job submit --command true --user root";
+    cluster.fails(as_root, "root").await
 }
 
 /// The compose file and the Kubernetes manifests give all masters the same flags and token file.

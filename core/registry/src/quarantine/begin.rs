@@ -9,7 +9,7 @@ use caprock_proto::caprock::registry::{
     DrainAgent, HeldAction, HeldBackupCommand, HeldDestroy, JobRecord, LogGap, RequestKill,
 };
 
-use super::{BACKUP_COMMAND, Quarantine};
+use super::{BACKUP_COMMAND_ITEM, Quarantine};
 use crate::{Machine, Registry, Set};
 
 /// How a cluster starts again after it has lost its quorum.
@@ -62,7 +62,7 @@ impl Registry {
             && let Some(quarantine) = self.quarantine_mut()
         {
             let action = Action::BackupCommand(HeldBackupCommand {});
-            quarantine.add(BACKUP_COMMAND.to_owned(), action);
+            quarantine.add(BACKUP_COMMAND_ITEM.to_owned(), action);
         }
     }
 
