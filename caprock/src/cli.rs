@@ -23,6 +23,7 @@ mod restore;
 mod run;
 mod secret;
 mod service;
+mod settings;
 mod snapshot;
 mod team;
 #[cfg(test)]
@@ -57,6 +58,7 @@ pub use restore::{ResolveFlags, RestoreCommand};
 pub use run::{ExecFlags, RunFlags};
 pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
+pub use settings::SettingsCommand;
 pub use snapshot::{
     KeyFlags, RehearseFlags, RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags,
 };
@@ -146,6 +148,12 @@ pub enum Command {
     /// A team owns jobs, secrets, volumes, DNS names and resource roles. Its members can use these,
     /// and no others. A change takes effect on all masters and agents immediately.
     Team(TeamFlags),
+    /// Show and change the settings of the cluster, such as its ACLs
+    ///
+    /// They are stored in the replicated log, so they survive failovers, replacements and restores.
+    /// Each has the name of a flag of `caprock master`; see docs/operating/settings.md.
+    #[command(subcommand)]
+    Settings(SettingsCommand),
     /// Inspect the master quorum, change its members and transfer leadership
     Quorum(QuorumFlags),
     /// Log in to a cluster; later commands use the login automatically

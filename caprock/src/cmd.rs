@@ -45,6 +45,7 @@ pub mod roles;
 pub mod run;
 pub mod secret;
 pub mod service;
+pub mod settings;
 pub mod simulate;
 pub mod snapshot;
 pub mod status;

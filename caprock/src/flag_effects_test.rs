@@ -90,6 +90,10 @@ const ALWAYS: &[(&str, &str)] = &[
     ("secret delete", "force"),
     ("secret set", "file"),
     ("service resolve", "port"),
+    ("settings apply", "force"),
+    ("settings set", "force"),
+    ("settings show", "all"),
+    ("settings unset", "force"),
     ("snapshot rehearse", "key-file unlock-key-file new-ca without-secrets"),
     ("snapshot restore", "data-dir id quorum epoch take-over key-file unlock-key-file new-ca \
         no-hold without-secrets"),

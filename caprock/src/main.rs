@@ -182,6 +182,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Login(flags) => cmd::login::run(&flags),
         Command::Logout(query) => cmd::logout::run(query.output),
         Command::Whoami(query) => cmd::whoami::run(&query),
+        Command::Settings(command) => cmd::settings::run(&command),
         Command::User(command) => cmd::user::run(&command),
         Command::Context(flags) => cmd::context::run(&flags),
         Command::Token(flags) => cmd::token::run(&flags),

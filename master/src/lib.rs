@@ -22,6 +22,7 @@ mod http;
 mod listen;
 pub mod node;
 mod raft_threads;
+mod unknown_logins;
 pub mod watchdog;
 
 pub use caprock_master_backups::{offline, rehearsal};

@@ -30,6 +30,7 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::http::Server;
+use crate::unknown_logins;
 
 /// Slow clients must not cost the cluster a member or an agent. Raft's responses are small, and the
 /// queues of agents have their own limits.
@@ -99,6 +100,12 @@ impl Service for Port {
         if narrow.is_some() && (is_grpc || !is_covered) {
             return reply::bad_request(NEEDS_TLS).map(any_body);
         }
+        let (store, published) = (&self.http.store, &self.access.published);
+        if unknown_logins::affects(&request, store, published)
+            && !unknown_logins::wait_for_key(published).await
+        {
+            return unknown_logins::refusal(is_grpc);
+        }
         if is_grpc {
             let response = self.answer_grpc(request).await;
             return response.map(|body| body.map_err(Into::into).boxed_unsync());
@@ -127,7 +134,7 @@ impl Service for Port {
             return answer.await.map(any_body);
         }
         let requester = Requester::of(&request, self.member);
-        let (store, is_probe) = (&self.http.store, request.uri().path() == probe::MASTER_PATH);
+        let is_probe = request.uri().path() == probe::MASTER_PATH;
         if let Some(text) = clients::refusal(store, request.headers()) {
             return reply::text(StatusCode::SERVICE_UNAVAILABLE, text).map(any_body);
         }

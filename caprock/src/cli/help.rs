@@ -8,8 +8,9 @@ use clap::{Arg, Command};
 pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     ("Running work", &["job", "task", "service", "secret", "volume", "framework", "usage"]),
     ("Operating the cluster", &[
-        "cluster", "agent", "maintenance", "quorum", "snapshot", "team", "user", "token", "cert",
-        "role", "quota", "weight", "reservation", "offer", "client", "restore", "migrate",
+        "cluster", "agent", "maintenance", "quorum", "snapshot", "settings", "team", "user",
+        "token", "cert", "role", "quota", "weight", "reservation", "offer", "client", "restore",
+        "migrate",
     ]),
     (PROCESSES, &["dev", "master", "agent", "gateway", "doctor", "bench"]),
     ("Connecting and setting up", &[

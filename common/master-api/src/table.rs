@@ -198,6 +198,7 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.secrets.Secrets/Resolve", AGENTS, Public, PerObject(&[RegisterAgents])),
     grpc("/caprock.secrets.Secrets/HoldKey", MASTERS, Public, Open),
     grpc("/caprock.secrets.Secrets/FetchKey", MASTERS, Public, Open),
+    grpc("/caprock.secrets.Secrets/SubmitFlags", MASTERS, Public, Open),
 
     grpc("/caprock.admin.Admin/QuorumStatus", CLUSTER, Public, Open),
     grpc("/caprock.admin.Admin/WatchLeader", CLUSTER, Public, Open),

@@ -2,6 +2,7 @@
 //! [`Settings`]. An encrypted setting is stored as a secret, and so shares the keys of the secrets,
 //! their rotation and their backups.
 
+mod in_use;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -174,7 +174,7 @@ pub(crate) fn create_directory(
     let published = rebuild(&file)?;
     let mut registry = Registry::clone(&published.registry());
     let prepared = ca::prepare(&mut registry, target, keys)?;
-    let secret_keys = secrets::restore::select(&registry, keys)?;
+    let secret_keys = secrets::restore::select(&mut registry, keys)?;
     quarantine::begin(&mut registry, restart);
     if restart == Restart::Restore {
         registry.hold_backup_command();

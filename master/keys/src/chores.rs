@@ -1,4 +1,4 @@
-//! Starts the tasks that maintain keys, certificates and secrets.
+//! Starts the tasks that maintain keys, certificates, secrets and settings.
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use crate::secrets::{self, SecretStore};
 pub fn start(chores: &mut JoinSet<()>, pki: &Arc<Pki>, secrets: &Arc<SecretStore>, in_use: InUse) {
     chores.spawn(restarting("keys", &pki.keys, keyring::keep));
     chores.spawn(restarting("certificates", pki, pki::keep));
+    chores.spawn(restarting("settings", secrets, crate::settings::keep));
     let secrets = Arc::clone(secrets);
     let keep = move || secrets::keep(Arc::clone(&secrets), Arc::clone(&in_use));
     chores.spawn(supervise::restarting("keys of secrets", keep));

@@ -110,6 +110,12 @@ impl Effective {
         self.locked.subscribe()
     }
 
+    /// Returns whether this master lacks the key of the passwords or of the login providers.
+    pub fn lacks_logins(&self) -> bool {
+        let locked = self.locked.borrow();
+        locked.iter().any(|name| name != BACKUP_COMMAND)
+    }
+
     /// Watches this master's own configuration.
     pub fn own(&self) -> watch::Receiver<Arc<MasterConfig>> {
         self.own.subscribe()

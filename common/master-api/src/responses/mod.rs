@@ -8,4 +8,5 @@ pub mod clients;
 pub mod events;
 pub mod openings;
 pub mod revoked_users;
+pub mod settings;
 pub mod teams;

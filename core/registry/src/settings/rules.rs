@@ -56,6 +56,15 @@ impl Settings {
         self.records.get(name)?.value.as_deref()
     }
 
+    /// Returns the masters whose flag differs from the value of a setting.
+    pub fn overridden(&self, name: &str) -> Vec<u64> {
+        let digest = self.value(name).map(digest_of);
+        let given = self.records.get(name).into_iter().flat_map(|it| &it.given);
+        let differing = given.filter(|it| Some(&it.digest) != digest.as_ref());
+        let members = differing.map(|it| it.member);
+        members.filter(|id| self.submitters.contains(id)).collect()
+    }
+
     /// Sets a value for an administrator, or restores the default.
     pub fn set(&mut self, name: &str, value: Option<&str>) {
         self.locked.remove(name);

@@ -77,6 +77,7 @@ fn only_a_changed_flag_is_applied() {
     masters.settings.set(NAME, Some("c"));
     assert_eq!(masters.start(2, Some("b")), None);
     assert_eq!(masters.value(), Some("c"));
+    assert_eq!(masters.settings.overridden(NAME), [1, 3, 2]);
     assert_eq!(masters.start(3, Some("d")), Some(Effect::Set));
 }
 
@@ -144,6 +145,15 @@ fn flag_does_not_replace_a_setting_whose_key_is_missing() {
     let mut masters = Masters::with([None; 3]);
     masters.settings.locked.insert(NAME.to_owned());
     assert_eq!((masters.start(1, Some("a")), masters.value()), (None, None));
+}
+
+#[test]
+fn settings_that_admit_a_framework_are_in_use_while_it_has_tasks() {
+    let in_use = |cluster: Cluster| cluster.registry.settings_in_use(caprock_model::Millis(0));
+    assert!(in_use(Cluster::new()).is_empty());
+    let names = in_use(Cluster::with_running_task());
+    assert!(names.contains(&"open") && names.contains(&"acls"));
+    assert!(!names.contains(&"plaintext-mesos-agents"));
 }
 
 fn change(version: u64, encrypted: &[&str]) -> Command {

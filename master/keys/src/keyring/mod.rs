@@ -29,7 +29,7 @@ pub(crate) use keep::keep;
 pub use local::key_id;
 pub(crate) use local::{Keyring, SECRETS_FILE, Wanted};
 pub use needs::Needs;
-pub(crate) use sharing::Holders;
+pub(crate) use sharing::{Holders, ask};
 
 /// The keyring, with the parts of the master that share keys.
 #[derive(Debug)]

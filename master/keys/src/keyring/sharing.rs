@@ -153,7 +153,8 @@ async fn hold(tls: Tls, member: MemberStatus, request: KeyRequest) -> Result<(),
     held.map(drop)
 }
 
-async fn ask<T, F: Future<Output = Result<T, Status>>>(
+/// Makes one call to another member.
+pub(crate) async fn ask<T, F: Future<Output = Result<T, Status>>>(
     tls: &Tls,
     member: &MemberStatus,
     timeout: Duration,

@@ -12,6 +12,7 @@ use caprock_model::secrets::HasSecrets;
 use caprock_proto::caprock::secrets::secrets_server::{Secrets, SecretsServer};
 use caprock_proto::caprock::secrets::{
     FetchKeyResponse, HoldKeyResponse, KeyRequest, ResolveRequest, ResolveResponse,
+    SubmitFlagsRequest, SubmitFlagsResponse,
 };
 use caprock_registry::Registry;
 use caprock_tls::Peer;
@@ -144,6 +145,16 @@ impl Secrets for SecretService {
             Err(KeyError::Missing(_)) => Err(Status::not_found("it cannot obtain the key")),
             Err(error) => Err(Status::internal(error.to_string())),
         }
+    }
+
+    async fn submit_flags(
+        &self,
+        request: Request<SubmitFlagsRequest>,
+    ) -> Result<Response<SubmitFlagsResponse>, Status> {
+        let peer = request.extensions().get::<Peer>();
+        self.check_member(peer).await?;
+        Box::pin(crate::settings::receive(&self.0, peer, request.get_ref())).await?;
+        Ok(Response::new(SubmitFlagsResponse {}))
     }
 
     async fn fetch_key(

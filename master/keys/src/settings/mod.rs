@@ -1,6 +1,10 @@
 //! Commits the settings of the cluster. The leader decrypts them, applies a command or the flags of
 //! a master, and encrypts them again.
 
+mod submission;
+
+use std::sync::Arc;
+
 use bytes::Bytes;
 use caprock_master_state::audit::{Kind, Requester};
 use caprock_master_state::settings::{self, Decrypt, Setting};
@@ -17,6 +21,8 @@ use http::StatusCode;
 
 use crate::keyring::{Keyring, Wanted};
 use crate::secrets::{SecretError, SecretStore, cipher, status_of};
+pub use submission::in_use;
+pub(crate) use submission::{keep, receive};
 
 /// Why settings were not changed. No variant contains an encrypted value.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +54,30 @@ impl Decrypt for Keyring {
         let key = self.find(&Wanted::Secrets(secret.key_id.clone()))?;
         cipher::open(&key, secret).ok()
     }
+}
+
+fn stored(secrets: &SecretStore, registry: &Registry) -> Settings {
+    let keyring: &Keyring = &secrets.keys.keyring;
+    settings::read(registry, Some(keyring))
+}
+
+/// Applies the flags of this master, which leads. They come first in each commit, so that they win
+/// a conflict with those of a follower.
+fn apply_own_flags(
+    secrets: &SecretStore,
+    settings: &mut Settings,
+    registry: &Registry,
+) -> Vec<AuditRecord> {
+    let own = Arc::clone(&secrets.published.settings.own().borrow());
+    submission::apply(secrets, settings, registry, own.id, &own.given)
+}
+
+/// Returns the settings that are in effect on the leader, in plaintext.
+pub fn current(secrets: &SecretStore) -> Settings {
+    let registry = secrets.published.registry_to_keep();
+    let mut settings = stored(secrets, &registry);
+    apply_own_flags(secrets, &mut settings, &registry);
+    settings
 }
 
 /// Validates, commits and audits new values as one change; `None` restores a default. This master
@@ -100,7 +130,7 @@ fn checked(
 fn check_together(secrets: &SecretStore, settings: &Settings) -> Result<(), ChangeError> {
     let records = settings.records.iter();
     let values = records.filter_map(|(name, it)| Some((name.clone(), it.value.clone()?)));
-    let own = std::sync::Arc::clone(&secrets.published.settings.own().borrow());
+    let own = Arc::clone(&secrets.published.settings.own().borrow());
     let checked = settings::overlaid(&own, &values.collect()).and_then(|config| {
         // A master cannot renew its certificate with an invalid name.
         crate::pki::names::of_master(&config, config.listen.ip())?;
@@ -129,8 +159,7 @@ async fn commit(
     if !Feature::Settings.is_in(secrets.store.common_revision()) {
         return Err(ChangeError::Pinned);
     }
-    let keyring: &Keyring = &secrets.keys.keyring;
-    let _writing = keyring.writing.lock().await;
+    let _writing = secrets.keys.keyring.writing.lock().await;
     let registry = secrets.published.registry_to_keep();
     let encrypted = registry.encrypted_settings();
     let key_ids: Vec<Bytes> = encrypted.map(|(_, it)| it.key_id.clone()).collect();
@@ -140,13 +169,14 @@ async fn commit(
             Err(error) => return Err(error.into()),
         }
     }
-    let before = settings::read(&registry, Some(keyring));
+    let before = stored(secrets, &registry);
     let mut after = before.clone();
-    let audit = edit(&mut after, &registry)?;
+    let mut audit = apply_own_flags(secrets, &mut after, &registry);
+    audit.extend(edit(&mut after, &registry)?);
     if after == before {
         return Ok(());
     }
-    let mut stored = SettingsRecord {
+    let mut next = SettingsRecord {
         version: registry.settings().version + 1,
         plain: Vec::new(),
         encrypted: after.locked.into_iter().collect(),
@@ -158,7 +188,7 @@ async fn commit(
         // The digest of a flag would let a reader of the log guess its passwords.
         let has_content = record.value.is_some() || !record.given.is_empty();
         if !has_content || !settings::find(&name).is_some_and(Setting::is_encrypted) {
-            stored.plain.push(record);
+            next.plain.push(record);
             continue;
         }
         if before.records.get(&name) != Some(&record) {
@@ -166,10 +196,10 @@ async fn commit(
             let plaintext = record.to_protobuf();
             sealed.push(cipher::seal(&key, &secret_name(&name), &plaintext)?);
         }
-        stored.encrypted.push(name);
+        next.encrypted.push(name);
     }
     let command = Command::ChangeSettings(ChangeSettings {
-        settings: Some(stored),
+        settings: Some(next),
         sealed,
     });
     let mut entry = Entry {

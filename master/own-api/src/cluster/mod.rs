@@ -7,3 +7,4 @@ pub mod migration;
 pub(crate) mod monitoring;
 pub(crate) mod own_log;
 pub(crate) mod readiness;
+pub(crate) mod settings;

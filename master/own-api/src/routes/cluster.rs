@@ -9,7 +9,7 @@ use caprock_master_access::admission::Kind;
 use super::{Route, openapi};
 use crate::api::{Confirmation, Retry, leader, local};
 use crate::cluster::{
-    agent_problems, explain, kill_task, migration, monitoring, own_log, readiness,
+    agent_problems, explain, kill_task, migration, monitoring, own_log, readiness, settings,
 };
 use crate::console::pages;
 use crate::jobs::{drains, restore};
@@ -79,6 +79,12 @@ pub(super) fn routes() -> Vec<Route> {
         leader(POST, "/openings/close", Identity, Require(ManageTokens),
             "Close the wide opening, or the openings of a source")
             .named("closeOpening").retry(Retry::Exclusive).to(openings::close),
+        leader(GET, "/settings", Identity, Require(ManageTokens),
+            "Settings of the cluster, without the values of the encrypted ones")
+            .named("getSettings").to(settings::show),
+        leader(POST, "/settings", Identity, Require(ManageTokens),
+            "Change settings of the cluster, or restore their defaults")
+            .named("changeSettings").to(settings::change),
         leader(GET, "/migration", Query, ADMINISTER, "State of the migration from Mesos")
             .named("getMigration").to(migration::show),
         leader(POST, "/migration-import", Identity, ADMINISTER,

@@ -23,6 +23,11 @@ pub fn of_text(setting: &Setting, text: &str) -> anyhow::Result<Contents> {
     convert(setting, text, false)
 }
 
+/// Checks the content of a local file, and reads the files that it names.
+pub fn of_local_text(setting: &Setting, text: &str) -> anyhow::Result<Contents> {
+    convert(setting, text, true)
+}
+
 /// Checks a value as its flag takes it, and reads the files that it names.
 pub fn of_flag(setting: &Setting, value: &str) -> anyhow::Result<Contents> {
     if !setting.is_file() {

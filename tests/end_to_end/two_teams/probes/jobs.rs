@@ -93,6 +93,11 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
             let body = json!({"source": "192.0.2.1", "purposes": ["mesos-agents"]});
             vec![Probe::reserved(Request::post(path, body))]
         }
+        "GET /settings" => vec![Probe::reserved(request(path.to_owned(), ""))],
+        "POST /settings" => {
+            let body = json!({"settings": {"root-submissions": "true"}});
+            vec![Probe::reserved(Request::post(path, body))]
+        }
         "GET /revoked-users" => vec![Probe::reserved(request(path.to_owned(), ""))],
         "PUT /revoked-users/{principal}" | "DELETE /revoked-users/{principal}" => {
             let path = "/revoked-users/oidc:ann@example.com".to_owned();

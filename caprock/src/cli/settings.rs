@@ -1,0 +1,60 @@
+//! `caprock settings`: the settings of the cluster.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+use super::QueryFlags;
+
+#[derive(Debug, Subcommand)]
+pub enum SettingsCommand {
+    /// List the settings that have been given, or print the value of one
+    Show {
+        /// Name of a setting, such as acls
+        name: Option<String>,
+        /// Also list the settings that have their default
+        #[arg(long, conflicts_with = "name")]
+        all: bool,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+    /// Change a setting on all masters, without a restart
+    ///
+    /// For example: caprock settings set acls acls.json
+    Set {
+        /// Name of the setting, which is that of the master's flag
+        name: String,
+        /// Value as the flag takes it, or - to read it from standard input. Files are read on this
+        /// machine
+        value: String,
+        /// Remove a network from `open` even if that could cut off running tasks
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+    /// Restore the defaults of settings
+    Unset {
+        /// Names of the settings
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Continue even if that could cut off agents or frameworks that have tasks
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+    /// Change all settings that a TOML file names, or none if one is invalid
+    ///
+    /// The file has the format of a master's --config. Settings that it does not name stay as they
+    /// are, and an empty value restores the default. Flags that belong to one master are skipped.
+    Apply {
+        /// TOML file, or - for standard input
+        file: PathBuf,
+        /// Continue even if that could cut off agents or frameworks that have tasks
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+}

@@ -1,0 +1,113 @@
+//! The JSON API behind `caprock settings`.
+
+use std::sync::Arc;
+
+use caprock_auth::acl::Action;
+use caprock_http::reply;
+use caprock_master_access::Caller;
+use caprock_master_api::headers;
+use caprock_master_api::responses::settings::{
+    ClusterSetting, ClusterSettings, SettingChanges, SettingSource,
+};
+use caprock_master_keys::secrets::SecretStore;
+use caprock_master_keys::settings as store;
+use caprock_master_state::settings::{self, BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE};
+use caprock_registry::Feature;
+use http::StatusCode;
+use http::request::Parts;
+
+use crate::api::{Answer, Body, Head, Json, NoQuery, Query, State};
+
+pub(crate) async fn show(
+    State(secrets): State<Arc<SecretStore>>,
+    _: Query<NoQuery>,
+) -> Answer<Json<ClusterSettings>> {
+    Ok(Json::of(&view(&secrets)))
+}
+
+pub(crate) async fn change(
+    State(secrets): State<Arc<SecretStore>>,
+    caller: Caller,
+    head: Head,
+    body: Body<SettingChanges>,
+) -> Answer<Json<ClusterSettings>> {
+    let changes = body.expecting(r#"{"settings": {"root-submissions": "false"}}"#)?;
+    let values = changes.settings.iter();
+    let values = Vec::from_iter(values.map(|(name, it)| (name.as_str(), it.as_deref())));
+    let refuse = |status, text: String| Box::new(reply::text(status, text));
+    let current = store::current(&secrets);
+    let in_use = store::in_use(&secrets, &secrets.published.registry());
+    for (name, value) in &values {
+        let Some(name) = settings::find(name).map(|it| it.name) else {
+            continue;
+        };
+        if name == BACKUP_COMMAND && !is_administrator_without_opening(&secrets, &head) {
+            let text = "An opening cannot change snapshot-command, which runs on the masters: log \
+                        in as an administrator";
+            return Err(refuse(StatusCode::FORBIDDEN, text.to_owned()));
+        }
+        let is_removal = (current.value(name)).is_some_and(|before| removes(name, before, *value));
+        if is_removal && in_use.contains(&name) && !changes.force {
+            let remedy = match name {
+                "open" => "`caprock cluster close` names them, and --force overrides this check",
+                _ => "use --force if they do not need it",
+            };
+            let text = format!("Agents or frameworks that have tasks may need {name}: {remedy}");
+            return Err(refuse(StatusCode::CONFLICT, text));
+        }
+    }
+    let changed = store::change(&secrets, caller.principal(), &values).await;
+    changed.map_err(|error| {
+        let text = format!("Cannot change the settings: {error}");
+        refuse(error.status(), text)
+    })?;
+    Ok(Json::of(&view(&secrets)))
+}
+
+/// Returns whether a change removes a setting, or one of the networks of the wide opening.
+fn removes(name: &str, before: &str, after: Option<&str>) -> bool {
+    after.is_none_or(|after| {
+        let is_kept = |old: &str| after.split(',').any(|new| new.trim() == old.trim());
+        name == "open" && !before.split(',').all(is_kept)
+    })
+}
+
+/// Returns whether the sender could change the settings from any source.
+fn is_administrator_without_opening(secrets: &SecretStore, parts: &Parts) -> bool {
+    let access = &secrets.access;
+    let is_administrator = |name: String| {
+        caprock_tls::is_master_principal(&name)
+            || (access.acls.common()).allows(Action::ManageTokens, Some(&name), None)
+    };
+    !headers::is_open(parts) || (access.authenticator.identify(parts)).is_some_and(is_administrator)
+}
+
+fn view(secrets: &SecretStore) -> ClusterSettings {
+    let current = store::current(secrets);
+    let members = secrets.store.status().members;
+    let row = |setting: &Setting| {
+        let (name, value) = (setting.name, current.value(setting.name));
+        let source = match current.records.get(name) {
+            _ if current.locked.contains(name) => SettingSource::Unreadable,
+            Some(record) if value.is_some() && record.by_command => SettingSource::Command,
+            _ if value.is_some() => SettingSource::Flag,
+            _ => SettingSource::Default,
+        };
+        let mut overridden_members = current.overridden(name);
+        overridden_members
+            .retain(|id| name != EXTRA_NAMES && members.iter().any(|it| it.id == *id));
+        let value = value.map(str::to_owned);
+        let value = value.or_else(|| settings::default_of(setting));
+        ClusterSetting {
+            name: name.to_owned(),
+            value: value.filter(|_| !setting.is_encrypted()),
+            source,
+            encrypted: setting.is_encrypted(),
+            overridden_members,
+        }
+    };
+    ClusterSettings {
+        settings: TABLE.iter().map(row).collect(),
+        replicated: Feature::Settings.is_in(secrets.store.common_revision()),
+    }
+}
