@@ -10,6 +10,7 @@ use caprock_local_cluster::{
     Certificates, Launcher, Net, Process, Signal, active_agents, free_addresses, retry,
     serving_leader, wait_for,
 };
+use caprock_process::atomic_file::{self, Survives};
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::value::Scalar;
@@ -99,11 +100,12 @@ impl Cluster {
             }
         }
         certificates.iter().try_for_each(Certificates::form)?;
+        let access = requires_tls.then(|| admit_clients(dir)).transpose()?;
         for (place, master) in launcher.masters(&masters, &fronts).into_iter().enumerate() {
             let master = master
                 .args([format!("--advertise={}", fronts[place])])
                 .args(cluster.tls_flags(Role::Master))
-                .args(requires_tls.then(acls_flag))
+                .args(access.iter().flatten())
                 .args(&options.master_flags);
             cluster.masters.push(master.start()?);
             cluster.update_network(place);
@@ -414,9 +416,19 @@ async fn log_in(certificates: &Certificates) -> Result<()> {
     shared.map_err(|_| anyhow!("the clients have certificates already"))
 }
 
-/// Returns the flag that makes the benchmark's clients administrators.
-fn acls_flag() -> String {
-    format!(r#"--acls={{"role_bindings":[{{"role":"admin","principals":["{OPERATOR}"]}}]}}"#)
+/// Gives the benchmark's clients a password, because a gateway does not vouch for their
+/// certificate. Returns the masters' flags that make them administrators.
+fn admit_clients(dir: &Path) -> Result<[String; 2]> {
+    let secret = rand::random::<u128>().to_string();
+    let file = dir.join("credentials");
+    let line = format!("{OPERATOR} {secret}\n");
+    atomic_file::replace(&file, line.as_bytes(), Survives::ProcessCrash)?;
+    let is_shared = caprock_client::credentials::share(OPERATOR, &secret);
+    anyhow::ensure!(is_shared, "the clients have a password already");
+    Ok([
+        format!("--credentials={}", file.display()),
+        format!(r#"--acls={{"role_bindings":[{{"role":"admin","principals":["{OPERATOR}"]}}]}}"#),
+    ])
 }
 
 /// Returns the name of the master with this index.

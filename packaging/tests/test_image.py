@@ -47,9 +47,10 @@ def engine_with(image: Image) -> Iterator[tuple[Engine, Path]]:
         yield Engine(running), directory
 
 
-def check_task(client: Container, masters: str, agent: str) -> None:
+def check_task(client: Container, masters: str, agent: str, *variables: str) -> None:
     flags = [f"--masters={masters}", "--name=hello", "--user=nobody", "--deadline=60secs"]
-    output = client.run(["caprock", "run", *flags, '--command=echo "$(id -un) on $(hostname)"'])
+    flags.append('--command=echo "$(id -un) on $(hostname)"')
+    output = client.run(["env", *variables, "caprock", "run", *flags])
     assert f"nobody on {agent}" in output
 
 
@@ -89,7 +90,10 @@ def test_services_of_the_compose_file_run_tasks(image: Image) -> None:
         agent = engine.container("agent")
         agent.retry(["caprock", "quorum", "status"])
         check_task(agent, "master-2:5050", "agent")
-        check_task(agent, "gateway:5060", "agent")
+        credentials = engine.container("master-1").run(["cat", "/run/secrets/credentials"])
+        name, secret = credentials.split()
+        password = f"CAPROCK_PRINCIPAL={name}", f"CAPROCK_SECRET={secret}"
+        check_task(agent, "gateway:5060", "agent", *password)
         check_task_in_a_container(agent, image)
         check_unprivileged(engine, ["master-1", "master-2", "master-3", "gateway"])
         assert engine.probe(2, "/health")

@@ -190,6 +190,8 @@ fn tls_only_cluster_needs_one_extra_command() -> Result<()> {
                 std::fs::read_to_string(cluster.machines.dir.path().join(format!("{name}.log")))?;
             ensure!(!log.contains(secret.trim()), "{name} has logged the token");
         }
+        // A person's certificate would keep the old CA trusted.
+        cluster.ask(&["cert", "revoke", "operator/ops"]).await?;
         rotation_and_revocation(&mut cluster).await
     })
 }
