@@ -158,7 +158,7 @@ pub(super) async fn assemble(
     published.settings.follow(&access, Access::apply);
     let session_log = part! { SessionLog: store, published, tls, in_flight = Tally::default() };
     let agent_proxy = part! {
-        AgentProxy: config, tls, published, session_log,
+        AgentProxy: config, published, session_log,
         caprock_relay = Relay::new(tls.link(Peer::Agent)),
         mesos_relay = Relay::new(mesos_agents::connector(&tls))
     };

@@ -37,7 +37,6 @@ use caprock_proto::caprock::access::SessionRecord;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::{MediaType, recordio};
-use caprock_tls::Tls;
 use futures::future::BoxFuture;
 use http::header;
 use http::request::Parts;
@@ -93,7 +92,6 @@ enum Kind {
 #[derive(Debug)]
 pub struct AgentProxy {
     pub config: Arc<MasterConfig>,
-    pub tls: Tls,
     pub published: Arc<Published>,
     pub session_log: Arc<SessionLog>,
     pub caprock_relay: Relay,
