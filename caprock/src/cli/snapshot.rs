@@ -100,7 +100,8 @@ pub struct KeyFlags {
     /// join tokens, and operators log in again
     #[arg(long)]
     pub new_ca: bool,
-    /// Restore although the key of the secrets is lost; they have to be set again
+    /// Restore although the key of the secrets and the encrypted settings is lost; they have to be
+    /// set again
     #[arg(long)]
     pub without_secrets: bool,
 }

@@ -22,7 +22,7 @@ every later change is lost. Repeat these, in this order:
             `cert revoke`, `token revoke` and `team remove`
   secrets   secrets have their old values, and deleted ones are back: repeat `caprock secret set`
             and `secret delete` before you submit a job or resolve a held item
-  settings  teams, quotas, weights, drains and maintenance schedules
+  settings  `caprock settings`, teams, quotas, weights, drains and maintenance schedules
   jobs      jobs, services and schedules that were submitted, updated, scaled or cancelled";
 
 #[derive(Serialize)]

@@ -24,7 +24,6 @@ fn reload(master: &Master) {
     tracing::info!("received SIGHUP; reloading files");
     let published = &master.server.published;
     let mut own = MasterConfig::clone(&published.settings.own().borrow());
-    let refused = own.reload_files();
-    published.set_own_config(own);
+    let refused = own.reload_files(|own| published.set_own_config(own.clone()));
     master.admin.refused_files.store(Arc::new(refused));
 }

@@ -113,9 +113,9 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "secrets_unreadable",
-        "The leader lacks the key of some secrets.",
+        "The leader lacks the key of some secrets or encrypted settings.",
         "If `--unlock-key-file` has changed, give the masters the old key in \
-         `--previous-unlock-key-file`. Otherwise set these secrets again.",
+         `--previous-unlock-key-file`. Otherwise set these secrets and settings again.",
     ),
     kind(
         "certificates_overdue",

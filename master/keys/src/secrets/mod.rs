@@ -76,12 +76,14 @@ pub enum SecretError {
     Rejected(String),
 }
 
-/// Returns the number of secrets whose key this master lacks.
+/// Returns the number of secrets and encrypted settings whose key this master lacks.
 pub fn count_unreadable(secrets: &SecretStore) -> u64 {
     let registry = secrets.published.registry_to_keep();
     let mut missing = registry.secret_key_ids();
     missing.retain(|id| cipher::find(secrets, id).is_none());
-    let unreadable = of_users(&registry).filter(|it| missing.contains(&it.key_id));
+    let settings = registry.encrypted_settings().map(|(_, secret)| secret);
+    let all = of_users(&registry).chain(settings);
+    let unreadable = all.filter(|it| missing.contains(&it.key_id));
     unreadable.count() as u64
 }
 

@@ -101,7 +101,8 @@ impl MasterConfig {
 
     /// Reads the files again after SIGHUP. A file with a mistake keeps its previous content,
     /// because a misspelled key could lift all restrictions. Returns the flags of such files.
-    pub fn reload_files(&mut self) -> Vec<String> {
+    /// `apply` receives each accepted file before the log reports it.
+    pub fn reload_files(&mut self, apply: impl Fn(&Self)) -> Vec<String> {
         let mut refused = Vec::new();
         for setting in TABLE {
             let Some(path) = self.files.get(setting.name).cloned() else {
@@ -114,6 +115,7 @@ impl MasterConfig {
                     Credentials::read(Some(&contents.text), self.needs_passwords())?;
                 }
                 self.put(setting, contents.text);
+                apply(self);
                 anyhow::Ok(())
             };
             let flag = format!("--{}", setting.name);
