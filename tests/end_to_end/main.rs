@@ -100,6 +100,7 @@ mod routing;
 mod rust_sdk;
 mod secrets;
 mod secure_cluster;
+mod settings;
 mod silent_masters;
 mod site;
 mod stacks;
