@@ -1,6 +1,5 @@
 //! Applies the confinement of a team to one container, with or without an OCI runtime.
 
-use std::collections::HashSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -180,16 +179,22 @@ pub(super) fn restrict(container: &mut Container, confinement: Confinement) -> R
         return Err(Error::Confined(request, protection.name()));
     }
     if confinement.has(Protection::Privileges) {
-        container.no_new_privileges = true;
-        // The first program would otherwise get those of its file capabilities that the runtime
-        // still holds when it starts the program.
-        if is_unprivileged {
-            let (capabilities, none) = (&mut container.capabilities, HashSet::new());
-            capabilities.set_effective(Some(none.clone()));
-            capabilities.set_permitted(Some(none));
-        }
+        forbid_new_privileges(container);
     }
     Ok(())
+}
+
+/// Keeps the programs of an OCI container from gaining privileges that it was not started with.
+pub(super) fn forbid_new_privileges(container: &mut Container) {
+    container.no_new_privileges = true;
+    // The first program would otherwise get those of its file capabilities that the runtime still
+    // holds when it starts the program.
+    if matches!(&container.user, User::Account(account) if account.uid != 0) {
+        let capabilities = &mut container.capabilities;
+        let granted = capabilities.ambient().clone().unwrap_or_default();
+        capabilities.set_effective(Some(granted.clone()));
+        capabilities.set_permitted(Some(granted));
+    }
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! docs/reference/containers.md lists the differences that remain between them.
 
 use caprock_model::Protection;
+use caprock_proto::mesos::v1::container_info::Type;
 use caprock_proto::mesos::v1::linux_info::IpcMode;
 use caprock_proto::mesos::v1::{ContainerInfo, LinuxInfo};
 use rustix::process::Signal;
@@ -103,11 +104,25 @@ impl Description {
             home: Home::of(settings, config, view.as_ref()),
             view,
             gpus,
-            no_new_privileges: wanted.has(Protection::Privileges),
+            no_new_privileges: wanted.has(Protection::Privileges) || brings_programs(config),
             process_limit: limiting.and_then(|it| it.process_limit(&config.resources)),
             stop_signal: signal::stop_signal_in(&config.environment),
         })
     }
+}
+
+/// Returns whether a task that is not root brings files that root owns, in an image or in a volume
+/// from one. A set-user-ID program among them would make its submitter root.
+///
+/// A container of the type `DOCKER` needs the right to be root anyway. For a team other than the
+/// default one, its confinement decides.
+fn brings_programs(config: &ContainerConfig) -> bool {
+    let info = &config.info;
+    let has_image = supported::has_image(info) || info.volumes.iter().any(|it| it.image.is_some());
+    has_image
+        && info.r#type() == Type::Mesos
+        && config.team.is_none()
+        && config.account.as_ref().is_some_and(|it| it.uid != 0)
 }
 
 fn gpus_of(

@@ -32,6 +32,7 @@ mod error_code;
 pub mod exit;
 pub mod faults;
 pub mod framework;
+pub mod host_access;
 pub mod ids;
 pub mod inventory;
 pub mod job_runner;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use caprock_auth::acl::{Owner, Rights};
-use caprock_model::TaskId;
+use caprock_model::{TaskId, host_access};
 use caprock_proto::mesos::v1::offer::Operation;
-use caprock_proto::mesos::v1::{ContainerInfo, ExecutorInfo, TaskInfo, Volume, container_info};
+use caprock_proto::mesos::v1::{ExecutorInfo, TaskInfo};
 
 /// Returns the tasks of an ACCEPT that this principal may not run, and why.
 pub(crate) fn denied_tasks(
@@ -37,9 +37,10 @@ pub(crate) fn denied_tasks(
             team,
             user: user_of(task).unwrap_or(inherited),
         };
-        if let Some(what) = containers.find_map(host_access)
-            && !rights.may_reach_host(owner)
-        {
+        let privileges = containers.clone().find_map(host_access::privileges);
+        let privileges = privileges.filter(|_| !rights.may_run_as(Owner { team, user: "root" }));
+        let files = containers.find_map(host_access::files);
+        if let Some(what) = privileges.or(files.filter(|_| !rights.may_reach_host(owner))) {
             let text = format!(
                 "Task '{}' is not authorized to use {what}: that needs the user root",
                 id.value
@@ -57,23 +58,6 @@ pub(crate) fn denied_tasks(
         Some((TaskId::from(id), text))
     });
     denied.collect()
-}
-
-/// Names what a container reaches on its host beyond the files that its user can open.
-fn host_access(container: &ContainerInfo) -> Option<&'static str> {
-    let is_of_host = |volume: &Volume| {
-        let source = volume.source.as_ref();
-        let of_source = source.and_then(|it| it.host_path.as_ref());
-        let mut paths = volume.host_path.iter().chain(of_source.map(|it| &it.path));
-        paths.any(|it| it.starts_with('/')) || source.is_some_and(|it| it.docker_volume.is_some())
-    };
-    if container.r#type() == container_info::Type::Docker || container.docker.is_some() {
-        return Some("a container of the type DOCKER");
-    }
-    let mut volumes = container.volumes.iter();
-    volumes
-        .any(is_of_host)
-        .then_some("a host path or a named volume")
 }
 
 /// Returns the user that the task itself specifies, if any.
@@ -198,6 +182,33 @@ mod tests {
                 let denied = denied_tasks(&rights, Owner { team, user }, &operations);
                 assert_eq!(denied.is_empty(), has_root || !needs_root, "{json}");
             }
+        }
+    }
+
+    #[test]
+    fn privileges_need_the_right_to_run_as_root() {
+        let acls = acls(
+            r#"{"role_bindings":[{"role":"admin","principals":["ops"]},
+                {"role":"submitter","principals":["ann"],"users":["www"]}]}"#,
+        );
+        let linux = |field: &str, names: &str| {
+            format!(r#""type":"MESOS","linux_info":{{"{field}":{{"capabilities":[{names}]}}}}"#)
+        };
+        for (container, needs_root) in [
+            (linux("effective_capabilities", r#""DAC_OVERRIDE""#), true),
+            (linux("bounding_capabilities", r#""SETUID""#), true),
+            (linux("capability_info", r#""SETUID""#), true),
+            (linux("bounding_capabilities", ""), false),
+            (r#""type":"DOCKER","docker":{"image":"i"}"#.to_owned(), true),
+        ] {
+            let json = format!(
+                r#"{{"launch":{{"task_infos":[{{"name":"t","task_id":{{"value":"t"}},
+                "agent_id":{{"value":"a"}},"container":{{{container}}}}}]}}}}"#
+            );
+            let operations = [Operation::from_json(json.as_bytes()).unwrap()];
+            let denied = |who| denied_tasks(&acls.rights(Some(who)), of_user("www"), &operations);
+            assert!(denied("ops").is_empty(), "{json}");
+            assert_eq!(denied("ann").is_empty(), !needs_root, "{json}");
         }
     }
 
