@@ -1,5 +1,6 @@
-//! Calls the masters' service `Access`: it asks for the teams of a principal, and delivers the
-//! records of sessions to the leader. An agent keeps no copy of the teams.
+//! Calls the masters' service `Access`: it has passwords verified, asks for the teams of a
+//! principal, and delivers the records of sessions to the leader. An agent keeps no copy of the
+//! passwords or the teams.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,7 +10,9 @@ use caprock_auth::proxied::{RECENCY, Recency};
 use caprock_model::team::Teams;
 use caprock_pki::MasterList;
 use caprock_proto::caprock::access::access_client::AccessClient;
-use caprock_proto::caprock::access::{SessionRecord, TeamsRequest, TeamsResponse};
+use caprock_proto::caprock::access::{
+    CheckPasswordRequest, SessionRecord, TeamsRequest, TeamsResponse,
+};
 use caprock_tls::Connector;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
@@ -22,7 +25,7 @@ use crate::master_link;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for the leader's teams after another master has sent its own.
+/// How long to wait for the leader's answer after another master has sent its own.
 const LEADER_WAIT: Duration = Duration::from_millis(400);
 /// Connections are reused for this long, so that idle agents hold none.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
@@ -40,23 +43,27 @@ pub struct KnownTeams {
 
 impl From<Response<TeamsResponse>> for KnownTeams {
     fn from(response: Response<TeamsResponse>) -> Self {
-        let recency = response.metadata().get(RECENCY);
-        let recency = recency.and_then(|value| Recency::parse(value.as_bytes()));
         let mut teams = Teams::default();
         for team in &response.get_ref().teams {
             teams.insert(team);
         }
         Self {
             teams: Arc::new(teams),
-            recency: recency.unwrap_or_default(),
+            recency: recency_of(&response),
         }
     }
+}
+
+fn recency_of<T>(response: &Response<T>) -> Recency {
+    let text = response.metadata().get(RECENCY);
+    let recency = text.and_then(|value| Recency::parse(value.as_bytes()));
+    recency.unwrap_or_default()
 }
 
 /// No master has answered.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "this agent cannot look up the caller's teams, because no master answers ({0}); try again later"
+    "this agent cannot check the caller's rights, because no master answers ({0}); try again later"
 )]
 pub struct Unanswered(String);
 
@@ -77,32 +84,51 @@ impl AccessLink {
         }
     }
 
-    /// Returns the leader's teams, or else the most recent ones, because a master that is cut off
-    /// still lists removed members.
+    /// Returns the teams as they concern a principal.
     pub async fn teams(&self, principal: Option<&str>) -> Result<KnownTeams, Unanswered> {
         let principal = principal.unwrap_or_default().to_owned();
-        let mut answers = self.ask_all(|mut client| {
+        let answer = self.most_recent(|mut client| {
             let principal = principal.clone();
             async move { client.teams(TeamsRequest { principal }).await }
         });
-        let (mut newest, mut failures) = (None::<KnownTeams>, Vec::new());
+        answer.await.map(KnownTeams::from)
+    }
+
+    /// Returns the principal whose password is in this `Authorization` header, if it is correct.
+    pub async fn check_password(&self, header: &[u8]) -> Result<Option<String>, Unanswered> {
+        let answer = self.most_recent(|mut client| {
+            let authorization = header.to_vec().into();
+            async move {
+                let request = CheckPasswordRequest { authorization };
+                client.check_password(request).await
+            }
+        });
+        let principal = answer.await?.into_inner().principal;
+        Ok(Some(principal).filter(|it| !it.is_empty()))
+    }
+
+    /// Returns the leader's answer, or else the most recent one, because a master that is cut off
+    /// still lists removed members.
+    async fn most_recent<T, F: Future<Output = Result<Response<T>, Status>>>(
+        &self,
+        call: impl Fn(AccessClient<Channel>) -> F,
+    ) -> Result<Response<T>, Unanswered> {
+        let mut answers = self.ask_all(call);
+        let (mut newest, mut failures) = (None::<Response<T>>, Vec::new());
         let mut deadline = Instant::now() + 2 * CALL_TIMEOUT;
         while let Ok(Some((address, answer))) = timeout_at(deadline, answers.next()).await {
-            let known = match answer {
-                Ok(response) => KnownTeams::from(response),
+            let response = match answer {
+                Ok(response) => response,
                 Err(status) => {
                     failures.push(format!("{address}: {}", status.message()));
                     continue;
                 }
             };
-            if known.recency.leads {
-                return Ok(known);
+            if recency_of(&response).leads {
+                return Ok(response);
             }
             deadline = deadline.min(Instant::now() + LEADER_WAIT);
-            newest = newest
-                .into_iter()
-                .chain([known])
-                .max_by_key(|it| it.recency);
+            newest = newest.into_iter().chain([response]).max_by_key(recency_of);
         }
         newest.ok_or_else(|| Unanswered(failures.join("; ")))
     }

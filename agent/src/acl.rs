@@ -1,5 +1,5 @@
-//! The ACLs of an agent: its file, the owners of its executors, and what a reader may see of its
-//! state (Mesos: docs/authorization.md, src/authorizer/local/authorizer.cpp).
+//! The ACLs of an agent: its own file, the owners of its executors, and what a reader may see of
+//! its state (Mesos: docs/authorization.md, src/authorizer/local/authorizer.cpp).
 
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView, FrameworkView, TaskView};
 use caprock_auth::acl::{self, Action, BadAcls, Common, Owner};
@@ -8,26 +8,26 @@ use caprock_model::team;
 use caprock_proto::mesos::v1::{ContainerId, FrameworkInfo, Operation, Resource};
 use parking_lot::Mutex;
 
-/// The file of `--acls`. Without one, everything is allowed.
+/// The file of `--acls`, which applies in addition to the ACLs of the cluster.
 #[derive(Debug)]
-pub struct Acls(Mutex<Common>);
+pub struct Acls(Mutex<Option<Common>>);
 
 impl Acls {
     pub fn read(flag: Option<&str>) -> Result<Self, BadAcls> {
-        acl::read(flag).map(Mutex::new).map(Self)
+        let file = flag.map(|_| acl::read(flag)).transpose()?;
+        Ok(Self(Mutex::new(file)))
     }
 
     /// Replaces the rules, unless the file is invalid.
     pub fn reload(&self, flag: Option<&str>) -> Result<(), BadAcls> {
-        let file = acl::reload(flag)?;
+        let file = flag.map(|_| acl::reload(flag)).transpose()?;
         *self.0.lock() = file;
         Ok(())
     }
 
-    /// Returns the current rules, without any teams.
-    pub fn file(&self) -> Common {
-        let file = self.0.lock();
-        file.clone().behind_masters()
+    /// Returns the current rules without any teams, or `None` if the agent has no file.
+    pub fn file(&self) -> Option<Common> {
+        self.0.lock().clone().map(Common::behind_masters)
     }
 }
 
@@ -69,15 +69,20 @@ pub fn holder_of(view: &AgentView, container: Option<&ContainerId>) -> Holder {
 /// Decides what one reader sees.
 #[derive(Debug)]
 pub struct Viewer<'a> {
-    pub rules: Common,
-    pub principal: Option<&'a str>,
+    /// The rules that must all allow something, each with the principal that it applies to.
+    pub layers: Vec<(Common, Option<&'a str>)>,
 }
 
 impl Viewer<'_> {
+    /// Returns whether all rules pass a check.
+    pub fn allows(&self, check: impl Fn(&Common, Option<&str>) -> bool) -> bool {
+        (self.layers.iter()).all(|(rules, principal)| check(rules, *principal))
+    }
+
     /// Returns a copy without the frameworks and tasks that are hidden.
     pub fn without_hidden(&self, view: &AgentView) -> AgentView {
         let mut seen = view.clone();
-        if !self.rules.hides_nothing() {
+        if !self.allows(Common::hides_nothing_from) {
             for_frameworks(&mut seen, |framework| self.filter_framework(framework));
         }
         seen
@@ -88,7 +93,7 @@ impl Viewer<'_> {
         let info = framework.info.clone();
         let sees = |team: Option<&str>| {
             let user = &info.user;
-            (self.rules).may_view_framework(self.principal, Owner { team, user })
+            self.allows(|rules, who| rules.may_view_framework(who, Owner { team, user }))
         };
         let mut is_shown = sees(team::of_framework(&info));
         for runs in runs_of(framework) {
@@ -111,7 +116,7 @@ impl Viewer<'_> {
     fn sees_task(&self, framework: &FrameworkInfo, task: &TaskView) -> bool {
         let team = team::of_task(framework, task.info.labels.as_ref());
         let user = task.user.as_ref().unwrap_or(&framework.user);
-        (self.rules).may_view_task(self.principal, Owner { team, user })
+        self.allows(|rules, who| rules.may_view_task(who, Owner { team, user }))
     }
 
     /// Removes the executors that are hidden, and their tasks.
@@ -126,23 +131,23 @@ impl Viewer<'_> {
 
     /// Returns whether an action is allowed on an executor.
     pub fn may(&self, action: Action, run: &ExecutorView) -> bool {
-        match run.owner.as_ref().map(containers::owner_of) {
-            Some(owner) => self.rules.allows_on(action, self.principal, owner),
-            None => self.rules.allows_all(action, self.principal),
-        }
+        self.allows(|rules, who| match &run.owner {
+            Some(owner) => rules.allows_on(action, who, containers::owner_of(owner)),
+            None => rules.allows_all(action, who),
+        })
     }
 
     pub fn sees_container(&self, view: &AgentView, container: &ContainerId) -> bool {
         let usage = ContainerUse::new(Verb::View, Some(container));
         let holder = holder_of(view, Some(container));
-        usage.check(&self.rules, self.principal, &holder).is_ok()
+        self.allows(|rules, who| usage.check(rules, who, &holder).is_ok())
     }
 
     /// Returns whether a resource is unreserved, or reserved for a role that is shown.
     pub fn sees_resource(&self, resource: &Resource) -> bool {
         let last = resource.reservations.last();
         let role = last.map_or_else(|| resource.role(), |last| last.role());
-        role == "*" || self.rules.may_view_role(self.principal, role)
+        role == "*" || self.allows(|rules, who| rules.may_view_role(who, role))
     }
 
     pub fn sees_operation(&self, operation: &Operation) -> bool {

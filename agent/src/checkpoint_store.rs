@@ -25,6 +25,7 @@ const OWN: u8 = 0;
 const FORMAT_KEY: &[u8] = b"\0caprock-agent-format";
 const BOOT_KEY: &[u8] = b"\0boot-id";
 const IP_KEY: &[u8] = b"\0advertised-ip";
+const SIGNING_KEY: &[u8] = b"\0signing-key";
 
 const MIB: usize = 1024 * 1024;
 
@@ -215,10 +216,20 @@ impl CheckpointStore {
         if self.last_ip()? == Some(ip) {
             return Ok(());
         }
-        self.put(IP_KEY, &ip.to_string())
+        self.put(IP_KEY, ip.to_string())
     }
 
-    fn put(&self, key: &[u8], value: &str) -> Result<(), StoreError> {
+    /// Returns the secret that signs the tokens of executors.
+    pub fn signing_key(&self) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.db()?.get(SIGNING_KEY)?)
+    }
+
+    /// Stores the secret that signs the tokens of executors.
+    pub fn note_signing_key(&self, secret: &[u8]) -> Result<(), StoreError> {
+        self.put(SIGNING_KEY, secret)
+    }
+
+    fn put(&self, key: &[u8], value: impl AsRef<[u8]>) -> Result<(), StoreError> {
         let written = self.db()?.put_opt(key, value, &durably());
         written.map_err(|error| failure(&self.work_dir, error))
     }

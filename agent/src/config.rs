@@ -125,29 +125,30 @@ pub struct AgentConfig {
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub registration_backoff_factor: DurationMs,
 
-    /// File with the principals and secrets of operators
+    /// File with principals and secrets, in addition to those that the masters verify
     #[arg(long, value_name = "FILE", help_heading = "Authentication")]
     pub http_credentials: Option<String>,
-    /// ACLs and role bindings, as a file or JSON; see docs/reference/acls.md
+    /// ACLs that apply in addition to those of the cluster, as a file or JSON; see
+    /// docs/reference/acls.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
     pub acls: Option<String>,
     /// Origins whose web pages may use the API, such as https://ui.example.com; * lets every page
     /// read, but not change anything
     #[arg(long, value_name = "ORIGIN,...", help_heading = "Authentication")]
     pub cors_allow_origin: Option<Cors>,
-    /// Require authentication for reading state
+    /// Require authentication for reading state, also within --open
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_readonly: bool,
-    /// Require authentication for changes and for the operator API
+    /// Require authentication for changes and for the operator API, also within --open
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_readwrite: bool,
-    /// Require executors to authenticate with the token that they receive at launch
+    /// Reject executors that do not send the token that they receive at launch
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_executors: bool,
-    /// File with the key that signs executor tokens; must persist across restarts
+    /// File with the key that signs executor tokens, instead of a generated one
     #[arg(long, alias = "executor-secret-key", value_name = "FILE")]
     #[arg(help_heading = "Authentication")]
     pub jwt_secret_key: Option<String>,

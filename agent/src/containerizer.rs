@@ -24,6 +24,7 @@ pub mod cgroups;
 mod cleanup;
 mod collector;
 mod confinement;
+mod connections;
 mod container_config;
 mod counts;
 mod deletions;

@@ -11,9 +11,11 @@ mod container_metrics;
 mod containers;
 mod disk;
 mod executor;
+pub mod executor_identity;
 mod files;
 mod legacy;
 mod log_batch;
+mod lookups;
 mod metrics;
 mod nested;
 mod on_behalf;
@@ -30,15 +32,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use caprock_agent_core::view::AgentView;
+use caprock_auth::policy::Realm;
 use caprock_http::logging_level::LoggingLevel;
 use caprock_http::{Reply, reply};
-use http::{HeaderMap, StatusCode};
+use http::{Extensions, HeaderMap, StatusCode};
 
 use crate::auth::Caller;
 use crate::config::AgentConfig;
 use crate::containerizer::Containerizer;
 use crate::inbox::Inbox;
 pub use audit::Audit;
+pub use lookups::Lookups;
 pub use permission::{Guard, Permission};
 
 /// A response that ends the handling of a request early.
@@ -56,6 +60,7 @@ pub struct Context {
     pub address: String,
     pub guard: Arc<Guard>,
     pub audit: Arc<Audit>,
+    pub lookups: Arc<Lookups>,
     pub tls: caprock_tls::Tls,
     /// What the caller may do.
     pub permission: Arc<Permission>,
@@ -63,12 +68,20 @@ pub struct Context {
 }
 
 impl Context {
-    /// Returns the context for a request from this caller.
-    fn of(&self, caller: &Caller, headers: &HeaderMap) -> Self {
-        Self {
-            permission: Permission::new(&self.guard, caller.principal(), headers),
+    /// Authenticates a request. Returns the caller, and the context with its permissions.
+    async fn of(
+        &self,
+        realm: Realm,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Result<(Caller, Self), Refusal> {
+        let found = Permission::of_request(&self.guard, realm, headers, extensions);
+        let (caller, permission) = found.await?;
+        let context = Self {
+            permission: Arc::new(permission),
             ..self.clone()
-        }
+        };
+        Ok((caller, context))
     }
 
     fn is_recovered(&self) -> bool {

@@ -11,7 +11,8 @@
 //!
 //! Reading order: [`node`] assembles the agent; `driver`, `inbox`, `timers`, `links` and
 //! `connections` are the event loop; `checkpoint_store` and `disk_reserve` persist state;
-//! `master_link` and `http` (with `auth`, `acl` and `access_link`) are the network interfaces;
+//! `master_link` and `http` are the network interfaces, guarded by `auth`, `passwords`, `acl`,
+//! `cluster_rules` and `access_link`;
 //! `containerizer` with [`launcher`], `container`, `fetcher`, `secrets` and `checks` runs the
 //! tasks; `monitor` measures the machine.
 //!
@@ -27,6 +28,7 @@ mod address;
 mod auth;
 mod checkpoint_store;
 mod checks;
+mod cluster_rules;
 pub mod config;
 mod connections;
 mod container;
@@ -43,12 +45,14 @@ pub mod launcher;
 mod libmesos;
 pub mod links;
 mod logs;
+mod lookup_url;
 mod machine;
 pub mod master_link;
 mod mesos_work_dir;
 mod monitor;
 mod mounts;
 pub mod node;
+mod passwords;
 mod processes;
 mod scheduling;
 mod secrets;

@@ -16,7 +16,7 @@ use caprock_proto::mesos::v1::executor::{Call, Event, call, event};
 use caprock_proto::{MediaType, Protobuf};
 use http_body_util::BodyExt;
 
-use crate::http::Context;
+use crate::http::{Context, executor_identity};
 use crate::inbox::EventStream;
 
 /// The delay between attempts to reach a driver, followed by the number of attempts.
@@ -35,6 +35,7 @@ async fn connect(context: &Context, pid: &Pid) -> io::Result<Link> {
 pub async fn take(context: Context, letter: Letter) -> Result<(), Box<Reply>> {
     letter.admit(crate::http::table::MESSAGES)?;
     let call = Box::new(executor::read(&letter.message, &context.config.limits)?);
+    executor_identity::check(&context, None, &letter.parts.extensions, &call).await?;
     validate::executor_call(&call).map_err(|error| reply::bad_request(error.0))?;
     if call.r#type() == call::Type::Subscribe {
         return subscribe(context, letter, call).await;

@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -20,13 +21,14 @@ use caprock_proto::caprock::session::from_agent::Message;
 use caprock_tls::{Connector, Tls, Validity};
 use futures::TryStreamExt;
 use rand::RngExt;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_stream::wrappers::WatchStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::transport::{self, Channel, Endpoint};
 
+use crate::cluster_rules::RuleFollower;
 use crate::inbox::Inbox;
 
 /// Maximum number of queued messages. A slower connection is closed.
@@ -65,12 +67,20 @@ pub fn user_agent(limits_memory: bool, provided: Confinement) -> String {
     format!("{PRODUCT} (limits-memory={limits_memory}; confines={provided})")
 }
 
+/// What a real agent does beside its sessions, and a simulated one does not.
+#[derive(Debug, Clone)]
+pub(crate) struct Extras {
+    pub rules: Arc<RuleFollower>,
+    /// Ends the current sessions.
+    pub reconnect: Arc<Notify>,
+}
+
 /// Keeps a link to each of these masters, and to those that are added later. The link to a removed
 /// master stays until the agent restarts, which costs almost nothing.
-pub async fn run_all(
+pub(crate) async fn run_all(
     user_agent: String,
     masters: Vec<String>,
-    connector: Connector,
+    (connector, extras): (Connector, Extras),
     mut more: mpsc::UnboundedReceiver<Vec<String>>,
     inbox: Inbox,
 ) {
@@ -84,7 +94,8 @@ pub async fn run_all(
             }
             let link = LinkId(u32::try_from(known.len()).unwrap_or(u32::MAX));
             let (name, connector) = (user_agent.clone(), connector.clone());
-            let run = run_as(name, link, address.clone(), connector, inbox.clone());
+            let (extras, inbox) = (Some(extras.clone()), inbox.clone());
+            let run = run_as(name, link, address.clone(), connector, extras, inbox);
             links.spawn(supervise::essential("link to a master", run));
             known.push(address);
         }
@@ -94,10 +105,17 @@ pub async fn run_all(
 
 /// Keeps the link to one master for as long as the process lives.
 pub async fn run(link: LinkId, address: String, connector: Connector, inbox: Inbox) {
-    run_as(PRODUCT.to_owned(), link, address, connector, inbox).await;
+    run_as(PRODUCT.to_owned(), link, address, connector, None, inbox).await;
 }
 
-async fn run_as(name: String, link: LinkId, address: String, connector: Connector, inbox: Inbox) {
+async fn run_as(
+    name: String,
+    link: LinkId,
+    address: String,
+    connector: Connector,
+    extras: Option<Extras>,
+    inbox: Inbox,
+) {
     let attempts = AtomicUsize::new(0);
     let connect = || async {
         let attempt = attempts.fetch_add(1, Ordering::Relaxed);
@@ -106,7 +124,15 @@ async fn run_as(name: String, link: LinkId, address: String, connector: Connecto
         let endpoint = endpoint(&server)?.user_agent(name.as_str())?;
         Ok(connector.channel(endpoint).await?)
     };
-    keep_link(link, &address, connect, Some(connector.tls()), inbox).await;
+    keep_link(
+        link,
+        &address,
+        connect,
+        Some(connector.tls()),
+        extras,
+        inbox,
+    )
+    .await;
 }
 
 /// Works like [`run`], but over the connections that `connect` returns.
@@ -114,7 +140,7 @@ pub async fn run_over<F>(link: LinkId, address: &str, connect: impl Fn() -> F, i
 where
     F: Future<Output = Result<Channel, SessionError>>,
 {
-    keep_link(link, address, connect, None, inbox).await;
+    keep_link(link, address, connect, None, None, inbox).await;
 }
 
 async fn keep_link<F>(
@@ -122,6 +148,7 @@ async fn keep_link<F>(
     address: &str,
     connect: impl Fn() -> F,
     tls: Option<&Tls>,
+    extras: Option<Extras>,
     inbox: Inbox,
 ) where
     F: Future<Output = Result<Channel, SessionError>>,
@@ -130,7 +157,7 @@ async fn keep_link<F>(
     let mut has_warned = false;
     let mut reach = Reach::new(address);
     loop {
-        match session(link, connect(), tls, &inbox, &mut reach).await {
+        match session(link, connect(), tls, extras.as_ref(), &inbox, &mut reach).await {
             Ok(true) => backoff = BACKOFF_MIN,
             Ok(false) => {}
             Err(error) => {
@@ -204,14 +231,30 @@ async fn session(
     link: LinkId,
     channel: impl Future<Output = Result<Channel, SessionError>>,
     tls: Option<&Tls>,
+    extras: Option<&Extras>,
     inbox: &Inbox,
     reach: &mut Reach<'_>,
 ) -> Result<bool, SessionError> {
+    // This also notices a certificate that arrives during the handshake.
+    let reconnect = extras.map(|it| it.reconnect.notified());
     let channel = channel.await?;
+    let for_rules = channel.clone();
+    let beside = async {
+        let Some((extras, reconnect)) = extras.zip(reconnect) else {
+            return std::future::pending().await;
+        };
+        tokio::select! {
+            () = Box::pin(extras.rules.follow(for_rules)) => {}
+            () = reconnect => {}
+        }
+    };
     let (outbox, messages) = mpsc::channel(QUEUE_CAPACITY);
     // Report the link first, because a master may respond only after it has received Hello.
     inbox.link_up(link, outbox).await;
-    let outcome = Box::pin(converse(channel, messages, link, tls, inbox, reach)).await;
+    let outcome = tokio::select! {
+        outcome = Box::pin(converse(channel, messages, link, tls, inbox, reach)) => outcome,
+        () = beside => Ok(true),
+    };
     inbox.link_down(link).await;
     outcome
 }

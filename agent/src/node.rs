@@ -2,9 +2,11 @@
 
 mod container_files;
 mod firewall;
+mod masters;
 mod settings;
 mod shutdown;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,14 +16,13 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use caprock_agent_core::recovery::{self, Recovered};
 use caprock_agent_core::{Agent, Input};
+use caprock_auth::token::Key;
 use caprock_http::server;
-use caprock_model::Confinement;
-use caprock_pki::keeper::Start;
-use caprock_pki::{IdentityError, Keeper, MasterList};
+use caprock_pki::{IdentityError, MasterList};
 use caprock_process::invalid_setting::InvalidSetting;
-use caprock_process::{doubtful_files, hangup, open_files, supervise};
+use caprock_process::{hangup, open_files, supervise};
 use caprock_proto::mesos::v1::Resource;
-use caprock_tls::Role;
+use caprock_tls::{IpNet, Role};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -29,20 +30,21 @@ use tokio::task::JoinSet;
 
 use crate::access_link::AccessLink;
 use crate::acl::Acls;
-use crate::auth::Authenticator;
+use crate::auth::{self, Authenticator};
 use crate::checkpoint_store::CheckpointStore;
+use crate::cluster_rules::RuleFollower;
 use crate::config::{AgentConfig, Launcher};
 use crate::container::run_dir::RunDir;
 use crate::containerizer::tools::Tools;
 use crate::containerizer::{Containerizer, LaunchCheck};
 use crate::driver::{Driver, Ended};
 use crate::helpers::Helpers;
-use crate::http::{Audit, Context as HttpContext, Guard, Permission};
+use crate::http::{Audit, Context as HttpContext, Guard, Lookups, Permission};
 use crate::inbox::Inbox;
 use crate::monitor::{self, Monitor};
 use crate::secrets::Resolver;
 use crate::signals::{Signal, Signals};
-use crate::{address, disk_reserve, libmesos, machine, master_link, mesos_work_dir};
+use crate::{address, disk_reserve, libmesos, machine, mesos_work_dir};
 
 pub use shutdown::stop_tasks;
 
@@ -82,28 +84,33 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let core = settings::core(&config, &advertised, &tools, &store)?;
     let resources = core.info.resources.clone();
 
-    let authenticator = Authenticator::new(&config)?;
-    authenticator.warn_if_open(config.listen);
+    let key = auth::signing_key(&config, &store)?;
     let acls = Acls::read(config.acls.as_deref())?;
     container_files::check(&config);
 
     let (inbox, messages) = Inbox::new();
     let tls = config.tls.start()?;
     let known_masters = MasterList::new(config.masters.clone());
+    let authenticator =
+        Authenticator::new(&config, key.clone(), known_masters.clone(), tls.clone())?;
     let certificate = settings::certificate(&config, &store, &advertised, known_masters.clone())?;
     certificate.use_stored(&tls).context(CANNOT_PARTICIPATE)?;
+    certificate.connect_as_before(&tls);
+    let cluster = RuleFollower::new(&config.work_dir, tls.clone());
     let secrets = Resolver::new(known_masters.clone(), tls.link(Role::Master));
-    let settings = settings::containerizer(&config, &advertised, tools, secrets, &authenticator);
+    let settings = settings::containerizer(&config, &advertised, tools, secrets, key);
     let containerizer = Containerizer::new(settings, inbox.clone())
         .with_context(|| format!("cannot use {}", config.work_dir.display()))?;
     let mut tasks = JoinSet::new();
     let connector = tls.link(Role::Master);
+    let lookups = Arc::new(Lookups::new(known_masters.clone(), &tls));
     let link = Arc::new(AccessLink::new(known_masters, connector));
     let (audit, delivery) = Audit::new(Arc::clone(&link), inbox.clone());
     tasks.spawn(supervise::essential("audit records", delivery));
     let guard = Arc::new(Guard {
         authenticator,
         acls,
+        cluster,
         link,
     });
     let http = HttpContext {
@@ -113,9 +120,10 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         recovered: Arc::default(),
         config: Arc::new(config.clone()),
         address: advertised.clone(),
-        permission: Permission::new(&guard, None, &http::HeaderMap::new()),
+        permission: Arc::new(Permission::of_agent(&guard)),
         guard,
         audit: Arc::new(audit),
+        lookups,
         logging_level: Arc::default(),
     };
     start_server(listener, &http, &mut tasks);
@@ -142,7 +150,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     if is_idle {
         containerizer.try_at_startup().await;
     }
-    let refusal = start_links(&http, certificate, followed, &mut tasks);
+    let refusal = masters::connect(&http, certificate, followed, &mut tasks);
     let signals = handle_signals(signals, http);
     tasks.spawn(supervise::essential("signals", signals));
     wait_for_exit(thread, refusal, &inbox).await
@@ -158,23 +166,26 @@ pub fn check_launches(
     config.containers.fetcher_cache_dir = None;
     Box::pin(async move {
         let tools = find_tools(&mut config).await?;
-        // No canary has secrets, and no state machine receives the reports.
+        // No canary has secrets or a token, and no state machine receives the reports.
         let unused = AgentConfig::default().tls.start()?.link(Role::Master);
         let secrets = Resolver::new(MasterList::new(Vec::new()), unused);
         let (inbox, _) = Inbox::new();
-        let (address, authenticator) = (config.listen.to_string(), Authenticator::default());
-        let settings = settings::containerizer(&config, &address, tools, secrets, &authenticator);
+        let (address, key) = (config.listen.to_string(), Key::new(&[]));
+        let settings = settings::containerizer(&config, &address, tools, secrets, key);
         Ok(Containerizer::new(settings, inbox)?.check_launches().await)
     })
 }
 
 fn start_server(listener: TcpListener, http: &HttpContext, tasks: &mut JoinSet<()>) {
     let cors = http.config.cors_allow_origin.clone().unwrap_or_default();
-    // Executors without TLS support connect from this machine.
-    let local = http.tls.clone().with_plain_text_from_here();
+    // Executors use plaintext, and those on a container network have addresses of their own. The
+    // routes refuse every other request in plaintext.
+    let anywhere = [IpAddr::from([0u8; 4]), IpAddr::from([0u8; 16])];
+    let anywhere = anywhere.map(|address| IpNet::new_assert(address, 0));
+    let tls = http.tls.clone().with_plaintext_networks(&anywhere);
     // The server runs until the process exits.
     let never = std::future::pending();
-    let serving = server::serve(listener, http.clone(), local, cors, never, Duration::ZERO);
+    let serving = server::serve(listener, http.clone(), tls, cors, never, Duration::ZERO);
     tasks.spawn(supervise::essential("server", serving));
     let (address, advertised) = (http.config.listen, &http.address);
     tracing::info!(%address, %advertised, "listening on the HTTP port");
@@ -208,52 +219,19 @@ async fn start_monitor(
     Ok(())
 }
 
-/// Obtains the certificate in the background, and then connects to the masters. The returned
-/// channel receives the error if the agent cannot get a certificate that it needs.
-fn start_links(
-    http: &HttpContext,
-    certificate: Start,
-    followed: mpsc::UnboundedReceiver<Vec<String>>,
-    tasks: &mut JoinSet<()>,
-) -> oneshot::Receiver<IdentityError> {
-    let (config, tls, inbox) = (&http.config, http.tls.clone(), http.inbox.clone());
-    let (connector, masters) = tls.link(Role::Master).with_addresses(&config.masters);
-    let protections = &http.containerizer.settings().tools.protections;
-    let provided = protections.of(Confinement::FULL);
-    let user_agent = master_link::user_agent(config.containers.isolation.memory, provided);
-    let links = master_link::run_all(user_agent, masters, connector, followed, inbox);
-    let (refused, refusal) = oneshot::channel();
-    tasks.spawn(supervise::essential("links and certificate", async move {
-        // Running tasks are supervised in the meantime.
-        match Keeper::start(certificate, tls).await {
-            Ok(Some(keeper)) => drop(tokio::join!(keeper.run(), links)),
-            Ok(None) => links.await,
-            Err(error) => drop(refused.send(error)),
-        }
-    }));
-    refusal
-}
-
 async fn handle_signals(mut signals: Signals, http: HttpContext) {
-    report_files(&http.inbox, Vec::new()).await;
     loop {
         match signals.next().await {
             Signal::Stop => http.inbox.stop().await,
             Signal::Retire => http.inbox.input(Input::Retire).await,
             Signal::Reload => {
                 let context = http.clone();
-                match tokio::task::spawn_blocking(move || reload(&context)).await {
-                    Ok(refused) => report_files(&http.inbox, refused).await,
-                    Err(error) => tracing::error!(%error, "cannot reload the files"),
+                if let Err(error) = tokio::task::spawn_blocking(move || reload(&context)).await {
+                    tracing::error!(%error, "cannot reload the files");
                 }
             }
         }
     }
-}
-
-async fn report_files(inbox: &Inbox, refused: Vec<String>) {
-    let doubtful = doubtful_files::flags();
-    inbox.input(Input::FilesRead { refused, doubtful }).await;
 }
 
 /// Waits for the driver's thread, and stops it if the agent cannot get its certificate.
@@ -278,18 +256,15 @@ async fn wait_for_exit(
     }
 }
 
-/// Reads the ACLs and the credentials again. Each file is applied or rejected on its own. Returns
-/// the flags of the rejected ones.
-fn reload(HttpContext { config, guard, .. }: &HttpContext) -> Vec<String> {
+/// Reads the ACLs and the credentials again. Each file is applied or rejected on its own.
+fn reload(HttpContext { config, guard, .. }: &HttpContext) {
     tracing::info!("received SIGHUP; reloading files");
     container_files::check(config);
     let (acls, credentials) = (config.acls.as_deref(), config.http_credentials.as_deref());
-    let reload_passwords = || guard.authenticator.passwords.reload(credentials);
-    let refused = [
-        hangup::reload("--acls", acls, || guard.acls.reload(acls)),
-        hangup::reload("--http-credentials", credentials, reload_passwords),
-    ];
-    refused.into_iter().flatten().collect()
+    let reload_passwords = || guard.authenticator.passwords.own.reload(credentials);
+    // A refusal is logged.
+    let _ = hangup::reload("--acls", acls, || guard.acls.reload(acls));
+    let _ = hangup::reload("--http-credentials", credentials, reload_passwords);
 }
 
 /// Locks the work directory, and reserves disk space for its checkpoints.

@@ -57,6 +57,11 @@ impl Resolver {
         Self { masters, connector }
     }
 
+    /// Returns the masters that it asks.
+    pub fn masters(&self) -> &MasterList {
+        &self.masters
+    }
+
     /// Resolves all references in a message. Without references, it makes no request.
     pub async fn resolve(&self, owner: Owner, message: &mut impl HasSecrets) -> Result<(), Error> {
         let names = message.secret_names();

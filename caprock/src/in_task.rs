@@ -13,7 +13,9 @@ pub fn masters() -> Vec<String> {
 }
 
 fn masters_in(discovery: &str) -> Vec<String> {
+    // The task's agent answers only lookups.
     let urls = discovery.split_whitespace();
+    let urls = urls.filter(|url| !url.contains("/task-lookup/"));
     let urls = urls.filter_map(|url| Some(url.rsplit_once("/services")?.0));
     let addresses = urls.map(|url| url.trim_start_matches("http://").to_owned());
     addresses.collect()
@@ -55,7 +57,10 @@ mod tests {
 
     #[test]
     fn only_the_masters_of_the_task_count_as_its_own() {
-        let own = masters_in("https://services:1/services/@shop http://b:1/services");
+        let own = masters_in(
+            "http://a:2/task-lookup/t/services \
+             https://services:1/services/@shop http://b:1/services",
+        );
         assert_eq!(own, ["https://services:1", "b:1"]);
         let is_own = |addresses: &str| {
             let addresses = Vec::from_iter(addresses.split_whitespace().map(str::to_owned));

@@ -181,9 +181,17 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let file = MembersFile::new(own_path("members"), &config.masters);
     let members = file.load();
     let known = MasterList::new([&config.masters[..], &members.addresses].concat());
-    let request = certificate_request(&config, known.clone())?;
-    if let Some(keeper) = Keeper::start(request, tls.clone()).await? {
+    let request = certificate_request(&config, known.clone(), !members.addresses.is_empty())?;
+    request.connect_as_before(&tls);
+    if let Some(keeper) = Keeper::start(request.clone(), tls.clone()).await? {
         tokio::spawn(supervise::essential("certificate", keeper.run()));
+    } else if request.was_member && !config.tls.is_open() {
+        let enrolled = Keeper::enroll(request, tls.clone());
+        tokio::spawn(async move {
+            if let Some(keeper) = enrolled.await {
+                supervise::essential("certificate", keeper.run()).await;
+            }
+        });
     }
     let link = tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
     let (link, given) = link.with_addresses(&config.masters);
@@ -241,7 +249,11 @@ async fn advertised(config: &GatewayConfig, bound: SocketAddr) -> Option<SocketA
 }
 
 /// Returns the settings with which the gateway obtains its certificate.
-fn certificate_request(config: &GatewayConfig, masters: MasterList) -> anyhow::Result<Start> {
+fn certificate_request(
+    config: &GatewayConfig,
+    masters: MasterList,
+    was_member: bool,
+) -> anyhow::Result<Start> {
     let mut names = names_of(&config.listen.to_string(), None);
     // The gateway sends its clients to the advertised address, so they will verify that name.
     if let Some(advertise) = &config.advertise {
@@ -252,6 +264,7 @@ fn certificate_request(config: &GatewayConfig, masters: MasterList) -> anyhow::R
     Ok(Start {
         directory: directory_in(&config.data_dir),
         token: config.join.token()?,
+        was_member,
         applicant: Applicant {
             role: Role::Gateway,
             id: None,
@@ -272,7 +285,7 @@ mod tests {
             advertise: Some("192.0.2.1:5060".to_owned()),
             ..GatewayConfig::new("0.0.0.0:5060".parse().unwrap(), Vec::new())
         };
-        let request = certificate_request(&config, MasterList::new(Vec::new())).unwrap();
+        let request = certificate_request(&config, MasterList::default(), false).unwrap();
         let names = request.applicant.names;
         assert!(names.iter().any(|name| name == "192.0.2.1"));
         assert!(names.iter().any(|name| name == "localhost"));

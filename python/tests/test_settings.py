@@ -94,3 +94,14 @@ def test_task_sends_its_current_token(tmp_path: Path, monkeypatch: pytest.Monkey
         assert found.tls.token() == token
     monkeypatch.setenv("CAPROCK_MASTERS", "other:1")
     assert settings.find(None).tls.token() is None
+
+
+def test_agent_of_a_task_is_for_lookups_and_is_no_master(monkeypatch: pytest.MonkeyPatch) -> None:
+    urls = "http://n:2/task-lookup/t/services/@shop https://a:1/services/@shop"
+    monkeypatch.setenv("CAPROCK_DISCOVERY", urls)
+    assert settings.find(None).addresses == ["https://a:1"]
+    agent = settings.agent_lookup()
+    assert agent is not None
+    assert (agent.netloc, agent.path) == ("n:2", "/task-lookup/t/services/@shop")
+    monkeypatch.setenv("CAPROCK_MASTERS", "other:1")
+    assert settings.agent_lookup() is None

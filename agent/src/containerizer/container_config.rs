@@ -133,6 +133,7 @@ impl Containerizer {
         let read_only = volumes::read_only(work_dir, mounts, inherited.unwrap_or_default())
             .map_err(Error::Volumes)?;
         let mut environment = environment::environment(&settings.environment, &spec, &sandbox.path);
+        crate::lookup_url::add(settings, &spec, &mut environment);
         // An image has its own files, and does not see the machine's library.
         if spec.task_id.is_none() && !supported::has_image(&info) {
             environment.extend(java_library::variable(Path::new("/"), &environment));

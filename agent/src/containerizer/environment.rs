@@ -16,7 +16,7 @@ use crate::auth::ExecutorClaims;
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The settings that apply to all containers.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Settings {
     /// `--executor_environment_variables`, in order.
     pub extra: Vec<(String, String)>,
@@ -28,8 +28,8 @@ pub struct Settings {
     pub executor_shutdown_grace_period: DurationMs,
     pub recovery_timeout: DurationMs,
     pub executor_reregistration_timeout: DurationMs,
-    /// Signs executor tokens, if executors must authenticate.
-    pub executor_key: Option<Key>,
+    /// Signs the tokens of executors and tasks.
+    pub signing_key: Key,
 }
 
 impl Settings {
@@ -159,15 +159,14 @@ fn executor_variables(
         "MESOS_HTTP_COMMAND_EXECUTOR",
         flag(settings.http_command_executor),
     );
-    if let Some(key) = settings.executor_key.as_ref()
-        && !spec.is_command_task
-    {
+    if !spec.is_command_task {
         let claims = ExecutorClaims {
             framework: spec.framework_id.clone(),
             executor: spec.executor_id.clone(),
             container: spec.container.to_string(),
         };
-        variables.set("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", claims.token(key));
+        let token = claims.token(&settings.signing_key);
+        variables.set("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token);
     }
     let usual = settings.executor_shutdown_grace_period;
     let grace = format_duration(spec.shutdown_grace.unwrap_or(usual));
@@ -217,7 +216,7 @@ mod tests {
             executor_shutdown_grace_period: DurationMs(5_000),
             recovery_timeout: DurationMs(900_000),
             executor_reregistration_timeout: DurationMs(2_000),
-            executor_key: None,
+            signing_key: Key::new(b"secret"),
         }
     }
 

@@ -1,16 +1,19 @@
 //! Applies the access table to the requests of an agent. An executor may only use the containers
-//! nested in its own. Operators are subject to `--acls` and to their teams (Mesos:
+//! nested in its own. Operators are subject to the ACLs and to their teams (Mesos:
 //! docs/authorization.md).
 
-use caprock_auth::acl::Action;
+use caprock_auth::acl::{Action, Owner};
 use caprock_auth::containers::{ContainerUse, Holder, Verb};
-use caprock_auth::policy::{self, Acl, Route, Rule};
+use caprock_auth::credentials;
+use caprock_auth::policy::{self, Acl, Denied, Route, Rule};
 use caprock_http::reply;
+use caprock_model::host_access;
 use caprock_model::owner::RunOwner;
-use caprock_proto::mesos::v1::ContainerId;
 use caprock_proto::mesos::v1::agent::Call;
-use caprock_tls::{Mode, Peer};
-use http::{Extensions, HeaderMap, StatusCode};
+use caprock_proto::mesos::v1::agent::call::Type;
+use caprock_proto::mesos::v1::{ContainerId, ContainerInfo};
+use caprock_tls::Peer;
+use http::{Extensions, HeaderMap, HeaderValue, StatusCode};
 
 use super::table::{CALLS, Endpoint};
 use super::{Context, Refusal, nested};
@@ -27,16 +30,22 @@ pub async fn check_route(
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<(Caller, Context), Refusal> {
-    let (rule, authenticator) = (route.rule, &context.guard.authenticator);
+    let (rule, peer) = (route.rule, extensions.get::<Peer>());
     rule.check_origin(extensions)?;
-    let caller = authenticator.authenticate(rule.realm, headers, extensions)?;
-    check_transport(extensions.get::<Peer>(), route.endpoint, &caller)?;
+    let in_plaintext = peer.filter(|it| !it.is_open() && !it.is_encrypted);
+    // A challenge would make a client on another machine send its password in plaintext.
+    if in_plaintext.is_some_and(|it| !it.is_local) && !may_be_of_task(route.endpoint, headers) {
+        return Err(tls_required());
+    }
+    let (caller, context) = context.of(rule.realm, headers, extensions).await?;
+    if in_plaintext.is_some() {
+        check_plaintext(route.endpoint, &caller)?;
+    }
     let is_api = matches!(
         route.endpoint,
         Endpoint::ExecutorApi | Endpoint::OperatorApi
     );
     allow_executor(is_api || matches!(caller, Caller::Operator(_)))?;
-    let context = context.of(&caller, headers);
     check_rule(&context, rule, route.path).await?;
     Ok((caller, context))
 }
@@ -53,20 +62,33 @@ pub async fn check_rule(context: &Context, rule: Rule, path: &str) -> Result<(),
     required.await
 }
 
-/// Checks the transport of a request. With `--tls require`, only executors may use plaintext: from
-/// this machine, or with a token.
-fn check_transport(peer: Option<&Peer>, to: Endpoint, caller: &Caller) -> Result<(), Refusal> {
-    let Some(peer) = peer.filter(|peer| peer.mode == Mode::Require) else {
-        return Ok(());
-    };
-    let refused = match (to, caller) {
-        (_, Caller::Executor(_)) | (Endpoint::Health | Endpoint::Version, _) => return Ok(()),
-        (Endpoint::ExecutorApi, _) if peer.is_local => return Ok(()),
-        (Endpoint::ExecutorApi, _) => "Executors on other machines need a token",
-        _ if peer.is_encrypted => return Ok(()),
-        _ => "Only executors may use plaintext here: use https://",
-    };
-    Err(reply::text(StatusCode::FORBIDDEN, refused).into())
+/// Returns whether a request may come from a container, which has its own address on a bridge.
+fn may_be_of_task(to: Endpoint, headers: &HeaderMap) -> bool {
+    matches!(to, Endpoint::ExecutorApi | Endpoint::TaskLookup)
+        || (to == Endpoint::OperatorApi && credentials::token(headers, "bearer").is_some())
+}
+
+fn tls_required() -> Refusal {
+    let text = "This port accepts only TLS: use https:// instead of http://.\n";
+    let mut refusal = reply::bad_request(text);
+    let code = HeaderValue::from_static("tls_required");
+    refusal.headers_mut().insert("caprock-error-code", code);
+    refusal.into()
+}
+
+/// Checks a plaintext request from outside the wide opening, which only containers may send.
+fn check_plaintext(to: Endpoint, caller: &Caller) -> Result<(), Refusal> {
+    match (to, caller) {
+        (_, Caller::Executor(_))
+        | (
+            Endpoint::Health | Endpoint::Version | Endpoint::ExecutorApi | Endpoint::TaskLookup,
+            _,
+        ) => Ok(()),
+        _ => {
+            let text = "Only executors may use plaintext here: use https://";
+            Err(reply::text(StatusCode::FORBIDDEN, text).into())
+        }
+    }
 }
 
 /// Applies the rule of a call of the operator API. Returns the caller, and the context with its
@@ -80,15 +102,20 @@ pub async fn check_call(
     let name = call.r#type().as_str_name();
     let rule = policy::rule_of_call(CALLS, name)?;
     rule.check_origin(extensions)?;
-    let caller = (context.guard.authenticator).authenticate(rule.realm, headers, extensions)?;
-    let (context, usage) = (context.of(&caller, headers), ContainerUse::of(call));
+    let (caller, context) = context.of(rule.realm, headers, extensions).await?;
+    let usage = ContainerUse::of(call);
     if let Caller::Executor(claims) = &caller {
         check_executor(claims, usage.and_then(|usage| usage.container))?;
+        if let Some(usage) =
+            usage.filter(|it| matches!(it.verb, Verb::Launch | Verb::LaunchSession))
+        {
+            check_launch_of_executor(&context, claims, usage, launched_by(call)).await?;
+        }
         return Ok((caller, context));
     }
     check_rule(&context, rule, name).await?;
     if let Some(usage) = usage {
-        check_use(&context, usage).await?;
+        check_use(&context, usage, launched_by(call)).await?;
     }
     Ok((caller, context))
 }
@@ -102,7 +129,12 @@ pub async fn check_input(
     match (caller, container) {
         (Caller::Executor(claims), _) => check_executor(claims, container),
         (Caller::Operator(_), Some(_)) => {
-            check_use(context, ContainerUse::new(Verb::AttachInput, container)).await
+            check_use(
+                context,
+                ContainerUse::new(Verb::AttachInput, container),
+                None,
+            )
+            .await
         }
         (Caller::Operator(_), None) => Ok(()),
     }
@@ -121,11 +153,65 @@ pub async fn check_sandbox(context: &Context, owner: Option<RunOwner>) -> Result
     Ok(())
 }
 
-async fn check_use(context: &Context, usage: ContainerUse<'_>) -> Result<(), Refusal> {
+/// Returns the description of the container that a call launches.
+fn launched_by(call: &Call) -> Option<&ContainerInfo> {
+    match call.r#type() {
+        Type::LaunchContainer => call.launch_container.as_ref()?.container.as_ref(),
+        Type::LaunchNestedContainer => call.launch_nested_container.as_ref()?.container.as_ref(),
+        Type::LaunchNestedContainerSession => {
+            let session = call.launch_nested_container_session.as_ref()?;
+            session.container.as_ref()
+        }
+        _ => None,
+    }
+}
+
+async fn check_use(
+    context: &Context,
+    usage: ContainerUse<'_>,
+    launched: Option<&ContainerInfo>,
+) -> Result<(), Refusal> {
     let holder = acl::holder_of(&*context.view().await?, usage.container);
     let (permission, has_owner) = (&context.permission, !holder.owners.is_empty());
-    let required = permission.require(has_owner, |acls, who| usage.check(acls, who, &holder));
+    let needs_root = launched.and_then(host_access::privileges).is_some();
+    let required = permission.require(has_owner, |acls, who| {
+        usage.check(acls, who, &holder)?;
+        let team = holder.owners.first().and_then(|it| it.team.as_deref());
+        let action = match usage.verb {
+            _ if holder.is_standalone => Action::LaunchStandaloneContainers,
+            Verb::LaunchSession => Action::LaunchSessionsAsUser,
+            _ => Action::LaunchNestedAsUser,
+        };
+        if needs_root && !acls.allows_start(action, who, Owner { team, user: "root" }) {
+            return Err(Denied::in_team(who, action, team).into());
+        }
+        Ok(())
+    });
     required.await
+}
+
+/// Checks that an executor that is not root launches nothing with more rights than its own. No ACL
+/// applies to its token.
+async fn check_launch_of_executor(
+    context: &Context,
+    claims: &ExecutorClaims,
+    usage: ContainerUse<'_>,
+    launched: Option<&ContainerInfo>,
+) -> Result<(), Refusal> {
+    let view = context.view().await?;
+    let run = view.executor_of(&claims.container.as_str().into());
+    let own = run.and_then(|it| Some(it.owner.as_ref()?.user.as_str()));
+    if matches!(own, Some("root" | "0")) || !context.config.switch_user {
+        return Ok(());
+    }
+    let named = usage.command.and_then(|it| it.user.as_deref());
+    let other_user = named.filter(|it| Some(*it) != own).map(|_| "another user");
+    let of_container = |it| host_access::privileges(it).or_else(|| host_access::files(it));
+    let Some(what) = other_user.or_else(|| launched.and_then(of_container)) else {
+        return Ok(());
+    };
+    let text = format!("Only an executor that runs as root may use {what} in a nested container");
+    Err(reply::text(StatusCode::FORBIDDEN, text).into())
 }
 
 /// Checks that an executor acts only on its own nested containers (Mesos: src/slave/slave.cpp, the

@@ -29,6 +29,7 @@ pub async fn usage(context: &Context, headers: &HeaderMap) -> Result<Reply, Refu
         let text = format!("Cannot measure the work directory: {error}");
         reply::text(StatusCode::INTERNAL_SERVER_ERROR, text)
     })?;
-    let seen = usage.seen_by(|entry| sees_disk_entry(&viewer.rules, viewer.principal, entry));
+    let seen =
+        usage.seen_by(|entry| viewer.allows(|rules, who| sees_disk_entry(rules, who, entry)));
     Ok(reply::json(headers, None, json!(seen).to_string()))
 }

@@ -12,14 +12,14 @@ use caprock_proto::mesos::v1::executor::call::Type;
 use http::{Request, StatusCode};
 use hyper::body::Incoming;
 
-use super::{Context, Refusal, recovering};
-use crate::auth::{Caller, ExecutorClaims};
+use super::{Context, Refusal, executor_identity, recovering};
+use crate::auth::{self, Caller};
 use crate::inbox::EventStream;
 use crate::libmesos;
 
 /// Handles one call.
 pub async fn handle(context: &Context, caller: Caller, request: Request<Incoming>) -> Reply {
-    // libmesos drivers have no tokens. If a caller presents a token, its claims are checked below.
+    // libmesos drivers send no tokens. If a caller presents one, its claims are checked below.
     if caprock_libprocess::is_message(&request) && !matches!(caller, Caller::Executor(_)) {
         let (context, limits) = (context.clone(), context.config.limits.clone());
         let take = |letter| libmesos::take(context, letter);
@@ -38,17 +38,24 @@ async fn respond(
     if !context.is_recovered() {
         return Err(recovering().into());
     }
-    let pipeline = request.extensions().get::<Pipeline>().cloned();
-    let account = context.config.limits.account_of(request.extensions());
-    let (headers, call) = call::post::<Call, _>(request, &context.config.limits).await?;
+    let extensions = request.extensions().clone();
+    let pipeline = extensions.get::<Pipeline>().cloned();
+    let account = context.config.limits.account_of(&extensions);
+    let claims = match &caller {
+        Caller::Executor(claims) => Some(claims),
+        Caller::Operator(_) => None,
+    };
+    let (headers, call) = match call::post::<Call, _>(request, &context.config.limits).await {
+        // A request that names no executor cannot prove to be one.
+        Err(_) if claims.is_none() && executor_identity::needs_proof(&extensions) => {
+            return Err(auth::unknown_executor(false));
+        }
+        read => read?,
+    };
+    executor_identity::check(context, claims, &extensions, &call).await?;
     validate::executor_call(&call).map_err(|message| {
         reply::bad_request(format!("Failed to validate Executor::Call: {message}"))
     })?;
-    if let Caller::Executor(claims) = &caller
-        && call.r#type() != Type::Heartbeat
-    {
-        check_claims(context, claims, &call).await?;
-    }
     match call.r#type() {
         Type::Subscribe => {
             let media = call::answer_media(&headers)?;
@@ -65,36 +72,6 @@ async fn respond(
             })
         }
     }
-}
-
-/// Checks that an executor acts only for itself. The core rejects unknown executors.
-async fn check_claims(
-    context: &Context,
-    claims: &ExecutorClaims,
-    call: &Call,
-) -> Result<(), Refusal> {
-    let (framework, executor) = (&call.framework_id.value, &call.executor_id.value);
-    let view = context.view().await?;
-    let mut executors = view.frameworks.iter().flat_map(|found| &found.executors);
-    let Some(known) = executors
-        .find(|known| known.framework_id.as_str() == framework && known.id.as_str() == executor)
-    else {
-        return Ok(());
-    };
-    let claim = if claims.framework != *framework {
-        format!("an 'fid' claim with the framework ID {framework}")
-    } else if claims.executor != *executor {
-        format!("an 'eid' claim with the executor ID {executor}")
-    } else if claims.container != known.container.as_str() {
-        "a 'cid' claim with the correct active ContainerID".to_owned()
-    } else {
-        return Ok(());
-    };
-    let text = format!(
-        "Authenticated principal '{}' does not contain {claim}",
-        claims.executor
-    );
-    Err(reply::text(StatusCode::FORBIDDEN, text).into())
 }
 
 async fn subscribe(

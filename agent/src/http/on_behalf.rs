@@ -4,15 +4,22 @@
 use std::sync::Arc;
 
 use caprock_auth::names;
-use caprock_auth::proxied::{self, ON_BEHALF_OF, Requester};
-use caprock_tls::{Certificate, Identity, Peer, Role};
+use caprock_auth::proxied::{self, ON_BEHALF_OF, OPEN, Requester};
+use caprock_tls::{Certificate, Identity, Mode, Peer, Role, is_master_principal};
 use http::{Request, Uri};
 
 const PREFIX: &str = "/on-behalf";
 
+/// A request extension which says that a master has proxied the request, and applied its ACLs.
+#[derive(Debug, Clone)]
+pub struct Proxied {
+    /// The user's principal, unless the user comes from the wide opening.
+    pub restricted_user: Option<String>,
+}
+
 /// Rewrites a proxied request as if the user had sent it. Only a master's certificate can vouch for
-/// a user, so any other sender keeps its own identity.
-pub fn unwrap<B>(request: &mut Request<B>) {
+/// a user, so any other sender keeps its own identity. `open_mode` is the mode of an open peer.
+pub fn unwrap<B>(request: &mut Request<B>, open_mode: Mode) {
     // An external CA could certify a name that only a token may prove.
     if let Some(peer) = request.extensions_mut().get_mut::<Peer>()
         && peer
@@ -29,18 +36,30 @@ pub fn unwrap<B>(request: &mut Request<B>) {
     };
     *request.uri_mut() = inner;
     let principal = proxied::text(request.headers(), &ON_BEHALF_OF);
-    // Unless TLS is required, any peer without a certificate can be a master.
+    let is_user_open = request.headers().get(OPEN).map(|it| it == "1");
+    // Any open peer without a certificate can be a master.
     let peer = request.extensions().get::<Peer>();
-    if peer.is_some_and(|peer| peer.check_role(&[Role::Master]).is_ok())
-        && let Some(requester) = Requester::of(request.headers())
-    {
-        request.extensions_mut().insert(requester);
+    if peer.is_some_and(|peer| peer.check_role(&[Role::Master]).is_ok()) {
+        let restricted_user = principal.clone().filter(|_| is_user_open != Some(true));
+        request.extensions_mut().insert(Proxied { restricted_user });
+        if let Some(requester) = Requester::of(request.headers()) {
+            request.extensions_mut().insert(requester);
+        }
     }
     let Some(peer) = request.extensions_mut().get_mut::<Peer>() else {
         return;
     };
     peer.is_local = false;
     if peer.identity().map(Identity::role) == Some(Role::Master) {
+        match is_user_open {
+            Some(true) => peer.mode = open_mode,
+            Some(false) => peer.mode = Mode::Require,
+            None => {}
+        }
+        // Only a master's certificate proves such a name, so the holder of one keeps this one.
+        if principal.as_deref().is_some_and(is_master_principal) {
+            return;
+        }
         let vouched = peer.certificate.take().zip(principal);
         peer.certificate = vouched.map(|(master, name)| {
             Arc::new(Certificate {
@@ -58,7 +77,7 @@ mod tests {
     use std::net::IpAddr;
     use std::time::SystemTime;
 
-    use caprock_tls::{Mode, Serial};
+    use caprock_tls::Serial;
 
     use super::*;
 
@@ -81,7 +100,7 @@ mod tests {
             let user = user.parse().unwrap();
             request.headers_mut().insert(ON_BEHALF_OF, user);
         }
-        unwrap(&mut request);
+        unwrap(&mut request, Mode::Allow);
         let peer = request.extensions().get::<Peer>().unwrap();
         (request.uri().to_string(), peer.principal())
     }
@@ -91,6 +110,7 @@ mod tests {
         for (role, user, principal) in [
             (Some(Role::Master), Some("j%C3%B6rg"), Some("jörg")),
             (Some(Role::Master), None, None),
+            (Some(Role::Master), Some("master-1"), Some("master-7")),
             (Some(Role::Operator), Some("root"), Some("7")),
             (Some(Role::Gateway), Some("root"), None),
             (Some(Role::Agent), Some("root"), None),

@@ -45,7 +45,7 @@ impl server::Service for Context {
     }
 
     async fn answer(&self, mut request: Request<Incoming>) -> Response<AnyBody> {
-        super::on_behalf::unwrap(&mut request);
+        super::on_behalf::unwrap(&mut request, self.tls.open_mode());
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let answer = answer(self, request).await;
         let answer = answer.unwrap_or_else(|refused| *refused);
@@ -107,6 +107,9 @@ async fn handle(
     match route.endpoint {
         Endpoint::ExecutorApi => Ok(executor::handle(context, caller, request).await),
         Endpoint::OperatorApi => Ok(Box::pin(operator::handle(context, caller, request)).await),
+        Endpoint::TaskLookup => {
+            Box::pin(super::lookups::handle(context, request.uri().clone())).await
+        }
         Endpoint::ResourceProviderApi => Ok(reply::status_line(StatusCode::SERVICE_UNAVAILABLE)),
         Endpoint::Ui => Ok(reply::ok(headers, "text/html; charset=utf-8", UI)),
         Endpoint::Health if query.contains_key("leader") => {

@@ -32,11 +32,10 @@ pub fn document(context: &Context, viewer: &Viewer<'_>, view: &AgentView) -> Val
         "resource_providers": [],
     });
     extend(&mut document, fields);
-    let (acls, principal) = (&viewer.rules, viewer.principal);
-    if acls.may_view_flags(principal) {
+    if viewer.allows(caprock_auth::acl::Common::may_view_flags) {
         document.insert("flags".into(), json!(context.config.flags()));
     }
-    let may_see = |role: &str| acls.may_view_role(principal, role);
+    let may_see = |role: &str| viewer.allows(|rules, who| rules.may_view_role(who, role));
     extend(&mut document, resource_fields(view, may_see));
     if let Some(domain) = &info.domain {
         document.insert("domain".into(), proto_value(domain));

@@ -2,6 +2,7 @@
 
 use caprock_agent_core::config::Config as CoreConfig;
 use caprock_agent_core::recovery;
+use caprock_auth::token::Key;
 use caprock_model::{Resources, attribute};
 use caprock_pki::keeper::Start;
 use caprock_pki::{Applicant, CertificateDir, MasterList};
@@ -9,7 +10,6 @@ use caprock_process::{invalid_setting, version};
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_tls::Role;
 
-use crate::auth::Authenticator;
 use crate::checkpoint_store::CheckpointStore;
 use crate::config::{AgentConfig, ConfigError};
 use crate::containerizer::tools::Tools;
@@ -84,7 +84,7 @@ pub fn containerizer(
     advertised: &str,
     tools: Tools,
     secrets: Resolver,
-    authenticator: &Authenticator,
+    signing_key: Key,
 ) -> Settings {
     Settings {
         work_dir: config.work_dir.clone(),
@@ -96,7 +96,7 @@ pub fn containerizer(
             executor_shutdown_grace_period: config.executor_shutdown_grace_period,
             recovery_timeout: config.recovery_timeout,
             executor_reregistration_timeout: config.executor_reregistration_timeout,
-            executor_key: authenticator.executor_key().cloned(),
+            signing_key,
         },
         switch_user: config.switch_user,
         frameworks_home: config.frameworks_home.clone(),
@@ -133,6 +133,7 @@ pub fn certificate(
     Ok(Start {
         directory: CertificateDir::new(config.work_dir.join("tls")),
         token: config.join.token()?,
+        was_member: id.is_some(),
         applicant: Applicant {
             role: Role::Agent,
             id,

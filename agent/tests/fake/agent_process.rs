@@ -34,6 +34,8 @@ fn agent(words: &[String]) -> ExitCode {
     let command = command.mut_arg("isolation", |flag| {
         flag.default_value("posix/cpu,posix/mem")
     });
+    // The fake master has no TLS, and the tests have no logins.
+    let command = command.mut_arg("open", |flag| flag.default_values(["0.0.0.0/0", "::/0"]));
     let given = AgentConfig::from_arg_matches(&command.get_matches_from(flags));
     let config = AgentConfig {
         masters: vec![master.clone()],

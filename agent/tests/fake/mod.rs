@@ -10,7 +10,8 @@ use std::time::Duration;
 use caprock_model::Confinement;
 use caprock_proto::caprock::access::access_server::{Access, AccessServer};
 use caprock_proto::caprock::access::{
-    RecordSessionResponse, SessionRecord, TeamsRequest, TeamsResponse,
+    CheckPasswordRequest, CheckPasswordResponse, ClusterRules, RecordSessionResponse, RulesRequest,
+    SessionRecord, TeamsRequest, TeamsResponse,
 };
 use caprock_proto::caprock::session::agent_session_server::{AgentSession, AgentSessionServer};
 use caprock_proto::caprock::session::{
@@ -111,6 +112,19 @@ struct NoTeams;
 
 #[tonic::async_trait]
 impl Access for NoTeams {
+    type RulesStream = tokio_stream::Empty<Result<ClusterRules, Status>>;
+
+    async fn rules(&self, _: Request<RulesRequest>) -> Result<Response<Self::RulesStream>, Status> {
+        Err(Status::unimplemented("this master has no rules"))
+    }
+
+    async fn check_password(
+        &self,
+        _: Request<CheckPasswordRequest>,
+    ) -> Result<Response<CheckPasswordResponse>, Status> {
+        Ok(Response::new(CheckPasswordResponse::default()))
+    }
+
     async fn teams(&self, _: Request<TeamsRequest>) -> Result<Response<TeamsResponse>, Status> {
         Ok(Response::new(TeamsResponse::default()))
     }

@@ -1,7 +1,6 @@
 //! The rows of the access tables. A master, a gateway and an agent each declare everything that
 //! they serve in one table, with an authentication realm and an ACL action, and reject the rest.
 
-mod exposure;
 mod realm;
 pub mod reference;
 
@@ -10,7 +9,6 @@ use caprock_tls::Role;
 use http::{Method, StatusCode};
 
 use crate::acl::{Action, Common, Denial};
-pub use exposure::warn_of_anonymous_commands;
 pub use realm::{Flag, Realm};
 
 pub const GET: &[Method] = &[Method::GET];

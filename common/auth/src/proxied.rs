@@ -12,10 +12,16 @@ use crate::names::PERSON;
 
 /// In a proxied request, the caller's principal. It is absent for an anonymous caller.
 pub const ON_BEHALF_OF: HeaderName = HeaderName::from_static("caprock-on-behalf-of");
+/// In a proxied request, `1` if the caller comes from the wide opening.
+pub const OPEN: HeaderName = HeaderName::from_static("caprock-open");
 /// In a proxied request, the groups of a person who logged in through the provider.
 const GROUPS: HeaderName = HeaderName::from_static("caprock-groups");
 /// In a proxied request, the caller as the audit trail names it.
 const REQUESTER: HeaderName = HeaderName::from_static("caprock-requester");
+/// In a lookup of services that an agent sends for a task, the ID of the agent.
+pub const AGENT: HeaderName = HeaderName::from_static("caprock-agent");
+/// In such a lookup, the ID of the task.
+pub const TASK: HeaderName = HeaderName::from_static("caprock-task");
 /// In an agent's response, says that the agent adds the session to the audit trail.
 pub const RECORDED: HeaderName = HeaderName::from_static("caprock-recorded");
 /// In an agent's response, the owner of the sandbox that the request names.

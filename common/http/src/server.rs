@@ -86,6 +86,10 @@ type Answering = BoxFuture<Result<Response<AnyBody>, Infallible>>;
 #[derive(Debug, Clone, Copy)]
 pub struct Dialled(pub SocketAddr);
 
+/// A request extension in which a service keeps what it has learned about the connection.
+#[derive(Debug, Clone, Default)]
+pub struct Notes(pub Arc<parking_lot::Mutex<http::Extensions>>);
+
 /// Handles the requests of a port. Each request has a [`Peer`] extension that identifies its
 /// sender, and an [`Account`] extension.
 pub trait Service: Send + Sync + 'static {
@@ -261,6 +265,7 @@ struct ConnectionState {
     requests: Arc<Requests>,
     peer: Peer,
     dialled: Dialled,
+    notes: Notes,
     probation: Arc<Probation>,
     placement: Placement,
 }
@@ -355,6 +360,7 @@ async fn run(
         requests,
         peer,
         dialled,
+        notes: Notes::default(),
         probation,
         placement,
     };
@@ -421,6 +427,7 @@ impl<S: Service> Port for Connections<S> {
             .extensions_mut()
             .insert(self.tls().current(&state.peer));
         request.extensions_mut().insert(state.dialled);
+        request.extensions_mut().insert(state.notes.clone());
         if is_http2 {
             request.extensions_mut().insert(state.last_read.clone());
         }

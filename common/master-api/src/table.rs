@@ -191,6 +191,8 @@ pub const GRPC: &[Grpc] = &[
     // Each call of a batch is then checked like a forwarded HTTP request.
     grpc("/caprock.gateway.Forwarding/Forward", FORWARDERS, Public, Open),
 
+    grpc("/caprock.access.Access/Rules", AGENTS, Public, PerObject(&[RegisterAgents])),
+    grpc("/caprock.access.Access/CheckPassword", AGENTS, Public, PerObject(&[RegisterAgents])),
     grpc("/caprock.access.Access/Teams", AGENTS, Public, PerObject(&[RegisterAgents])),
     grpc("/caprock.access.Access/RecordSession", &[Role::Agent, Role::Master], Public,
         PerObject(&[RegisterAgents])),

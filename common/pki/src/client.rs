@@ -47,6 +47,8 @@ pub struct Applicant {
 #[derive(Debug, Clone, Copy)]
 pub enum Proof<'a> {
     Token(&'a JoinToken),
+    /// Its address is within the wide opening. It trusts the CA that the masters name.
+    Opening,
     /// An operator's credentials. `authority` is the expected `fingerprint` of the masters' CA.
     Credentials {
         principal: &'a str,
@@ -167,6 +169,7 @@ impl Masters {
             ..JoinRequest::default()
         };
         match proof {
+            Proof::Opening => {}
             Proof::Token(token) => (ask.token_id, ask.token_secret) = (token.id(), token.secret()),
             Proof::Credentials {
                 principal, secret, ..
@@ -357,6 +360,7 @@ async fn pinned(
         };
         let fits = |authority: &&bytes::Bytes| match proof {
             Proof::Token(token) => token.pins(authority),
+            Proof::Opening => bundle.authorities.last() == Some(*authority),
             Proof::Credentials { authority: pin, .. } => {
                 let pin = pin.replace(':', "").to_ascii_lowercase();
                 fingerprint(authority) == pin
@@ -379,7 +383,7 @@ async fn pinned(
              `caprock token create`"
                 .to_owned()
         }
-        Proof::Credentials { .. } => format!(
+        Proof::Opening | Proof::Credentials { .. } => format!(
             "the CA fingerprint of this cluster is {found}. If `caprock cert list --authorities` \
              on a master shows the same, log in with --authority {found}"
         ),

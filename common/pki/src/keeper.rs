@@ -26,6 +26,8 @@ const SPREAD: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay after a refusal, and between warnings.
 const BACKOFF: Duration = Duration::from_secs(60);
+/// Delay between the log lines of a process that gets no certificate without a token.
+const ENROLLMENT_LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of remembered master addresses.
 const MASTERS_MAX: usize = 64;
 
@@ -72,10 +74,12 @@ impl MasterList {
 }
 
 /// The settings of a [`Keeper`].
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Start {
     pub directory: CertificateDir,
     pub token: Option<AnyToken>,
+    /// Whether the process's own files show that it has been in a cluster.
+    pub was_member: bool,
     pub applicant: Applicant,
     pub masters: MasterList,
     /// Whether the certificate comes from an external PKI.
@@ -96,6 +100,15 @@ impl Start {
         }
         let stored = self.stored()?.filter(|own| SystemTime::now() < own.ends);
         stored.map_or(Ok(()), |own| tls.replace(own.material()).map_err(unusable))
+    }
+
+    /// Lets a process that has joined through the wide opening connect again, whichever flags it
+    /// has now. One that has ever had a certificate keeps verifying the masters.
+    pub fn connect_as_before(&self, tls: &Tls) {
+        let is_uncertified = !self.is_certified && !self.directory.identity().exists();
+        if tls.mode() == Mode::Allow || (self.was_member && is_uncertified) {
+            tls.note_open_join();
+        }
     }
 
     fn applies_to(&self, tls: &Tls) -> bool {
@@ -238,6 +251,21 @@ impl Start {
         Ok(own)
     }
 
+    /// Asks for a certificate without a token. Every attempt uses the same key, because the masters
+    /// issue no second certificate for another one.
+    async fn enroll(&self, kept: &mut Option<Request>) -> Result<LocalCertificate, IdentityError> {
+        let request = match kept.take() {
+            Some(request) => request,
+            None => Request::new()?,
+        };
+        let (request, addresses) = (kept.insert(request), self.masters.addresses());
+        let own = Masters::join(&addresses, &self.applicant, Proof::Opening, request).await?;
+        self.directory.store(&own)?;
+        let identity = describe(&own.identity);
+        tracing::info!(identity, "got a certificate through the wide opening");
+        Ok(own)
+    }
+
     /// Repeats a request, with the addresses known at that moment, until a master answers.
     async fn until_answered<F>(
         &self,
@@ -299,10 +327,39 @@ impl Keeper {
             }
             own => own?,
         };
+        Self::new(start, tls, own).map(Some)
+    }
+
+    /// Gets a certificate without a token, which masters issue only within the wide opening, and
+    /// retries until they do. Returns `None` if the process does not use the cluster's CA.
+    pub async fn enroll(start: Start, tls: Tls) -> Option<Self> {
+        if !start.applies_to(&tls) {
+            return None;
+        }
+        let (mut request, mut logged) = (None, None::<Instant>);
+        loop {
+            let enrolled = Box::pin(start.enroll(&mut request)).await;
+            let error = match enrolled.and_then(|own| Self::new(start.clone(), tls.clone(), own)) {
+                Ok(keeper) => return Some(keeper),
+                Err(error) => error,
+            };
+            if logged.is_none_or(|at| at.elapsed() > ENROLLMENT_LOG_INTERVAL) {
+                tracing::info!(%error, "cannot get a certificate without a token yet");
+                logged = Some(Instant::now());
+            }
+            let pause = match error {
+                IdentityError::Unreachable(_) => SPREAD,
+                _ => CHECK_INTERVAL,
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    fn new(start: Start, tls: Tls, own: LocalCertificate) -> Result<Self, IdentityError> {
         tls.replace(own.material()).map_err(unusable)?;
         let names = start.applicant.names;
         let is_missing = |name: &String| !own.hosts.contains(&name.to_ascii_lowercase());
-        Ok(Some(Self {
+        Ok(Self {
             renewal_requested: names.iter().any(is_missing),
             masters: start.masters,
             tls,
@@ -311,7 +368,7 @@ impl Keeper {
             names,
             trust: TrustBundle::default(),
             next_attempt: Instant::now(),
-        }))
+        })
     }
 
     /// Returns the identity in the certificate.

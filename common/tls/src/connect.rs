@@ -107,6 +107,13 @@ impl Connector {
         self
     }
 
+    /// Uses TLS and verifies the server, even if the wide opening includes it.
+    #[must_use]
+    pub fn with_tls_only(mut self) -> Self {
+        self.only_tls = true;
+        self
+    }
+
     /// Strips `https://` from the addresses. If any address has it, TLS is required for all of
     /// them.
     #[must_use]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use ipnet::IpNet;
@@ -105,6 +106,8 @@ pub struct Tls {
 pub(crate) struct Shared {
     /// The value of `--tls`.
     flag: Option<Mode>,
+    /// Whether this process has joined through a wide opening, which it may not know.
+    has_joined_openly: AtomicBool,
     pub(crate) openings: Arc<watch::Sender<Sources>>,
     /// The material from files, and the material from the cluster.
     sources: Mutex<(Material, Material)>,
@@ -157,6 +160,7 @@ impl Tls {
         Ok(Self {
             shared: Arc::new(Shared {
                 flag,
+                has_joined_openly: AtomicBool::new(false),
                 openings,
                 sources: Mutex::default(),
                 now: watch::Sender::new(Arc::new(settings)),
@@ -208,6 +212,12 @@ impl Tls {
             };
             self.shared.openings.send_if_modified(replace);
         }
+    }
+
+    /// Lets this process connect to servers that it cannot verify, until it has a certificate or
+    /// unless it has `--tls require`. It opens no source.
+    pub fn note_open_join(&self) {
+        self.shared.has_joined_openly.store(true, Ordering::Relaxed);
     }
 
     /// Returns the networks of the wide opening.
@@ -275,6 +285,7 @@ impl Tls {
         match self.shared.flag {
             Some(mode) => mode,
             None if self.has_wide_opening() => Mode::Allow,
+            None if self.shared.has_joined_openly.load(Ordering::Relaxed) => Mode::Allow,
             None => Mode::Require,
         }
     }

@@ -66,8 +66,8 @@ impl Server {
         {
             return Ok(None);
         }
-        let task = identity::authenticate(&self.secrets, &parts.headers);
-        Ok(task.boxed().await?.map(|task| {
+        let task = identity::authenticate(&self.secrets, parts).boxed().await?;
+        Ok(task.map(|task| {
             let name = task.client_name();
             parts.extensions.insert(task);
             name

@@ -104,6 +104,9 @@ pub struct Published {
     agent_streams: AtomicUsize,
     timers: AtomicUsize,
     pub file_certificates: Arc<FileCertificates>,
+    /// Set when an operator starts to close the wide opening. Agents that have joined through it
+    /// then ask for certificates.
+    pub certificates_wanted: watch::Sender<bool>,
     pub timings: Timings,
     pub state_refusals: Refusals,
     /// When this member last knew of a serving leader.
@@ -143,6 +146,7 @@ impl Published {
             agent_streams: AtomicUsize::new(0),
             timers: AtomicUsize::new(0),
             file_certificates: Arc::default(),
+            certificates_wanted: watch::Sender::default(),
             timings: Timings::default(),
             state_refusals: Refusals::default(),
             outages: Mutex::new(Watch::new(clock::now())),

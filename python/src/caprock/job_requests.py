@@ -77,8 +77,10 @@ class JobRequests:
         clock: Clock,
         team: str | None = None,
         token_file: Path | None = None,
+        services_path: str = "/services",
     ) -> None:
         self._token_file = token_file
+        self._services_path = services_path
         self._route = AnyMaster(masters, clock)
         self._authorization = authorization(credentials)
         self._patience_seconds = patience_seconds
@@ -342,11 +344,12 @@ class JobRequests:
         yield from self._send("DELETE", _path("secrets", name))
 
     def services(self) -> Steps[list[ServiceSummary]]:
-        response = yield from self._look_up("/services")
+        response = yield from self._look_up(self._services_path)
         return list(response["services"])
 
     def instances(self, name: str, unhealthy: bool) -> Steps[list[Instance]]:
-        path = _path("services", name) + ("?all" if unhealthy else "")
+        path = self._services_path + _path("services", name).removeprefix("/services")
+        path += "?all" if unhealthy else ""
         try:
             response = yield from self._look_up(path)
         except Refused as error:

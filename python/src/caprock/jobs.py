@@ -6,11 +6,13 @@ from collections.abc import Mapping, Sequence
 from . import blocking, nonblocking, settings
 from .job_requests import Indexes, JobRef, JobRequests, LogPiece, Revision, Stream
 from .job_types import Duration, Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
-from .masters import Addresses
+from .masters import Addresses, Masters
 from .transport import File, Tls
 
 
 class _Client:
+    _only_looks_up = False
+
     def __init__(
         self,
         masters: Addresses | None = None,
@@ -25,8 +27,19 @@ class _Client:
         """Omitted arguments come from the environment, and from the CLI's context and login.
 
         In a job's task, the default is its cluster and its team. A task with an `identity` trusts
-        that cluster's CA, and sends its token.
+        that cluster's CA, and sends its token. Any other looks up services through its agent.
         """
+        has_arguments = any((masters, credentials, ca_file, cert_file, key_file, team))
+        if self._only_looks_up and not has_arguments and (agent := settings.agent_lookup()):
+            self._requests = JobRequests(
+                Masters(agent.netloc),
+                None,
+                patience_seconds,
+                time.monotonic,
+                services_path=agent.path,
+            )
+            self._connect(Tls())
+            return
         found = settings.find(masters, credentials, ca_file, cert_file, key_file)
         self._requests = JobRequests(
             found.masters(),
@@ -385,6 +398,8 @@ class AsyncJobs(_Async):
 class Services(_Blocking):
     """Finds instances by the name of a job, or by TASK.FRAMEWORK. It needs no leader."""
 
+    _only_looks_up = True
+
     def summaries(self) -> list[ServiceSummary]:
         """Lists the services of all frameworks."""
         return self._caller.run(self._requests.services())
@@ -400,6 +415,8 @@ class Services(_Blocking):
 
 class AsyncServices(_Async):
     """Like `Services`, in an event loop."""
+
+    _only_looks_up = True
 
     async def summaries(self) -> list[ServiceSummary]:
         return await self._caller.run(self._requests.services())

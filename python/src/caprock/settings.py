@@ -22,6 +22,9 @@ from .masters import Addresses, Masters
 from .members_file import MembersFile
 from .transport import CONNECT_SECONDS, File, Tls
 
+# Marks the URL of a task's agent in $CAPROCK_DISCOVERY, which answers only lookups.
+AGENT_LOOKUP = "/task-lookup/"
+
 
 @dataclass
 class Settings:
@@ -50,7 +53,8 @@ def find(
     key_file: File | None = None,
 ) -> Settings:
     named = os.getenv("CAPROCK_CONTEXT") or None
-    of_task = [url.rpartition("/services")[0] for url in os.getenv("CAPROCK_DISCOVERY", "").split()]
+    lookups = os.getenv("CAPROCK_DISCOVERY", "").split()
+    of_task = [url.rpartition("/services")[0] for url in lookups if AGENT_LOOKUP not in url]
     wanted = masters
     if wanted is None and named is None:
         wanted = os.getenv("CAPROCK_MASTERS") or of_task or None
@@ -101,6 +105,14 @@ def find(
             if _are_among(addresses, login.masters) and not (is_plaintext and login.authorities):
                 return settings(Tls(ca_file, ca_data=login.authorities, token=login.token))
     return settings(Tls(ca_file, token=_reader(task_token) if task_token else bearer.token))
+
+
+def agent_lookup() -> SplitResult | None:
+    """Returns the URL for lookups in a task whose environment names no other cluster or login."""
+    if os.getenv("CAPROCK_CONTEXT") or os.getenv("CAPROCK_MASTERS") or bearer.is_given():
+        return None
+    urls = os.getenv("CAPROCK_DISCOVERY", "").split()
+    return next((urlsplit(url) for url in urls if AGENT_LOOKUP in url), None)
 
 
 def _list(addresses: Addresses) -> list[str]:

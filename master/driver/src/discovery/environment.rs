@@ -11,7 +11,8 @@ use caprock_proto::mesos::v1::environment::Variable;
 use caprock_tls::{Mode, Tls};
 
 /// Holds the URL of `/services` on each master, separated by spaces. For a team's task it is
-/// `/services/@TEAM`, so that a name that follows it is resolved in that team.
+/// `/services/@TEAM`, so that a name that follows it is resolved in that team. The agent
+/// puts its own URL first for a task without a token.
 const VARIABLE: &str = "CAPROCK_DISCOVERY";
 
 /// Sets the variables in the tasks that a call launches, unless their job sets them.

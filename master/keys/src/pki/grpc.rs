@@ -32,7 +32,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
-use crate::pki::{Pki, enrollment, names, tokens};
+use crate::pki::{Pki, enrollment, names, open_join, tokens};
 use crate::secrets::{self, SecretError, SecretStore};
 
 /// The maximum lifetime of a join token.
@@ -190,12 +190,15 @@ impl identities_server::Identities for CertificateService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<Issued>, Status> {
-        let address = peer(&request)?.address.ip();
-        let request = request.into_inner();
+        let peer = peer(&request)?.clone();
+        let (address, request) = (peer.address.ip(), request.into_inner());
         check_leads(&self.pki)?;
         let role = role_from_proto(request.role())
             .ok_or_else(|| Status::invalid_argument("the request does not name a role"))?;
-        let id = enrollment::admit(&self.pki, role, &request).await?;
+        let id = match open_join::admit(&self.pki, &peer, role, &request)? {
+            Some(id) => id,
+            None => enrollment::admit(&self.pki, role, &request).await?,
+        };
         let names = names::granted(&self.pki, role, &request.names, address).await;
         let wanted = IssueRequest {
             role,

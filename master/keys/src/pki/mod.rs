@@ -17,6 +17,7 @@ pub mod grpc;
 pub mod issue;
 mod keep;
 pub mod names;
+mod open_join;
 pub mod removed;
 pub mod restore;
 pub mod tokens;

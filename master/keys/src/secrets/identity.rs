@@ -5,6 +5,7 @@
 //! of the registry, and no token is stored.
 
 pub mod keys;
+mod lookups;
 pub mod tokens;
 
 use std::sync::Arc;

@@ -167,6 +167,7 @@ async fn losses(
 async fn await_certificates(console: &Console, kept: &[IpNet]) -> Vec<String> {
     let missing = || without_certificate(console, &console.published.registry(), kept);
     let mut changes = console.published.pki();
+    console.published.certificates_wanted.send_replace(true);
     let issued = async { while !missing().is_empty() && changes.changed().await.is_ok() {} };
     if tokio::time::timeout(CERTIFICATES_TIMEOUT, issued)
         .await

@@ -16,7 +16,8 @@ use caprock_model::{AgentId, team};
 use caprock_proto::caprock::secrets::{IdentityFiles, IdentityRequest};
 use caprock_registry::Registry;
 use http::header::WWW_AUTHENTICATE;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::request::Parts;
+use http::{HeaderValue, StatusCode};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -226,16 +227,18 @@ pub(crate) fn is_task_token(token: &str) -> bool {
     jwt::unverified(token).is_some_and(|it: Claims| it.caprock.is_some())
 }
 
-/// Returns the task whose token for Caprock's API a request carries, or `None` if it has none.
+/// Returns the task whose token for Caprock's API a request carries, or for which its agent asks.
 ///
 /// # Errors
 /// Returns a 401 response if the token is invalid or its task has finished.
 pub async fn authenticate(
     secrets: &SecretStore,
-    headers: &HeaderMap,
+    parts: &Parts,
 ) -> Result<Option<TaskCaller>, Box<Reply>> {
-    let Some(token) = credentials::token(headers, "bearer").filter(|it| is_task_token(it)) else {
-        return Ok(None);
+    let token = credentials::token(&parts.headers, "bearer");
+    let Some(token) = token.filter(|it| is_task_token(it)) else {
+        let vouched = super::lookups::vouched(secrets, parts).await?;
+        return Ok(vouched.map(TaskCaller));
     };
     match verify_task(secrets, token).await {
         Ok(verified) => Ok(Some(verified.caller)),
