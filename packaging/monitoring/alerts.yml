@@ -221,9 +221,9 @@ groups:
           caprock_health_problems{
             kind=~"member_stalled|member_lacks_key|ca_locked|snapshot_damaged|secrets_unreadable"}
           or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue|agents_unconfined"}
-          or caprock_health_problems{kind=~"reload_refused|agents_reload_refused"}
+          or caprock_health_problems{kind="reload_refused"}
           or caprock_health_problems{kind="certificates_expiring"}
-          or caprock_health_problems{kind=~"file_doubtful|agents_file_doubtful|agents_limited"}
+          or caprock_health_problems{kind=~"file_doubtful|agents_limited"}
           or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable|dns_unavailable"})
         for: 15m
         labels:

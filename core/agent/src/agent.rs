@@ -220,7 +220,6 @@ impl Agent {
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
             Input::VolumeTended(work, outcome) => self.volume_tended(&work, outcome),
             Input::LaunchSuspect(subject) => self.launch_suspect(subject),
-            Input::FilesRead { refused, doubtful } => self.files_read(refused, doubtful),
             Input::Timer(key) => self.timer(key),
             Input::Retire => self.retire(),
         }

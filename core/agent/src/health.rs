@@ -25,10 +25,6 @@ pub(crate) struct Health {
     suspects: BTreeSet<Volume>,
     /// Those that also did in the listing before. A single listing may predate a deletion.
     unclaimed: BTreeSet<Volume>,
-    /// The flags whose files were refused at the last reload.
-    refused_files: Vec<String>,
-    /// The flags whose files are used despite a mistake.
-    doubtful_files: Vec<String>,
     missing_features: Vec<MissingFeature>,
     /// The addresses at which no master responds.
     unreached_masters: BTreeSet<String>,
@@ -94,12 +90,6 @@ impl Agent {
         self.review_health();
     }
 
-    pub(crate) fn files_read(&mut self, refused: Vec<String>, doubtful: Vec<String>) {
-        self.health.doubtful_files = doubtful;
-        self.health.refused_files = refused;
-        self.review_health();
-    }
-
     pub(crate) fn features_checked(&mut self, missing: Vec<MissingFeature>) {
         self.health.missing_features = missing;
         self.review_health();
@@ -135,8 +125,6 @@ impl Agent {
             unclaimed_volumes: unclaimed.collect(),
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),
-            refused_files: self.health.refused_files.clone(),
-            doubtful_files: self.health.doubtful_files.clone(),
             unreached_masters: self.health.unreached_masters.iter().cloned().collect(),
             ..raised
         };

@@ -164,12 +164,6 @@ pub enum Input {
     VolumeTended(crate::VolumeWork, crate::VolumeOutcome),
     /// A launch has failed or hangs, possibly because of this part of the machine.
     LaunchSuspect(crate::launch_subject::Subject),
-    /// The shell has read its files. It names the flags of those that it has refused to reload, and
-    /// of those that it uses despite a mistake.
-    FilesRead {
-        refused: Vec<String>,
-        doubtful: Vec<String>,
-    },
     /// A timer that was set with [`crate::Effect::Wake`] has fired.
     Timer(TimerKey),
     /// The agent received SIGUSR1, so it kills its executors, unregisters and exits.

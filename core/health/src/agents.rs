@@ -55,10 +55,6 @@ pub struct Agents {
     pub unreached_masters: Vec<(String, Vec<String>)>,
     /// The hostname of each agent that lacks protections which a team has, with those protections.
     pub unconfined: Vec<(String, Confinement)>,
-    /// The hostname of each agent that has refused to reload files, with their flags.
-    pub refused_files: Vec<(String, Vec<String>)>,
-    /// The hostname of each agent that uses files despite mistakes, with their flags.
-    pub doubtful_files: Vec<(String, Vec<String>)>,
     pub unclaimed_volumes: usize,
     /// The hostname and the ID of each volume that is missing, or cannot be created or deleted.
     pub unusable_volumes: Vec<(String, String)>,
@@ -135,18 +131,6 @@ impl Agents {
             let message =
                 format!("{agents} cannot confine the tasks of teams; {hostname} lacks: {missing}");
             check.report(Problem::new("agents_unconfined", Warning, message).times(count));
-        }
-        if let Some((hostname, flags)) = self.refused_files.first() {
-            let (count, flags) = (self.refused_files.len(), flags.join(", "));
-            let agents = counted(count, "agent has", "agents have");
-            let message = format!("{agents} refused to reload a file; {hostname}: {flags}");
-            check.report(Problem::new("agents_reload_refused", Warning, message).times(count));
-        }
-        if let Some((hostname, flags)) = self.doubtful_files.first() {
-            let (count, flags) = (self.doubtful_files.len(), flags.join(", "));
-            let agents = counted(count, "agent has", "agents have");
-            let message = format!("{agents} logged a mistake in a file; {hostname}: {flags}");
-            check.report(Problem::new("agents_file_doubtful", Warning, message).times(count));
         }
         self.check_reach(quorum, &mut check);
         self.check_volumes(&mut check);

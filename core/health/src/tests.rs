@@ -115,9 +115,6 @@ fn file_that_is_used_despite_a_mistake_is_a_warning() {
     expect(Warning, "file_doubtful", |it| {
         it.quorum.own.doubtful_files = flags();
     });
-    expect(Warning, "agents_file_doubtful", |it| {
-        it.agents.as_mut().unwrap().doubtful_files = vec![("a".to_owned(), flags())];
-    });
 }
 
 #[test]
@@ -256,19 +253,6 @@ fn agent_that_cannot_confine_a_team_is_a_warning() {
         let gap = ("node".to_owned(), caprock_model::Confinement::FULL);
         it.agents.as_mut().unwrap().unconfined.push(gap);
     });
-}
-
-#[test]
-fn file_that_an_agent_refused_to_reload_is_a_warning() {
-    let refuse = |it: &mut Facts| {
-        let refusal = |host: &str| (host.to_owned(), vec!["--acls".to_owned()]);
-        it.agents.as_mut().unwrap().refused_files = vec![refusal("a"), refusal("b")];
-    };
-    expect(Warning, "agents_reload_refused", refuse);
-    assert_eq!(
-        verdict(refuse).problems().next().unwrap().message,
-        "2 agents have refused to reload a file; a: --acls"
-    );
 }
 
 #[test]

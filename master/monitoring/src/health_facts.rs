@@ -235,14 +235,6 @@ pub fn agents(
             let addresses = health.unreached_masters.clone();
             (facts.unreached_masters).push((agent.info.hostname.clone(), addresses));
         }
-        if !health.refused_files.is_empty() {
-            let refusal = (agent.info.hostname.clone(), health.refused_files.clone());
-            facts.refused_files.push(refusal);
-        }
-        if !health.doubtful_files.is_empty() {
-            let files = (agent.info.hostname.clone(), health.doubtful_files.clone());
-            facts.doubtful_files.push(files);
-        }
         let unclaimed = health.unclaimed_volumes.iter();
         facts.unclaimed_volumes += unclaimed.filter(|it| sees_role(&it.role)).count();
         let unusable = health.volume_problems.iter();

@@ -25,23 +25,6 @@ async fn status(world: &World, who: Login) -> Result<u16> {
     Ok(found[0])
 }
 
-/// Waits until the verdict's problem about the files of agents names these flags, or is absent.
-async fn reported(world: &World, expected: Option<&str>) {
-    eventually("the verdict", async || {
-        let verdict = world.ok(OPS, "GET /status", &Value::Null).await?;
-        let checks = verdict["checks"].as_array().context("no checks")?;
-        let agents = checks.iter().find(|it| it["name"] == "agents");
-        let agents = agents.context("no check of the agents")?;
-        let mut problems = agents["problems"].as_array().into_iter().flatten();
-        let problem = problems.find(|it| it["kind"] == "agents_reload_refused");
-        let flags = problem.and_then(|it| it["message"].as_str()?.rsplit(": ").next());
-        let is_offered = agents["detail"].to_string().starts_with("\"1 active");
-        ensure!(flags == expected && is_offered, "{agents}");
-        Ok(())
-    })
-    .await;
-}
-
 async fn logged(process: &Process, text: &str) {
     eventually(text, async || {
         ensure!(log_of(process)?.contains(text), "{}", process.log());
@@ -80,7 +63,6 @@ async fn valid_files_apply_and_invalid_ones_keep_the_previous_rules() -> Result<
     let kept = "keeping its previous content";
     assert_eq!(log_of(master)?.matches(kept).count(), 1 + 2 + 3);
     logged(&world.cluster.agents[0], "invalid --acls").await;
-    reported(&world, Some("--acls, --http-credentials")).await;
 
     let login = json!({"principal": "ben", "password": "p"});
     let session = world.ok(BEN, "POST /console/session", &login).await?;
@@ -100,9 +82,7 @@ async fn valid_files_apply_and_invalid_ones_keep_the_previous_rules() -> Result<
         (401, 401)
     );
     assert_eq!(in_console().await?, 401);
-    reported(&world, Some("--acls")).await;
     world.reload("acls", &acls(&[])).await?;
-    reported(&world, None).await;
 
     // The header encodes `#:monitoring`. Ann's 403 shows that the new file is in use.
     let comment: Login = ("Authorization", "Basic Izptb25pdG9yaW5n");
@@ -142,9 +122,10 @@ async fn repeated_key_is_refused_by_a_reload_and_reported_after_a_start() -> Res
                 .ok(OPS, "GET /status", &Value::Null)
                 .await?
                 .to_string();
-            for kind in ["\"file_doubtful\"", "\"agents_file_doubtful\""] {
-                ensure!(verdict.contains(kind) == expected, "{verdict}");
-            }
+            ensure!(
+                verdict.contains("\"file_doubtful\"") == expected,
+                "{verdict}"
+            );
             Ok(())
         })
         .await;

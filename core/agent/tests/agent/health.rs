@@ -70,24 +70,6 @@ fn directory_is_unclaimed_once_it_is_in_two_listings() {
 }
 
 #[test]
-fn refused_file_is_reported_until_a_reload_succeeds_and_is_no_condition() {
-    let mut rig = AgentRig::attached();
-    let mut reload = |refused: &[&str]| {
-        let refused = refused.iter().map(|it| (*it).to_owned()).collect();
-        let doubtful = Vec::new();
-        report(&rig.step(Input::FilesRead { refused, doubtful }))
-    };
-    assert_eq!(reload(&[]), None);
-    let expected = Health {
-        refused_files: vec!["--acls".to_owned()],
-        ..Health::default()
-    };
-    assert_eq!(reload(&["--acls"]), Some(expected));
-    assert_eq!(reload(&["--acls"]), None);
-    assert_eq!(reload(&[]), Some(Health::default()));
-}
-
-#[test]
 fn missing_feature_is_reported_once_and_is_no_condition() {
     let mut rig = AgentRig::attached();
     let missing = vec![caprock_proto::caprock::session::MissingFeature::default()];

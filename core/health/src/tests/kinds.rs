@@ -223,20 +223,6 @@ pub const WARNINGS: &[Kind] = &[
          for all teams.",
     ),
     kind(
-        "agents_reload_refused",
-        "After SIGHUP, some agents found one of their files invalid, and keep the previous \
-         content. They still receive tasks, but will not start with that file.",
-        "Search the agent's log for `cannot reload a file`. Correct the file, and send SIGHUP \
-         again.",
-    ),
-    kind(
-        "agents_file_doubtful",
-        "An agent uses a file that has a mistake, such as a repeated key. A part of the file has \
-         no effect. The agent still receives tasks.",
-        "Search its log for `despite a mistake`. Correct the file, and send SIGHUP. A value that \
-         is not reloaded needs a restart.",
-    ),
-    kind(
         "volumes_unusable",
         "A persistent volume is missing, or cannot be created or deleted. Its disk may not be \
          mounted.",

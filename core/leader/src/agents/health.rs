@@ -17,7 +17,6 @@ use crate::state::LeaderState;
 const OUTDATED: &str = "outdated";
 /// Bounds on what the leader keeps of one report.
 const CONDITIONS_MAX: usize = 16;
-const FILES_MAX: usize = 16;
 const MASTERS_MAX: usize = 64;
 const NETWORKS_MAX: usize = 256;
 const VOLUMES_MAX: usize = 256;
@@ -122,7 +121,6 @@ fn bounded(health: &Health) -> Health {
     // A shortened list would deny networks that the agent has.
     let missing = missing.filter(|it| it.except.len() <= NETWORKS_MAX);
     let unreached = health.unreached_masters.iter().take(MASTERS_MAX);
-    let files = |flags: &[String]| Vec::from_iter(flags.iter().take(FILES_MAX).cloned());
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
         unclaimed_volumes: volumes.cloned().collect(),
@@ -131,8 +129,6 @@ fn bounded(health: &Health) -> Health {
         missing_features: missing.cloned().collect(),
         blocked_ports: health.blocked_ports.clone(),
         unreached_masters: unreached.cloned().collect(),
-        refused_files: files(&health.refused_files),
-        doubtful_files: files(&health.doubtful_files),
         lending: health
             .lending
             .as_ref()
@@ -168,7 +164,5 @@ fn bounded(health: &Health) -> Health {
         clip(&mut problem.message);
     }
     bounded.unreached_masters.iter_mut().for_each(clip);
-    bounded.refused_files.iter_mut().for_each(clip);
-    bounded.doubtful_files.iter_mut().for_each(clip);
     bounded
 }

@@ -17,8 +17,6 @@ const PAGES = {
   agents_unhealthy: ["agents", { state: "unhealthy" }],
   agents_unconfined: ["agents"],
   agents_limited: ["agents"],
-  agents_file_doubtful: ["agents"],
-  agents_reload_refused: ["agents"],
   no_active_agent: ["agents"],
   volumes_unusable: ["volumes"],
   restore_held: ["restore"],
