@@ -8,15 +8,16 @@ from harness.machine import Machine
 from harness.site import ACLS, Site, full_name, on_each
 
 GATEWAY = "127.0.0.1:5060"
-PRINCIPAL, SECRET = "scheduler", "scheduler-secret"
+PRINCIPAL = "scheduler"
 USER = "nobody"
 SUBMITTER = {"role": "submitter", "principals": [PRINCIPAL], "users": [USER]}
 VIEWER = {"role": "viewer", "principals": [PRINCIPAL]}
 
 
 class Cluster:
-    """Three masters that require TLS. The gateway, the schedulers and the only agent run on the
-    laptop, so that no failure of a master's machine is a reason to lose a task."""
+    """Three masters, whose only opening is that of a gateway. The gateway, the schedulers and the
+    only agent run on the laptop, so that no failure of a master's machine is a reason to lose a
+    task."""
 
     def __init__(self, site: Site) -> None:
         self.site = site
@@ -29,26 +30,22 @@ class Cluster:
         token = first.run(["caprock-setup", "master", "--new-cluster", *masters])
         on_each(others, lambda it: it.run(["caprock-setup", "master", *masters], stdin=token))
         first.retry("caprock login --name ops")
-        for role in "agent", "gateway":
-            token = first.run(f"caprock token create --role {role}")
+        for role, name in ("agent", ""), ("gateway", "--name laptop"):
+            token = first.run(f"caprock token create --role {role} {name}")
             self.home.run(["caprock-setup", role, *masters], stdin=token)
         token = first.run("caprock token create --role operator --name ops")
         addresses = ",".join(f"{it}:5050" for it in masters)
         self.home.run(f"caprock context set site --masters {addresses}")
         self.home.run("cat >ops.token; caprock login --join-token-file ops.token", stdin=token)
-        self.home.retry(f"curl --fail --user {PRINCIPAL}:{SECRET} {GATEWAY}/roles")
+        self.home.run(f"caprock cluster open gateway/laptop --for frameworks,read --as {PRINCIPAL}")
+        self.home.retry(f"curl --fail {GATEWAY}/roles")
         self.wait_for_masters()
 
     def _install(self, machine: Machine) -> None:
         self.site.install(machine)
         acls = {"role_bindings": [*ACLS["role_bindings"], SUBMITTER, VIEWER]}
         machine.path("/etc/caprock/acls.json").write_text(json.dumps(acls))
-        machine.run(f"""
-            cd /etc/caprock
-            echo {PRINCIPAL} {SECRET} | install -m 640 -g caprock /dev/stdin credentials
-            echo 'credentials = "/etc/caprock/credentials"' >>master.toml
-            echo 'resources = "cpus:4;mem:4096"' >>agent.toml
-            sed -i 's/^tls = .*/tls = "allow"/' gateway.toml""")
+        machine.run("""echo 'resources = "cpus:4;mem:4096"' >>/etc/caprock/agent.toml""")
 
     def wait_for_masters(self) -> None:
         wait_until("all masters", lambda: all(it["ready"] for it in self.site.masters().values()))

@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from cluster import GATEWAY, PRINCIPAL, SECRET, USER, Cluster
+from cluster import GATEWAY, PRINCIPAL, USER, Cluster
 from harness.host import wait_until
 from harness.machine import SHARED
 
@@ -46,7 +46,7 @@ class Framework:
         raise NotImplementedError
 
     def _run(self, command: str, log: Path, **variables: str) -> None:
-        variables |= {"PRINCIPAL": PRINCIPAL, "SECRET": SECRET, "KEEPER": KEEPER, "SHORT": SHORT}
+        variables |= {"PRINCIPAL": PRINCIPAL, "KEEPER": KEEPER, "SHORT": SHORT}
         settings = [f"{name}={value}" for name, value in variables.items()]
         self._processes.append(self._home.start(["env", *settings, *command.split()], log))
 
@@ -136,8 +136,6 @@ SINGULARITY = {
         "frameworkId": "singularity",
         "frameworkUser": USER,
         "credentialPrincipal": PRINCIPAL,
-        "mesosUsername": PRINCIPAL,
-        "mesosPassword": SECRET,
     },
     "zookeeper": {"quorum": "127.0.0.1:2181", "zkNamespace": "singularity"},
     "logging": {"loggers": {"com.hubspot.singularity.mesos": "DEBUG"}},

@@ -80,10 +80,7 @@ func update(_ context.Context, event *scheduler.Event) error {
 
 func main() {
 	principal, checkpoint := os.Getenv("PRINCIPAL"), true
-	client := httpcli.New(
-		httpcli.Endpoint("http://"+os.Args[1]+"/api/v1/scheduler"),
-		httpcli.Do(httpcli.With(httpcli.BasicAuth(principal, os.Getenv("SECRET")))),
-	)
+	client := httpcli.New(httpcli.Endpoint("http://" + os.Args[1] + "/api/v1/scheduler"))
 	b := &busy{}
 	frameworkID := func() string { return b.frameworkID }
 	b.master = callrules.New(callrules.WithFrameworkID(frameworkID)).Caller(httpsched.NewCaller(client))

@@ -38,9 +38,7 @@ public class Steady implements Scheduler {
             .setPrincipal(principal)
             .setCheckpoint(true)
             .build();
-    Credential login =
-        Credential.newBuilder().setPrincipal(principal).setSecret(System.getenv("SECRET")).build();
-    Status status = new MesosSchedulerDriver(new Steady(), info, arguments[0], login).run();
+    Status status = new MesosSchedulerDriver(new Steady(), info, arguments[0]).run();
     System.out.println("error the driver has ended with " + status);
     System.exit(1);
   }
