@@ -53,7 +53,8 @@ fn gateway_of(parts: &Parts) -> Option<&Identity> {
 }
 
 /// Returns where a request comes from. A gateway could name any address for its client, so it
-/// stands only for its own machine, and for the clients that its own `--open` admits.
+/// stands only for its own machine, and for the clients that it has admitted by their certificate
+/// or by its own `--open`.
 fn origin_of(parts: &Parts) -> Origin {
     let Some(peer) = parts.extensions.get::<Peer>() else {
         return Origin::default();
@@ -65,7 +66,9 @@ fn origin_of(parts: &Parts) -> Origin {
     let client = client_of(parts);
     if let Some(gateway) = gateway_of(parts) {
         let is_local = client.is_some_and(|it| it.is_loopback() || it == own);
-        let is_admitted = is_local || headers::text(&parts.headers, &OPEN) == Some("1");
+        let is_admitted = is_local
+            || headers::text(&parts.headers, &OPEN) == Some("1")
+            || parts.extensions.get::<Unvouched>().is_some();
         return Origin {
             address: is_local.then_some(own),
             gateway: is_admitted.then(|| gateway.id().to_owned()),

@@ -145,7 +145,7 @@ fn gateway_vouches_only_for_its_opening_and_for_earlier_frameworks() {
         ("earlier", Realm::Scheduler, SCHEDULER, "earlier"),
         ("earlier", Realm::Jobs, "/jobs", "403"),
     ] {
-        let headers = [FORWARDED, LOCAL, ("caprock-principal", name)];
+        let headers = [FORWARDED, ("caprock-principal", name)];
         let parts = request("10.0.0.2", "gateway/spark", path, &headers);
         assert_eq!(verdict(realm, parts), expected, "{name} at {path}");
     }
