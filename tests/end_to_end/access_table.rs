@@ -89,6 +89,11 @@ fn expected(
     if row.section == "Master messages" {
         return Outcome::Allowed;
     }
+    // A gateway may not vouch for the certificates of its clients.
+    let is_unvouched = to == Role::Gateway && caller.has_principal && caller.certificate.is_some();
+    if is_unvouched && reference.needs_principal(row, security.flags) {
+        return Outcome::Denied;
+    }
     let authenticates = caller.has_principal && row.realm != "executor";
     if reference.needs_principal(row, security.flags) && !authenticates {
         return Outcome::Unauthenticated;

@@ -70,8 +70,10 @@ async fn agents_apply_their_acls_to_the_caller_and_not_to_the_master() -> Result
 async fn streams_are_complete_and_failures_are_reported() -> Result<()> {
     let cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[]).await?;
     let mut cluster = with_service(cluster).await?;
-    for masters in ["$MASTERS", "$GATEWAY"] {
-        let at = format!("--context test --masters {masters}");
+    for at in [
+        "--masters $MASTERS --context test",
+        "--masters $GATEWAY $ANN",
+    ] {
         let script = format!(
             "head -c 3000000 /dev/urandom > in && caprock exec -i {at} web tee copy < in > out && \
              cmp in out && caprock task cp {at} web copy back && cmp in back"

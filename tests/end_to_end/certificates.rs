@@ -123,7 +123,7 @@ async fn is_accepted(address: &str, path: &str, material: Material) -> Result<bo
         false => request
             .header("caprock-forwarded-by", "g")
             .header("caprock-resumes", "1")
-            .header("caprock-principal", "alice"),
+            .header("caprock-client", "127.0.0.1:1"),
     };
     let Ok(answer) = client
         .request(request.body(Full::new(&[0_u8; 5][..]))?)
@@ -141,8 +141,19 @@ async fn is_accepted(address: &str, path: &str, material: Material) -> Result<bo
 
 #[tokio::test]
 async fn each_message_type_requires_a_valid_certificate_with_its_role() -> Result<()> {
-    let mut cluster = Cluster::start_masters(test_dir()?, &free_ports(1)?, &["--tls=require"])?;
+    let flags = ["--tls=require", r#"--acls={"permissive": true}"#];
+    let mut cluster = Cluster::start_masters(test_dir()?, &free_ports(1)?, &flags)?;
     let address = cluster.addresses();
+    // The ACLs allow everything, and this opening gives a forwarded call a principal. Only the
+    // role decides.
+    let open = [
+        "cluster",
+        "open",
+        "127.0.0.1",
+        "--for=frameworks",
+        "--as=alice",
+    ];
+    operate(&cluster, &open).await;
     let (mut valid, mut invalid) = (Vec::new(), Vec::new());
     let foreign = NewCluster::new(Duration::from_secs(600))?.authority()?;
     for role in Role::ALL {

@@ -152,7 +152,24 @@ fn tls_only_cluster_needs_one_extra_command() -> Result<()> {
         cluster.start_agent("a2", &agents)?;
         cluster.wait_for_agents(2).await;
 
-        let gateway = cluster.token("gateway", 1).await?;
+        let token = ["token", "create", "--role=gateway", "--name=g"];
+        let gateway = cluster.machines.dir.path().join("gateway.token");
+        std::fs::write(&gateway, cluster.ask(&token).await?)?;
+        // The gateway vouches for the certificate of this principal.
+        let identity = cluster.machines.disk("m1").join("ops");
+        let data_dir = format!("--data-dir={}", cluster.machines.disk("m1").display());
+        let masters = format!("--masters={}", cluster.masters);
+        let login = ["login", "--name=ops", &data_dir, &masters];
+        let ended = cluster.machines.ask("m1", &identity, &login).await?;
+        ensure!(ended.success, ended.stderr);
+        let open = [
+            "cluster",
+            "open",
+            "gateway/g",
+            "--for=frameworks,read",
+            "--as=ops",
+        ];
+        cluster.ask(&open).await?;
         let arguments = [
             "gateway".to_owned(),
             format!("--masters={}", cluster.masters),
@@ -166,7 +183,6 @@ fn tls_only_cluster_needs_one_extra_command() -> Result<()> {
             .push(cluster.machines.start("g", &arguments)?);
         let through = format!("--masters={}:5060", cluster.machines.ip("g"));
         let hello = ["run", "--name=hello", "--command=echo hi", &through];
-        let identity = cluster.identity.clone();
         eventually("a task behind the gateway", async || {
             let ended = cluster.machines.ask("m1", &identity, &hello).await;
             let ended = ended.map_err(|error| error.to_string())?;

@@ -16,6 +16,7 @@ use caprock_tests::{Cluster, Framework, eventually, framework};
 use serde_json::Value;
 
 use crate::missed_events::mark_gone;
+use crate::openings::Closed;
 use crate::program::{Program, clients, given, zookeeper};
 
 fn library() -> Result<PathBuf> {
@@ -302,7 +303,10 @@ async fn a_spark_job_outlives_the_leader() -> Result<()> {
     let Some(python) = given("CAPROCK_TEST_SPARK") else {
         return Ok(());
     };
-    let mut cluster = Cluster::start(3, 1).await?;
+    let mut closed = Closed::start(3).await?;
+    closed.grant_any_role("legacy").await?;
+    closed.open_loopback("frameworks", "legacy").await?;
+    let cluster = &closed.cluster;
     let begun = cluster.dir.path().join("partitions");
     fs::create_dir(&begun)?;
     let mut command = Command::new(&python);
@@ -326,7 +330,8 @@ async fn a_spark_job_outlives_the_leader() -> Result<()> {
         }
     })
     .await;
-    cluster.kill_leader().await;
+    let leader = closed.leader().await;
+    closed.cluster.masters[leader].kill();
     let output = job.finished().await?;
     let sum: u64 = (0..240_000u64).map(|number| number * number).sum();
     assert!(output.contains(&format!("the sum is {sum}")), "{output}");

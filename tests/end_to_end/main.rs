@@ -76,6 +76,7 @@ mod missed_events;
 mod mpi;
 mod older_masters;
 mod open_files;
+mod openings;
 mod outages;
 mod output;
 mod overload;

@@ -2,7 +2,7 @@
 //! can switch back.
 
 mod interrupted;
-mod mesos;
+pub mod mesos;
 mod zookeeper;
 
 use std::collections::BTreeSet;
@@ -99,7 +99,7 @@ fn group(offer: &Offer, dir: &Path, ids: [&str; 2]) -> Operation {
 }
 
 /// Accepts an offer with an operation that launches the task `id`, and waits until that runs.
-async fn start_with(
+pub async fn start_with(
     framework: &mut Framework,
     agent: &AgentId,
     id: &str,
@@ -144,7 +144,7 @@ async fn reserve(framework: &mut Framework, agent: &AgentId, what: &str) -> Resu
 }
 
 /// Returns a command that appends its process ID to a file and keeps running.
-fn sleeper(dir: &Path, name: &str) -> String {
+pub fn sleeper(dir: &Path, name: &str) -> String {
     format!(
         "echo {name} is up; echo $$ >> {}/{name}.pid; exec sleep 1000",
         dir.display()
@@ -152,7 +152,7 @@ fn sleeper(dir: &Path, name: &str) -> String {
 }
 
 /// Checks that each task was started exactly once, and that this process still runs.
-fn assert_same_processes(dir: &Path, names: &[&str]) -> Result<()> {
+pub fn assert_same_processes(dir: &Path, names: &[&str]) -> Result<()> {
     for name in names {
         let pids = std::fs::read_to_string(dir.join(format!("{name}.pid")))?;
         let command = std::fs::read(format!("/proc/{}/cmdline", pids.trim()));

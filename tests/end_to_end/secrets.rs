@@ -36,7 +36,7 @@ async fn secrets_reach_tasks_after_failures_and_appear_nowhere_else() -> Result<
     cluster
         .fails("caprock job submit db.yaml", "caprock secret set")
         .await?;
-    let set = "echo sesame-1 | caprock secret set shop/password --masters $GATEWAY --context test \
+    let set = "echo sesame-1 | caprock secret set shop/password \
                && caprock secret set key --file key && caprock job submit db.yaml --wait";
     cluster.output(set).await?;
     let expected = cluster
@@ -59,8 +59,8 @@ async fn secrets_reach_tasks_after_failures_and_appear_nowhere_else() -> Result<
     ] {
         cluster.fails(script, expected).await?;
     }
-    let own =
-        "echo x | caprock secret set ann/x $ANN > /dev/null; caprock secret list $ANN | wc -l";
+    let own = "echo x | caprock secret set ann/x $ANN --masters $GATEWAY > /dev/null; \
+         caprock secret list $ANN | wc -l";
     cluster.prints(own, "2\n").await?;
 
     let change = "echo sesame-2 | caprock secret set shop/password && caprock cert rotate-ca";

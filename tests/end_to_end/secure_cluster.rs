@@ -64,9 +64,11 @@ impl SecureCluster {
         let address = &cluster.addresses[3];
         cluster.gateway = Some(cluster.spawn("gateway", "gateway", address, &gateway)?);
         for name in agents {
-            let script = format!("caprock agent status {name} --masters $GATEWAY --context test");
+            let script = format!("caprock agent status {name}");
             cluster.until(&script, " active").await;
         }
+        let script = "curl -qsgk --noproxy '*' https://$GATEWAY/version";
+        cluster.until(script, "caprock_version").await;
         Ok(cluster)
     }
 

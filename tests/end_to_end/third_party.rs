@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use caprock_tests::{Cluster, eventually};
 
 use crate::gateway::kills;
+use crate::openings::Closed;
 
 /// Returns a Python interpreter that has pymesos. `script/test` installs one and passes its path.
 fn python() -> Option<String> {
@@ -67,11 +68,14 @@ async fn finished(scheduler: &mut Scheduler, dir: &Path) -> Result<()> {
 }
 
 #[tokio::test]
-async fn pymesos_runs_tasks_through_each_of_three_masters() -> Result<()> {
+async fn pymesos_runs_tasks_through_an_opening_at_each_of_three_masters() -> Result<()> {
     let Some(python) = python() else {
         return Ok(());
     };
-    let cluster = Cluster::start_with(3, 1, &[]).await?;
+    let closed = Closed::start(3).await?;
+    closed.grant_any_role("legacy").await?;
+    closed.open_loopback("frameworks", "legacy").await?;
+    let cluster = &closed.cluster;
     for master in &cluster.masters {
         let mut scheduler = start(&python, cluster.dir.path(), &master.address(), &[], 3)?;
         finished(&mut scheduler, cluster.dir.path()).await?;

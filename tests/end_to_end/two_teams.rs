@@ -74,7 +74,7 @@ async fn no_row_lets_a_stranger_read_or_change_the_objects_of_a_team() -> Result
     let before = world.snapshot().await?;
     let strangers = tokio::try_join!(
         walk(blog.admin, shop.door, shop),
-        walk(shop.admin, blog.door, blog),
+        walk(shop.admin, client::Door::Gateway, blog),
         walk(world::SUBMITTER, client::Door::Gateway, shop),
         walk(world::SUBMITTER, client::Door::Follower, blog),
     )?;

@@ -35,7 +35,7 @@ async fn certificate_users_enter_their_teams_tasks_until_they_are_removed() -> R
     cluster
         .until(&by("cara", "caprock tasks"), "TASK_RUNNING")
         .await;
-    let script = "echo typed | caprock exec -i --masters $GATEWAY web cat";
+    let script = "echo typed | caprock exec -i web cat";
     cluster.prints(&by("cara", script), "typed").await?;
     cluster
         .fails(&by("dave", "caprock exec web true"), "web")

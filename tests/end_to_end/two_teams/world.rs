@@ -31,7 +31,7 @@ const BLOG: Identity = Identity {
     name: "blog",
     admin: "ben",
     marker: "bramble",
-    door: Door::Gateway,
+    door: Door::Follower,
 };
 
 /// A stream of events that a caller opened before the teams had objects.
