@@ -34,7 +34,9 @@ async fn connect(context: &Context, pid: &Pid) -> io::Result<Link> {
 /// Handles one message from a driver.
 pub async fn take(context: Context, letter: Letter) -> Result<(), Box<Reply>> {
     letter.admit(crate::http::table::MESSAGES)?;
-    let call = Box::new(executor::read(&letter.message, &context.config.limits)?);
+    let call = executor::read(&letter.message, &context.config.limits);
+    let call =
+        Box::new(call.map_err(|it| executor_identity::unnamed(&letter.parts.extensions, it))?);
     executor_identity::check(&context, None, &letter.parts.extensions, &call).await?;
     validate::executor_call(&call).map_err(|error| reply::bad_request(error.0))?;
     if call.r#type() == call::Type::Subscribe {

@@ -13,7 +13,7 @@ use http::{Request, StatusCode};
 use hyper::body::Incoming;
 
 use super::{Context, Refusal, executor_identity, recovering};
-use crate::auth::{self, Caller};
+use crate::auth::Caller;
 use crate::inbox::EventStream;
 use crate::libmesos;
 
@@ -46,9 +46,8 @@ async fn respond(
         Caller::Operator(_) => None,
     };
     let (headers, call) = match call::post::<Call, _>(request, &context.config.limits).await {
-        // A request that names no executor cannot prove to be one.
-        Err(_) if claims.is_none() && executor_identity::needs_proof(&extensions) => {
-            return Err(auth::unknown_executor(false));
+        Err(error) if claims.is_none() => {
+            return Err(executor_identity::unnamed(&extensions, error));
         }
         read => read?,
     };

@@ -13,8 +13,18 @@ use super::{Context, Refusal};
 use crate::auth::{self, ExecutorClaims};
 
 /// Returns whether the sender of a request without a token has to prove who it is.
-pub fn needs_proof(extensions: &Extensions) -> bool {
+fn needs_proof(extensions: &Extensions) -> bool {
     !extensions.get::<Peer>().is_some_and(Peer::is_open)
+}
+
+/// Returns the response to an unreadable call without a token. It names no executor, and so cannot
+/// prove to be one.
+pub fn unnamed(extensions: &Extensions, unreadable: Refusal) -> Refusal {
+    if needs_proof(extensions) {
+        auth::unknown_executor(false)
+    } else {
+        unreadable
+    }
 }
 
 /// Checks that the sender of a call is the executor that the call names.
