@@ -27,6 +27,7 @@ pub const PUBLIC: &[&str] = &[
     "/redirect",
     "/system/stats.json",
     "/api/v1/resource_provider",
+    "/task-lookup",
     "/caprock.identity.Identities/Trust",
     "/caprock.identity.Identities/Join",
     "/caprock.identity.Identities/JoinQuorum",
@@ -93,6 +94,13 @@ fn expected(
     let is_unvouched = to == Role::Gateway && caller.has_principal && caller.certificate.is_some();
     if is_unvouched && reference.needs_principal(row, security.flags) {
         return Outcome::Denied;
+    }
+    // The path has no token of a task, and no caller is an executor.
+    if row.name == "GET /task-lookup" {
+        return Outcome::Denied;
+    }
+    if security.requires_tls && row.realm == "executor" {
+        return Outcome::Unauthenticated;
     }
     let authenticates = caller.has_principal && row.realm != "executor";
     if reference.needs_principal(row, security.flags) && !authenticates {

@@ -87,7 +87,6 @@ fn setting_that_is_checked_during_startup_prevents_a_restart_too() -> Result<()>
     for (role, flag, status) in [
         ("agent", "--enforce-container-disk-quota", 2),
         ("agent", "--container-disk-watch-interval=0secs", 2),
-        ("agent", "--authenticate-http-executors", 2),
         ("agent", "--oversubscribed-resources=gpus:1", 2),
         ("master", "--role-sorter=best", 2),
         ("master", "--acls={broken}", 2),

@@ -1,5 +1,6 @@
 //! A cluster without flags about security allows nothing that has not been granted.
 
+mod agents;
 mod dev;
 mod routes;
 

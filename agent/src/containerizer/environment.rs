@@ -227,6 +227,15 @@ mod tests {
         map
     }
 
+    /// Checks the token of an executor, and returns its other variables.
+    fn without_token(spec: &LaunchSpec) -> BTreeMap<String, String> {
+        let mut variables = of(spec);
+        let token = variables.remove("MESOS_EXECUTOR_AUTHENTICATION_TOKEN");
+        let claims = settings().signing_key.verify(&token.unwrap()).unwrap();
+        assert_eq!(Vec::from_iter(claims.values()), ["c1", "e1", "F0"]);
+        variables
+    }
+
     fn expect(environment: &BTreeMap<String, String>, rows: &[(&str, &str)]) {
         for (name, value) in rows {
             assert_eq!(
@@ -257,7 +266,7 @@ mod tests {
     fn executor_without_checkpointing_gets_the_mesos_variables() {
         let mut rows = COMMON.to_vec();
         rows.push(("MESOS_CHECKPOINT", "0"));
-        expect(&of(&launch_spec("c1")), &rows);
+        expect(&without_token(&launch_spec("c1")), &rows);
     }
 
     #[test]
@@ -268,7 +277,7 @@ mod tests {
         rows.push(("MESOS_CHECKPOINT", "1"));
         rows.push(("MESOS_RECOVERY_TIMEOUT", "15mins"));
         rows.push(("MESOS_SUBSCRIPTION_BACKOFF_MAX", "2secs"));
-        expect(&of(&spec), &rows);
+        expect(&without_token(&spec), &rows);
     }
 
     #[test]

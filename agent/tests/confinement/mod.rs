@@ -350,3 +350,21 @@ async fn user_of_an_image_has_a_name_a_home_and_no_capabilities() {
     let status = failed.status.unwrap();
     assert!(status.message().contains("--relax processes"), "{status:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn image_of_an_unconfined_task_gives_no_privileges_unless_it_is_root() {
+    let Some((mut world, _images)) = world().await else {
+        return;
+    };
+    let script = "grep NoNewPrivs /proc/self/status";
+    for (id, container, user, expected) in [
+        ("t1", IMAGE, "daemon", 1),
+        ("t2", IMAGE, "root", 0),
+        ("t3", HOST_ROOT, "daemon", 0),
+    ] {
+        let mut task = task(id, Some(container), script);
+        task.command.as_mut().unwrap().user = Some(user.into());
+        let said = output(&mut world, task, Confinement::NONE).await;
+        assert_eq!(said, format!("NoNewPrivs:\t{expected}\n"), "{id}");
+    }
+}

@@ -99,7 +99,10 @@ fn expected(key: Key<'_>) -> Option<Stranger> {
             | "GET /restore" | "POST /restore" | "POST /maintenance/schedule",
         )
         | Key::Call("SET_LOGGING_LEVEL" | "READ_LOG" | "UPDATE_MAINTENANCE_SCHEDULE")
-        | Key::AgentRoute("POST /logging/toggle" | "GET /containerizer/debug" | "GET /files/debug")
+        | Key::AgentRoute(
+            "POST /logging/toggle" | "GET /containerizer/debug" | "GET /files/debug"
+            | "GET /task-lookup",
+        )
         | Key::AgentCall(
             "SET_LOGGING_LEVEL" | "READ_LOG" | "PRUNE_IMAGES" | "MARK_RESOURCE_PROVIDER_GONE",
         )
