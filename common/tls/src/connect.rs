@@ -190,6 +190,7 @@ impl Connector {
         let host = to.host().unwrap_or_default();
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(io::Error::other)?;
+        let is_closed = self.tls.mode_from(tcp.peer_addr()?.ip()) == Mode::Require;
         let stream = TlsConnector::from(config).connect(name, tcp).await?;
         let chain = stream.get_ref().1.peer_certificates().and_then(|chain| {
             let first = crate::Certificate::read(chain.first()?).ok()?;
@@ -198,7 +199,7 @@ impl Connector {
             was_verified.then(|| trust.remember(Side::Server, chain, &first))
         });
         let shared = Arc::clone(&self.tls.shared);
-        let needs_certificate = self.tls.mode() == Mode::Require && !settings.has_certificate();
+        let needs_certificate = is_closed && !settings.has_certificate();
         let guard = chain.map(|chain| ClientGuard::new(&shared, chain, needs_certificate));
         Ok(Stream::called(stream, address.to_owned(), shared, guard))
     }
