@@ -1,4 +1,4 @@
-//! All master disks of a `--tls require` cluster are lost while a service runs. The tests execute
+//! All master disks of a cluster are lost while a service runs. The tests execute
 //! the commands in docs/operating/backup.md and docs/reference/recovery.md, so the pages cannot
 //! drift from the product. tests/site follows the runbooks for the package.
 
@@ -124,8 +124,7 @@ async fn agent_follows_a_restore_that_takes_over_without_new_flags() -> Result<(
     let restore = format!("{RESTORE} --id 4 --listen 10.0.0.4:5050 --take-over");
     for command in [
         restore.as_str(),
-        "m4$ caprock master --id 4 --listen 10.0.0.4:5050 --data-dir /var/lib/caprock/master \
-         --tls require",
+        "m4$ caprock master --id 4 --listen 10.0.0.4:5050 --data-dir /var/lib/caprock/master",
         "m4$ caprock login --data-dir /var/lib/caprock/master --name admin --masters 10.0.0.4:5050",
     ] {
         site.run(command).await?;
@@ -185,7 +184,7 @@ async fn external_unlock_key_is_required_and_never_copied() -> Result<()> {
     site.attempt(&format!("{restore} {key}")).await?;
     site.run(&format!(
         "m4$ caprock master --id 1 --listen 10.0.0.4:5050 --data-dir /var/lib/caprock/master \
-         --tls require {key}"
+         {key}"
     ))
     .await?;
     site.log_in(4).await?;

@@ -180,7 +180,7 @@ impl Site {
             .map_or(Ok(()), |mut process| process.kill())
     }
 
-    /// Starts the masters `m1` to `mCOUNT` with `--tls require`, and logs in on `m1`.
+    /// Starts the masters `m1` to `mCOUNT`, and logs in on `m1`.
     pub async fn start_masters(&mut self, count: usize, flags: &str) -> Result<()> {
         if !self.path("new.token").exists() {
             self.run("m1$ caprock token create --new-cluster > /etc/caprock/new.token")
@@ -191,7 +191,7 @@ impl Site {
             .collect();
         for n in 1..=count {
             self.run(&format!(
-                "m{n}$ caprock master --id {n} --listen 10.0.0.{n}:5050 --quorum {} --tls require \
+                "m{n}$ caprock master --id {n} --listen 10.0.0.{n}:5050 --quorum {} \
                  --data-dir /var/lib/caprock/master --join-token-file /etc/caprock/new.token \
                  {flags}",
                 quorum.join(",")
@@ -223,7 +223,7 @@ impl Site {
     pub async fn start_agent(&mut self, n: usize, master: usize) -> Result<()> {
         let line = format!(
             "a{n}$ caprock agent --masters 10.0.0.{master}:5050 --listen 10.0.1.{n}:5051 \
-             --work-dir /var/lib/caprock/agent --tls require --join-token-file \
+             --work-dir /var/lib/caprock/agent --join-token-file \
              /etc/caprock/a{n}.token"
         );
         self.run(&line).await.map(drop)

@@ -134,7 +134,7 @@ fn create_for_new_cluster(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> 
         token: NewCluster::new(flags.ttl)?.token(),
         row: None,
     };
-    let hint = "Start each initial master with --tls require --join-token-file FILE. Keep the \
+    let hint = "Start each initial master with --join-token-file FILE. Keep the \
                 token secret: it authenticates as a master until the cluster is formed.";
     print(flags.output, &created, hint)
 }
@@ -168,7 +168,7 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
                 settings of the others, and run one of these on it, with any running MASTER:\n  \
                 sudo caprock-setup master --join MASTER\n  \
                 caprock master --join MASTER:5050 --join-token-file FILE --listen 0.0.0.0:5050 \
-                --data-dir DIR --tls require";
+                --data-dir DIR";
     let evictions = if place.reusable {
         "\nUntil the token expires or is revoked, the leader removes failed masters by itself."
     } else {
@@ -231,7 +231,7 @@ fn hint_for_master(flags: &CreateTokenFlags) -> anyhow::Result<String> {
     Ok(format!(
         "The token is shown only here. Run one of these on the new master, HOST:\n  \
          sudo caprock-setup master {}\n  \
-         caprock master --id {id} --listen 0.0.0.0:5050 --quorum {} --data-dir DIR --tls require \
+         caprock master --id {id} --listen 0.0.0.0:5050 --quorum {} --data-dir DIR \
          --join-token-file FILE\n\
          Then run `caprock quorum add HOST:5050` or `caprock quorum replace OLD --with HOST:5050`.",
         quorum.join(" "),

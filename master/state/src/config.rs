@@ -382,8 +382,7 @@ pub struct MasterConfig {
         help_heading = "TLS"
     )]
     pub tls_extra_names: Vec<String>,
-    /// Networks whose Mesos agents may use plaintext despite --tls require; needs
-    /// --authenticate-agents
+    /// Networks whose Mesos agents may use plaintext; needs --authenticate-agents
     #[arg(long, value_delimiter = ',', value_name = "CIDR,...")]
     #[arg(help_heading = "TLS")]
     pub plaintext_mesos_agents: Vec<caprock_tls::IpNet>,

@@ -140,8 +140,8 @@ pub(super) fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
         ),
         Ca::Locked => (
             "locked",
-            "the CA's key is missing: start the masters with --tls allow, then run `caprock cert \
-             rotate-ca` on the leader",
+            "the CA's key is missing: start the masters with --open for 127.0.0.1 and their own \
+             addresses, then run `caprock cert rotate-ca` and `caprock cluster close` on the leader",
         ),
     }
 }

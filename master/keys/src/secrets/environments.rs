@@ -24,8 +24,8 @@ use super::{SecretError, SecretStore, cipher, propose};
 
 /// Submissions wait for one batch of deletions.
 const DELETIONS_MAX: usize = 256;
-const NO_TLS: &str = "the masters do not run with --tls require, so the script's environment \
-                      crosses the network unencrypted: pass --export=NONE if it holds tokens";
+const NO_TLS: &str = "the masters have a wide opening (--open), so the script's environment may \
+                      cross the network unencrypted: pass --export=NONE if it holds tokens";
 
 /// Asks the job runner which environments its jobs use. It returns `None` if that is not known.
 pub type InUse = Arc<dyn Fn() -> BoxFuture<'static, Option<BTreeSet<String>>> + Send + Sync>;

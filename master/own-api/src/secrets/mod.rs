@@ -32,8 +32,8 @@ use crate::api::{
 const VALUE_BYTES_MAX: usize = 64 * 1024;
 /// How long a list waits for the job runner. Secrets must be listable without it.
 const RUNNER_TIMEOUT: Duration = Duration::from_secs(2);
-const NO_TLS: &str = "the masters do not run with --tls require, so anybody who can reach them or \
-                      read their traffic can obtain secrets";
+const NO_TLS: &str = "the masters have a wide opening (--open), so anybody in those networks can \
+                      obtain secrets";
 
 type Answered<T> = Result<T, Box<Reply>>;
 
