@@ -195,6 +195,16 @@ async fn task_without_an_identity_looks_up_only_the_services_of_its_team() -> Re
     submit(&masters, job).await
 }
 
+#[tokio::test]
+async fn task_with_an_identity_outside_the_opening_asks_the_masters_over_tls() -> Result<()> {
+    let masters = Masters::start(1, &["--open=192.0.2.0/24"]).await?;
+    let _agent = start_agent(&masters, None).await?;
+    let command = r#"curl -qsf --noproxy '*' -H "@$CAPROCK_TOKENS/header" \
+        --cacert "$CAPROCK_TOKENS/ca.pem" "$CAPROCK_DISCOVERY""#;
+    let job = json!({"name": "a", "user": info("").user, "identity": true, "command": command});
+    submit(&masters, job).await
+}
+
 /// Closes a cluster whose agent has joined through the wide opening, and has no token.
 async fn close_around_agent(keeps_flag: bool) -> Result<()> {
     let masters = Masters::start(1, &["--open=127.0.0.0/8"]).await?;

@@ -6,8 +6,10 @@ use caprock_leader::JobCall;
 use caprock_master_state::config::DnsFlags;
 use caprock_master_state::machine::RegistryStore;
 use caprock_model::job_task::JobTask;
+use caprock_model::secrets::IDENTITY_VARIABLE;
 use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::environment::Variable;
+use caprock_registry::{Registry, closing};
 use caprock_tls::{Mode, Tls};
 
 /// Holds the URL of `/services` on each master, separated by spaces. For a team's task it is
@@ -16,16 +18,18 @@ use caprock_tls::{Mode, Tls};
 const VARIABLE: &str = "CAPROCK_DISCOVERY";
 
 /// Sets the variables in the tasks that a call launches, unless their job sets them.
-pub fn add_to_launches(store: &RegistryStore, tls: &Tls, dns: &DnsFlags, call: &mut JobCall) {
+pub fn add_to_launches(
+    store: &RegistryStore,
+    registry: &Registry,
+    tls: &Tls,
+    dns: &DnsFlags,
+    call: &mut JobCall,
+) {
     let JobCall::Claim(claim) = call else {
         return;
     };
-    let scheme = match tls.mode() {
-        Mode::Require => "https",
-        Mode::Off | Mode::Allow => "http",
-    };
     let addresses = store.member_addresses().borrow().clone();
-    let urls = |team: Option<&str>| {
+    let urls = |scheme: &str, team: Option<&str>| {
         let team = team.map(|team| format!("/@{team}")).unwrap_or_default();
         let url = |address: &String| format!("{scheme}://{address}/services{team}");
         addresses.iter().map(url).collect::<Vec<_>>().join(" ")
@@ -43,7 +47,8 @@ pub fn add_to_launches(store: &RegistryStore, tls: &Tls, dns: &DnsFlags, call: &
             let job = JobTask::decode(task.labels.as_ref());
             is_named = job.is_instance() || has_named_port(task) || (is_in_group && is_named);
             let team = job.team.as_deref();
-            set(task, VARIABLE, urls(team));
+            let scheme = scheme_for(registry, tls, task);
+            set(task, VARIABLE, urls(scheme, team));
             let Some(domain) = dns.domains.first() else {
                 continue;
             };
@@ -54,6 +59,24 @@ pub fn add_to_launches(store: &RegistryStore, tls: &Tls, dns: &DnsFlags, call: &
             }
         }
     }
+}
+
+/// A task with a token also has the CA, and needs TLS unless its agent is in the wide opening. Any
+/// other task asks its agent first.
+fn scheme_for(registry: &Registry, tls: &Tls, task: &TaskInfo) -> &'static str {
+    let environment = task.command.iter().flat_map(|it| &it.environment);
+    let mut variables = environment.flat_map(|it| &it.variables);
+    let is_outside = || {
+        let agent = registry.agent(&task.agent_id.value.as_str().into());
+        let address = agent.and_then(|it| closing::address_of(it));
+        address.is_some_and(|it| tls.mode_from(it) == Mode::Require) && tls.identity().is_some()
+    };
+    let needs_tls = match tls.mode() {
+        Mode::Off => false,
+        Mode::Allow => variables.any(|it| it.name == IDENTITY_VARIABLE) && is_outside(),
+        Mode::Require => true,
+    };
+    if needs_tls { "https" } else { "http" }
 }
 
 fn set(task: &mut TaskInfo, name: &str, value: String) {

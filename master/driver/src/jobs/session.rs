@@ -347,7 +347,14 @@ impl<'a> Session<'a> {
         let config = master.published.config();
         let claims = effects.claims.into_iter().map(|mut call| {
             let (store, dns) = (&master.store, &config.dns);
-            crate::discovery::environment::add_to_launches(store, &master.tls, dns, &mut call);
+            let registry = master.published.registry();
+            crate::discovery::environment::add_to_launches(
+                store,
+                &registry,
+                &master.tls,
+                dns,
+                &mut call,
+            );
             let tasks = session::task_ids(&call);
             let answer = (master.driver).job_call(caller.clone(), framework.as_str().into(), call);
             async move { (tasks, answer.await) }.left_future()
