@@ -164,13 +164,14 @@ def test_three_machines_form_a_cluster_whose_tasks_outlive_a_restart(package: Pa
         first.retry("caprock login")
         first.retry("caprock quorum status")
         first.run(f"caprock-setup agent {masters}")
-        token = first.run("caprock token create --role gateway --name home")
-        first.run(f"caprock-setup gateway {masters}", stdin=token)
-        assert not first.succeeds(f"caprock-setup agent {first.address}"), "the list is changed"
+        first.run(f"caprock-setup gateway {masters}")
+        assert not first.succeeds(f"caprock-setup master {first.address}"), "the quorum is changed"
         assert not first.succeeds("CAPROCK_IDENTITY=none caprock agents")
 
         # The scheduler knows only the gateway, and its tasks run as an ordinary user.
-        first.run("caprock cluster open gateway/home --for frameworks,read --as root")
+        certificates = first.json("caprock cert list -o json")
+        (gateway,) = {it["id"] for it in certificates if it["role"] == "gateway"}
+        first.run(f"caprock cluster open gateway/{gateway} --for frameworks,read --as root")
         run = ["caprock", "run", "--masters=127.0.0.1:5060", "--user=games", "--deadline=60secs"]
         command = 'echo "$(id -un) on $(hostname)"'
         assert "games on m1" in first.run([*run, "--name=hello", "--command", command])
