@@ -22,8 +22,6 @@ use caprock_tls::{IpNet, Mode};
 /// The file that marks a data directory as one that needs no choice. It saves reading the log twice
 /// at each start, and identifies a new cluster that is pinned to an earlier revision.
 const MARK: &str = "closed-by-default";
-/// From this log revision on, the cluster stores who has access.
-const STORED_SINCE: u32 = 12;
 const LOOPBACK: &str = "127.0.0.0/8,::1/128";
 const EVERYWHERE: &str = "0.0.0.0/0,::/0";
 /// The maximum number of networks in the message.
@@ -57,7 +55,8 @@ pub(super) fn check(config: &MasterConfig) -> anyhow::Result<Checked> {
         return Ok(Checked { needs_mark: false });
     }
     let stored = threads::compute(true, || offline::stored_registry(&config.data_dir))?;
-    let is_earlier = |it: &Registry| it.cluster_id().is_some() && it.revision() < STORED_SINCE;
+    // The first leader at the new log revision stores the settings, even if it has no flags.
+    let is_earlier = |it: &Registry| it.cluster_id().is_some() && it.settings().version == 0;
     let Some(registry) = stored.filter(|it| is_earlier(it)) else {
         return Ok(Checked { needs_mark: true });
     };

@@ -121,12 +121,8 @@ async fn cluster_without_acls_is_shown_those_that_keep_its_logins() -> Result<()
     ensure!(message.contains(r#""principals": ["bob"]"#), "{message}");
 
     cluster.masters[0] = start(&cluster.dir, port, &["--tls=require", &acls])?;
-    eventually("the new revision", async || {
-        let status = secure::run(&cluster, &["quorum", "status"]).await;
-        ensure!(status.contains("(final;"), "{status}");
-        Ok(())
-    })
-    .await;
+    // A change succeeds only after the flags have been stored.
+    secure::run(&cluster, &["settings", "set", "cluster", "upgraded"]).await;
     let master = &mut cluster.masters[0];
     master.spec.arguments.retain(|it| *it != acls);
     restart(master).await
