@@ -14,6 +14,7 @@ use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::server::{self, AnyBody, any_body};
 use caprock_http::{Reply, body, reply};
+use caprock_master_api::headers;
 use caprock_master_api::route::{self, Endpoint};
 use caprock_pki::directory::directory_in;
 use caprock_pki::keeper::Start;
@@ -113,7 +114,9 @@ impl Service {
             return *rejected;
         }
         let (mut parts, body) = request.into_parts();
-        caprock_master_api::headers::adopt_standard_key(&mut parts.headers);
+        // This gateway must not vouch for a principal that another gateway's key has named.
+        parts.headers.remove(headers::FORWARDED_BY);
+        headers::adopt_standard_key(&mut parts.headers);
         let endpoint = route::find(parts.uri.path()).map(|route| route.endpoint);
         // This reports the gateway's own health, not that of the cluster.
         if endpoint == Ok(Endpoint::Health) {

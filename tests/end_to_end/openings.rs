@@ -311,6 +311,13 @@ async fn gateway_gives_only_the_rights_of_its_own_opening() -> Result<()> {
         -H 'Content-Type: application/json' -d '{"name": "mine", "command": "true"}' \
         https://$CAPROCK_MASTERS/jobs"#;
     assert!(closed.output(script).await?.contains("may not vouch"));
+    // Nor can it borrow the opening of another gateway.
+    let script = format!(
+        "curl -qsk --noproxy '*' --cert edge/tls/identity.pem -w '%{{http_code}}' -o /dev/null \
+         -H 'Caprock-Forwarded-By: edge' -H 'Caprock-Principal: ops' https://{}/state",
+        other.address()
+    );
+    assert_eq!(closed.output(&script).await?, "401");
     let close = "caprock cluster close gateway/edge";
     closed.fails(close, "the framework web").await?;
     closed.output(&format!("{close} --force")).await?;
