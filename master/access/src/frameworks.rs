@@ -5,6 +5,7 @@ use caprock_model::{Invalid, roles_of, team};
 use caprock_proto::mesos::v1::scheduler::Call;
 use caprock_proto::mesos::v1::{FrameworkId, FrameworkInfo};
 use caprock_registry::Registry;
+use caprock_tls::is_master_principal;
 
 use crate::operations::Operations;
 use crate::{Acls, owners, secrets, users};
@@ -24,10 +25,11 @@ impl Acls {
         sender: &mut caprock_leader::Caller,
     ) -> Result<(), Invalid> {
         let find = |id: Option<&FrameworkId>| Some(&*registry.framework(&id?.into())?.info);
+        let is_master = sender.principal.as_deref().is_some_and(is_master_principal);
         let rights = |info: &FrameworkInfo| {
             let claimed = info.principal.as_deref().filter(|_| !sender.is_by_opening);
             let principal = claimed.or(sender.principal.as_deref());
-            Rights::new(self.rules(is_open), principal)
+            Rights::new(self.rules(is_open || is_master), principal)
         };
         if let Some(subscribe) = &mut call.subscribe {
             let info = &mut subscribe.framework_info;

@@ -128,6 +128,7 @@ impl Tenure {
                 .is_some_and(|it| self.acls.may_keep_framework(is_open, Some(&it), info));
         }
         let principal = info.principal.as_deref().or(self.principal.as_deref());
-        self.acls.may_keep_framework(is_open, principal, info)
+        let is_master = (self.principal.as_deref()).is_some_and(caprock_tls::is_master_principal);
+        (self.acls).may_keep_framework(is_open || is_master, principal, info)
     }
 }
