@@ -184,11 +184,18 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let file = MembersFile::new(own_path("members"), &config.masters);
     let members = file.load();
     let known = MasterList::new([&config.masters[..], &members.addresses].concat());
-    let request = certificate_request(&config, known.clone(), !members.addresses.is_empty())?;
+    let mut request = certificate_request(&config, known.clone())?;
+    // A gateway without a certificate may have stored nothing, so only the masters can show that it
+    // cannot have joined through the wide opening.
+    let has_proof =
+        request.token.is_some() || request.is_certified || request.directory.identity().exists();
+    if !has_proof && !config.tls.is_open() && config.tls.tls != Some(Mode::Require) {
+        request.was_member = !masters::refuse_strangers(&config.masters).await?;
+    }
     request.connect_as_before(&tls);
     if let Some(keeper) = Keeper::start(request.clone(), tls.clone()).await? {
         tokio::spawn(supervise::essential("certificate", keeper.run()));
-    } else if request.was_member && !config.tls.is_open() {
+    } else if request.was_member {
         let enrolled = Keeper::enroll(request, tls.clone());
         tokio::spawn(async move {
             if let Some(keeper) = enrolled.await {
@@ -252,11 +259,7 @@ async fn advertised(config: &GatewayConfig, bound: SocketAddr) -> Option<SocketA
 }
 
 /// Returns the settings with which the gateway obtains its certificate.
-fn certificate_request(
-    config: &GatewayConfig,
-    masters: MasterList,
-    was_member: bool,
-) -> anyhow::Result<Start> {
+fn certificate_request(config: &GatewayConfig, masters: MasterList) -> anyhow::Result<Start> {
     let mut names = names_of(&config.listen.to_string(), None);
     // The gateway sends its clients to the advertised address, so they will verify that name.
     if let Some(advertise) = &config.advertise {
@@ -267,7 +270,7 @@ fn certificate_request(
     Ok(Start {
         directory: directory_in(&config.data_dir),
         token: config.join.token()?,
-        was_member,
+        was_member: false,
         applicant: Applicant {
             role: Role::Gateway,
             id: None,
@@ -288,7 +291,7 @@ mod tests {
             advertise: Some("192.0.2.1:5060".to_owned()),
             ..GatewayConfig::new("0.0.0.0:5060".parse().unwrap(), Vec::new())
         };
-        let request = certificate_request(&config, MasterList::default(), false).unwrap();
+        let request = certificate_request(&config, MasterList::default()).unwrap();
         let names = request.applicant.names;
         assert!(names.iter().any(|name| name == "192.0.2.1"));
         assert!(names.iter().any(|name| name == "localhost"));

@@ -26,8 +26,6 @@ const SPREAD: Duration = Duration::from_secs(4);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Delay after a refusal, and between warnings.
 const BACKOFF: Duration = Duration::from_secs(60);
-/// Delay between the log lines of a process that gets no certificate without a token.
-const ENROLLMENT_LOG_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of remembered master addresses.
 const MASTERS_MAX: usize = 64;
 
@@ -78,7 +76,7 @@ impl MasterList {
 pub struct Start {
     pub directory: CertificateDir,
     pub token: Option<AnyToken>,
-    /// Whether the process's own files show that it has been in a cluster.
+    /// Whether the process may have been in the cluster before, without a certificate.
     pub was_member: bool,
     pub applicant: Applicant,
     pub masters: MasterList,
@@ -258,6 +256,10 @@ impl Start {
             Some(request) => request,
             None => Request::new()?,
         };
+        // A certificate that cannot be stored must not be issued, again at each attempt.
+        if !self.directory.identity().exists() {
+            self.directory.store_authorities(&[])?;
+        }
         let (request, addresses) = (kept.insert(request), self.masters.addresses());
         let own = Masters::join(&addresses, &self.applicant, Proof::Opening, request).await?;
         self.directory.store(&own)?;
@@ -336,16 +338,16 @@ impl Keeper {
         if !start.applies_to(&tls) {
             return None;
         }
-        let (mut request, mut logged) = (None, None::<Instant>);
+        let (mut request, mut logged) = (None, None);
         loop {
             let enrolled = Box::pin(start.enroll(&mut request)).await;
             let error = match enrolled.and_then(|own| Self::new(start.clone(), tls.clone(), own)) {
                 Ok(keeper) => return Some(keeper),
                 Err(error) => error,
             };
-            if logged.is_none_or(|at| at.elapsed() > ENROLLMENT_LOG_INTERVAL) {
-                tracing::info!(%error, "cannot get a certificate without a token yet");
-                logged = Some(Instant::now());
+            let kind = std::mem::discriminant(&error);
+            if logged.replace(kind) != Some(kind) {
+                tracing::warn!(%error, "cannot get a certificate without a token; retrying");
             }
             let pause = match error {
                 IdentityError::Unreachable(_) => SPREAD,

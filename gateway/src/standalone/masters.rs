@@ -17,10 +17,10 @@ use caprock_proto::caprock::admin::{
     LeaderChange, QuorumStatusRequest, QuorumStatusResponse, WatchLeaderRequest,
 };
 use caprock_raft_store::{Leader, Leadership};
-use caprock_tls::{Connector, Mode};
+use caprock_tls::{Connector, Mode, Role, Tls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tonic::transport;
+use tonic::{Code, transport};
 
 use super::everywhere;
 
@@ -29,6 +29,9 @@ const RETRY: Duration = Duration::from_millis(200);
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// How often the leader is asked for the members. Masters of every release answer that call.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a starting gateway waits to learn whether the masters are open to it.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The members of a cluster, as its leader has last listed them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -96,6 +99,31 @@ struct State {
     leader: Option<String>,
     /// The addresses that a task watches.
     watched: BTreeSet<String>,
+}
+
+/// Returns whether the first master that answers refuses this machine without a certificate.
+pub(super) async fn refuse_strangers(addresses: &[String]) -> anyhow::Result<bool> {
+    let anonymous = Tls::new(Mode::Allow)?.link(Role::Master);
+    let ask = |address: &String| {
+        let address = address.strip_prefix("https://").unwrap_or(address);
+        let endpoint = transport::Endpoint::from_shared(format!("http://{address}"));
+        let connector = anonymous.clone();
+        Box::pin(async move {
+            let mut client = AdminClient::new(connector.channel(endpoint?).await?);
+            let status = client.quorum_status(QuorumStatusRequest::default()).await;
+            match status.map_err(|it| it.code()) {
+                Ok(_) => Ok(false),
+                Err(Code::Unauthenticated | Code::PermissionDenied) => Ok(true),
+                Err(code) => Err(anyhow::anyhow!("{code}")),
+            }
+        })
+    };
+    if addresses.is_empty() {
+        return Ok(false);
+    }
+    let first = futures::future::select_ok(addresses.iter().map(ask).collect::<Vec<_>>());
+    let answer = tokio::time::timeout(PROBE_TIMEOUT, first).await;
+    Ok(matches!(answer, Ok(Ok((true, _)))))
 }
 
 /// Follows the leader through the given masters and the members, and keeps `file` and `list`

@@ -242,6 +242,30 @@ async fn agent_without_a_certificate_or_a_flag_gets_one_and_keeps_its_executor()
 }
 
 #[tokio::test]
+async fn gateway_without_a_flag_gets_a_certificate_only_through_the_opening() -> Result<()> {
+    let masters = Masters::start(1, &["--open=127.0.0.0/8"]).await?;
+    let start = |name: &str| {
+        let (launcher, port) = (&masters.launcher, free_ports(1)?[0]);
+        let spec = launcher.gateway(name, loopback(port), &masters.addresses());
+        Process::launch(spec.args([launcher.data_dir_flag(name)]), port)
+    };
+    let _gateway = start("old")?;
+    eventually("the gateway's certificate", async || {
+        let listed = masters.run("ops", &["cert", "list"]).await?.stdout;
+        ensure!(listed.contains("gateway"), listed);
+        Ok(())
+    })
+    .await;
+    let close = ["cluster", "close", "127.0.0.0/8"];
+    masters.until("ops", &close).await;
+    let mut late = start("late")?;
+    ensure!(!late.ended().await.success());
+    let log = std::fs::read_to_string(masters.path("late.log"))?;
+    ensure!(log.contains("token create --role gateway"), log);
+    Ok(())
+}
+
+#[tokio::test]
 async fn agent_with_its_own_opening_is_closed_with_the_cluster() -> Result<()> {
     close_around_agent(true).await
 }
