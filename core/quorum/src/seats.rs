@@ -177,7 +177,8 @@ impl Seats<'_> {
                     // The next leader measures the delay again, so a spare that leads hands over
                     // at its start. The vote of an unusable spare is of no use in the meantime.
                     let is_urgent = |spare| spare == self.survey.leader || !self.is_eligible(spare);
-                    let is_due = self.has_lasted(id, self.delay) || spare.is_some_and(is_urgent);
+                    let has_recovered = self.has_lasted(id, self.delay) && self.is_steady(id);
+                    let is_due = has_recovered || spare.is_some_and(is_urgent);
                     (is_due.then_some(spare)?, Reason::Return)
                 }
                 (_, Part::Manual | Part::Spare | Part::Evicted) => return None,
@@ -206,7 +207,12 @@ impl Seats<'_> {
         let failed = voters.filter(|id| self.has_failed(*id));
         let mut moves = failed.filter_map(|id| self.substitution(Some(id)));
         let has_settled = |id| self.has_lasted(id, self.delay.min(SETTLING));
-        let whole = moves.find(|it| it.to.is_some_and(has_settled))?;
+        // If all members answer late, the vote would move back and forth.
+        let is_better = |it: &Move| {
+            it.from.is_some_and(|id| !self.is_eligible(id))
+                || it.to.is_some_and(|id| self.is_steady(id))
+        };
+        let whole = moves.find(|it| it.to.is_some_and(has_settled) && is_better(it))?;
         if faults::is(Fault::SpareVotesFirst) && self.voters().len() <= self.seats() {
             return Some(Move {
                 from: None,
@@ -295,10 +301,16 @@ impl Seats<'_> {
         self.survey.check(id).is_ok() && !self.barred.contains(&id)
     }
 
-    /// Returns whether the member is unusable, and has been for the delay: without a break, or in
+    /// Returns whether the member is down, and has been for the delay: without a break, or in
     /// outages that are longer than the breaks between them.
     fn has_failed(&self, id: MemberId) -> bool {
-        !self.is_eligible(id) && self.spells.downtime(id) >= self.delay
+        let is_down = !self.is_eligible(id) || self.spells.is_relapsing(id);
+        is_down && self.spells.downtime(id) >= self.delay
+    }
+
+    /// Returns whether the member has made up for all its downtime.
+    fn is_steady(&self, id: MemberId) -> bool {
+        self.spells.downtime(id) == DurationMs::ZERO
     }
 
     /// Returns whether the member has been as eligible or ineligible as it is now for this long.

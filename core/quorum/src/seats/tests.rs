@@ -16,6 +16,8 @@ struct Cluster {
     voters: Members,
     intents: BTreeMap<MemberId, Intent>,
     down: Members,
+    /// Members that have stopped answering, and still count as usable.
+    quiet: Members,
     barred: Members,
     spells: Spells,
     now: i64,
@@ -42,6 +44,7 @@ impl Cluster {
             voters: voters.map(|(id, _)| id).collect(),
             intents: members().map(|(id, it)| (id, intent(it))).collect(),
             down: Members::new(),
+            quiet: Members::new(),
             barred: Members::new(),
             spells: Spells::default(),
             now: 0,
@@ -67,7 +70,8 @@ impl Cluster {
     fn survey(&self) -> Survey {
         let member = |id| Member {
             stored: Some(1),
-            silence: (!self.down.contains(id)).then_some(DurationMs::ZERO),
+            silence: (!self.down.contains(id))
+                .then(|| DurationMs(i64::from(self.quiet.contains(id)))),
             ..Member::default()
         };
         Survey {
@@ -184,6 +188,33 @@ fn voter_that_is_down_most_of_the_time_loses_its_vote_once() {
             cluster.run(up);
         }
         assert_eq!(cluster.history, [[1, 2, 4].into()], "{down} and {up}");
+    }
+}
+
+#[test]
+fn silence_counts_as_downtime_before_it_makes_a_voter_unusable() {
+    for (quiet, down, up) in [(8, 6, 2), (3, 0, 1)] {
+        let mut cluster = Cluster::new("vvvs");
+        for _ in 0..10 * DELAY / (quiet + down + up) {
+            cluster.quiet.insert(3);
+            cluster.run(quiet);
+            cluster.down = std::mem::take(&mut cluster.quiet);
+            cluster.run(down);
+            cluster.down.clear();
+            cluster.run(up);
+        }
+        assert_eq!(cluster.history, [[1, 2, 4].into()], "{quiet} and {down}");
+    }
+}
+
+#[test]
+fn members_that_all_answer_late_keep_their_votes() {
+    let mut cluster = Cluster::new("vvvs");
+    for _ in 0..DELAY {
+        cluster.quiet = [2, 3, 4].into();
+        assert_eq!(cluster.run(9), []);
+        cluster.quiet.clear();
+        assert_eq!(cluster.run(1), []);
     }
 }
 
