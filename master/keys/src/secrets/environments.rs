@@ -15,7 +15,6 @@ use caprock_master_state::secret_names::is_environment;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, PutSecret};
-use caprock_tls::Mode;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use tokio::sync::RwLockReadGuard;
@@ -65,7 +64,7 @@ pub async fn store<'a>(
             let value = environment_file(&environment);
             slurm.stored_environment = Some(put(secrets, principal, spec, &value).await?);
             let is_local = secrets.config.listen.ip().is_loopback();
-            if secrets.tls.mode() != Mode::Require && !is_local {
+            if !secrets.tls.open_networks().is_empty() && !is_local {
                 warning = Some(NO_TLS.to_owned());
             }
         } else if let Some(name) = &slurm.stored_environment {

@@ -19,7 +19,6 @@ use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret, SecretRecord};
 use caprock_registry::Registry;
-use caprock_tls::Mode;
 use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -223,7 +222,7 @@ impl Request {
         // The lock keeps other changes out, so the next version is known.
         let (next, updated_ms) = (version(&registry).unwrap_or(0) + 1, secret.updated_ms);
         let answer = |version: Option<u64>| {
-            let warning = (secrets.tls.mode() != Mode::Require).then_some(NO_TLS);
+            let warning = (!secrets.tls.open_networks().is_empty()).then_some(NO_TLS);
             Json::of(&StoredSecret {
                 name,
                 version,
