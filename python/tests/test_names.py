@@ -68,25 +68,27 @@ def port(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> int:
 def test_known_name_works_while_its_lookup_hangs_and_after_it_fails(
     names: NameServer, ask: Ask, port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    names.records["m.test"] = ["127.0.0.1"]
-    assert ask(f"m.test:{port}")
+    names.records["m.localhost"] = ["127.0.0.1"]
+    assert ask(f"m.localhost:{port}")
     monkeypatch.setattr(resolver, "REFRESH_SECONDS", 0)
     names.answers.clear()
-    assert ask(f"m.test:{port}") and ask(f"m.test:{port}")
-    assert names.queries == ["m.test"] * 2
-    del names.records["m.test"]
+    assert ask(f"m.localhost:{port}") and ask(f"m.localhost:{port}")
+    assert names.queries == ["m.localhost"] * 2
+    del names.records["m.localhost"]
     names.answers.set()
-    wait_until(lambda: "no such name" in resolver.SHARED.error("m.test"), "the lookup has failed")
-    assert ask(f"m.test:{port}")
+    wait_until(
+        lambda: "no such name" in resolver.SHARED.error("m.localhost"), "the lookup has failed"
+    )
+    assert ask(f"m.localhost:{port}")
 
 
 def test_lookup_is_outside_the_timeout_for_connecting(
     names: NameServer, ask: Ask, port: int
 ) -> None:
-    names.records["m.test"] = ["127.0.0.1"]
+    names.records["m.localhost"] = ["127.0.0.1"]
     names.answers.clear()
     threading.Timer(transport.CONNECT_SECONDS + 0.5, names.answers.set).start()
-    assert ask(f"m.test:{port}", 0)
+    assert ask(f"m.localhost:{port}", 0)
 
 
 def test_name_may_resolve_late_and_move(
@@ -95,32 +97,32 @@ def test_name_may_resolve_late_and_move(
     # Only a failed connection can start the lookup that finds the new address.
     monkeypatch.setattr(resolver, "REFRESH_SECONDS", 3600)
     monkeypatch.setattr(resolver, "RETRY_SECONDS", 0.1)
-    with pytest.raises(Unreachable, match=r"cannot resolve m\.test: no such name"):
-        ask(f"m.test:{port}", 0)
-    names.records["m.test"] = ["127.0.0.75"]
+    with pytest.raises(Unreachable, match=r"cannot resolve m\.localhost: no such name"):
+        ask(f"m.localhost:{port}", 0)
+    names.records["m.localhost"] = ["127.0.0.75"]
     shared = resolver.SHARED
     wait_until(
-        lambda: not shared.refresh("m.test") and bool(shared.addresses("m.test")),
+        lambda: not shared.refresh("m.localhost") and bool(shared.addresses("m.localhost")),
         "the name has resolved",
     )
-    names.records["m.test"] = ["127.0.0.1"]
-    assert ask(f"m.test:{port}")
+    names.records["m.localhost"] = ["127.0.0.1"]
+    assert ask(f"m.localhost:{port}")
 
 
 def test_each_address_of_a_name_counts_as_a_master(
     names: NameServer, ask: Ask, port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport, "ANSWER_SECONDS", 3600)
-    names.records["all.test"] = ["127.0.0.75", "127.0.0.1"]
+    names.records["all.localhost"] = ["127.0.0.75", "127.0.0.1"]
     # The kernel accepts connections for a process that is frozen.
     with socket.create_server(("127.0.0.75", port)):
-        assert ask(f"all.test:{port}")
+        assert ask(f"all.localhost:{port}")
 
 
 def test_machine_is_reached_with_either_protocol(names: NameServer, ask: Ask, port: int) -> None:
-    names.records["m.test"] = ["::1", "127.0.0.1"]
-    assert ask(f"m.test:{port}", 0)
-    assert resolver.SHARED.addresses("m.test")[0] == "127.0.0.1"
+    names.records["m.localhost"] = ["::1", "127.0.0.1"]
+    assert ask(f"m.localhost:{port}", 0)
+    assert resolver.SHARED.addresses("m.localhost")[0] == "127.0.0.1"
 
 
 @contextlib.contextmanager
@@ -136,24 +138,24 @@ def test_protocol_that_is_dropped_does_not_delay_a_request(
     names: NameServer, ask: Ask, port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport, "CONNECT_SECONDS", 3600)
-    names.records["m.test"] = ["::1", "127.0.0.1"]
+    names.records["m.localhost"] = ["::1", "127.0.0.1"]
     with dropping("::1", port):
-        assert ask(f"m.test:{port}")
+        assert ask(f"m.localhost:{port}")
         # The network has changed since IPv6 last worked.
-        resolver.SHARED.prefer("m.test", "::1")
+        resolver.SHARED.prefer("m.localhost", "::1")
         monkeypatch.setattr(resolver, "REFRESH_SECONDS", 0)
-        assert ask(f"m.test:{port}")
+        assert ask(f"m.localhost:{port}")
 
 
 def test_name_is_unreachable_if_no_address_accepts(
     names: NameServer, ask: Ask, port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transport, "CONNECT_SECONDS", 0.1)
-    names.records["m.test"] = ["::1", "127.0.0.75"]
+    names.records["m.localhost"] = ["::1", "127.0.0.75"]
     with pytest.raises(Unreachable, match="refused"):
-        ask(f"m.test:{port}", 0)
+        ask(f"m.localhost:{port}", 0)
     with dropping("::1", port), pytest.raises(Unreachable, match="timed out"):
-        ask(f"m.test:{port}", 0)
+        ask(f"m.localhost:{port}", 0)
 
 
 @pytest.mark.parametrize(

@@ -32,8 +32,7 @@ class SecureCluster:
 def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
     directory = tmp_path_factory.mktemp("tls")
     credentials = '{"credentials": [{"principal": "ann", "secret": "a"}]}'
-    acls = '{"role_bindings": [{"role": "admin", "principals": ["ann"]}]}'
-    settings = {"CAPROCK_CREDENTIALS": credentials, "CAPROCK_ACLS": acls}
+    settings = {"CAPROCK_CREDENTIALS": credentials, "CAPROCK_ADMINISTRATORS": "ann"}
     with running_cluster(1, directory, "--tls", **settings) as cluster:
         yield SecureCluster(cluster.masters[0], directory / "data" / "master-1" / "tls")
 
