@@ -141,7 +141,8 @@ async fn standalone_gateway_follows_the_leader() {
         .iter()
         .map(|master| master.address.to_string())
         .collect();
-    let config = caprock_gateway::GatewayConfig::new(address, masters);
+    let mut config = caprock_gateway::GatewayConfig::new(address, masters);
+    config.tls.open = vec!["127.0.0.0/8".parse().unwrap()];
     let gateway = tokio::spawn(caprock_gateway::run(config, std::future::pending()));
     let deadline = std::time::Instant::now() + common::TIMEOUT;
     while common::request(address, "GET", "/health", &[], b"")

@@ -54,6 +54,7 @@ impl Cluster {
                 election_timeout_max_ms: Some(2_500),
                 ..MasterConfig::default()
             };
+            config.tls.open = vec!["127.0.0.0/8".parse().unwrap()];
             change(&mut config);
             Master::start(config)
         });
