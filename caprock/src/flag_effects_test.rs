@@ -171,7 +171,7 @@ const RULES: &[(&str, &str, &str, Rule)] = &[
     ("snapshot save", "a", "key-file", Excludes("no-key")),
     ("usage", "", "now", Excludes("from to by")),
     ("token create", "", "voter", Excludes("role name uses new-cluster spare replace")),
-    ("token create", "", "spare", Excludes("role name uses new-cluster replace")),
+    ("token create", "", "spare", Excludes("role name new-cluster replace")),
     ("token create", "", "replace", Excludes("role name uses new-cluster")),
     ("token create", "", "new-cluster", Excludes("role name uses")),
 ];
