@@ -64,7 +64,7 @@ impl Certificates {
     /// # Errors
     /// Fails if no leader issues the token.
     pub async fn invite(&self, role: Role, uses: usize) -> Result<()> {
-        self.store(role, &self.token(role, uses).await?.to_string())
+        self.store(role, &self.token(role, None, uses).await?.to_string())
     }
 
     /// Obtains a certificate for each of `count` clients in this process. `id` is the principal of
@@ -73,7 +73,8 @@ impl Certificates {
     /// # Errors
     /// Fails if no leader issues the certificates.
     pub async fn issue(&self, role: Role, id: Option<&str>, count: usize) -> Result<Vec<Tls>> {
-        let token = self.token(role, count).await?;
+        // A name that has rights needs a token that is bound to it.
+        let token = self.token(role, id, count).await?;
         let applicant = Applicant {
             role,
             id: id.map(str::to_owned),
@@ -90,10 +91,11 @@ impl Certificates {
         Ok(clients)
     }
 
-    async fn token(&self, role: Role, uses: usize) -> Result<JoinToken> {
+    async fn token(&self, role: Role, name: Option<&str>, uses: usize) -> Result<JoinToken> {
         let request = CreateTokenRequest {
             role: role_to_proto(role).into(),
             lifetime_ms: u64::try_from(LIFETIME.as_millis())?,
+            name: name.unwrap_or_default().to_owned(),
             uses: u32::try_from(uses.max(1))?,
             ..CreateTokenRequest::default()
         };
