@@ -240,12 +240,12 @@ pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents, Risks)> {
     Ok((survey, count(&registry), risks))
 }
 
-/// Returns the registry of a stopped member, or `None` if no cluster has admitted its directory.
+/// Returns the registry of a stopped member, or `None` if it has never seen its cluster formed.
 ///
 /// # Errors
 /// Fails if the directory is in use, full or corrupted.
 pub fn stored_registry(data_dir: &Path) -> Result<Option<Arc<Registry>>, OpenError> {
-    if caprock_raft_store::offline::member_of(data_dir)?.is_none() {
+    if !caprock_raft_store::offline::has_cluster(data_dir)? {
         return Ok(None);
     }
     let (machine, published) = machine();

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use caprock_proto::caprock::raft::StoreIdentity;
+
 use super::{check_finished, unusable};
 use crate::disk::db::{self, Db};
 use crate::disk::{free_space, identity};
@@ -12,15 +14,27 @@ use crate::{MemberId, OpenError};
 /// # Errors
 /// Fails if the directory is in use, full, damaged or unreadable.
 pub fn member_of(data_dir: &Path) -> Result<Option<MemberId>, OpenError> {
+    let identity = identity_in(data_dir)?;
+    let identity = identity.filter(|it| it.admitted || !it.cluster_id.is_empty());
+    Ok(identity.map(|it| it.member_id))
+}
+
+/// Returns whether the member of this directory knows that its cluster is formed.
+///
+/// # Errors
+/// Fails like [`member_of`].
+pub fn has_cluster(data_dir: &Path) -> Result<bool, OpenError> {
+    Ok(identity_in(data_dir)?.is_some_and(|it| !it.cluster_id.is_empty()))
+}
+
+fn identity_in(data_dir: &Path) -> Result<Option<StoreIdentity>, OpenError> {
     check_finished(data_dir)?;
     if !db::path_in(data_dir).exists() {
         return Ok(None);
     }
     free_space::check(data_dir)?;
     let db = Db::open(data_dir)?.0;
-    let identity = identity::read(&db)?;
-    let identity = identity.filter(|it| it.admitted || !it.cluster_id.is_empty());
-    Ok(identity.map(|it| it.member_id))
+    identity::read(&db)
 }
 
 /// Deletes the store unless a cluster has admitted it. Until then it has neither voted nor
