@@ -98,7 +98,7 @@ fn drill_passes_when_masters_are_killed_and_unplugged() -> Result<()> {
         let masters = "10.7.0.1:5050,10.7.0.2:5050,10.7.0.3:5050";
         let start = format!(
             "ip netns exec m$MASTER_ID {} master --id $MASTER_ID --listen $MASTER_HOST:5050 \
-             --quorum 1=10.7.0.1:5050,2=10.7.0.2:5050,3=10.7.0.3:5050 \
+             --quorum 1=10.7.0.1:5050,2=10.7.0.2:5050,3=10.7.0.3:5050 --open 10.7.0.0/24 \
              --data-dir {dir}/m$MASTER_ID >> {dir}/m$MASTER_ID.log 2>&1 &",
             binary().display(),
             dir = machines.dir.path().display()
