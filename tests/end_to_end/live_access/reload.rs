@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use caprock_local_cluster::{Signal, signal_process};
+use caprock_local_cluster::{LOOPBACK, OPEN, Signal, signal_process};
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::process::binary;
 use caprock_tests::{Cluster, Process, eventually, wire};
@@ -183,6 +183,7 @@ async fn servers_survive_a_reload_as_soon_as_they_have_notified_systemd() -> Res
         let systemd = tokio::net::UnixDatagram::bind(&path)?;
         let mut command = tokio::process::Command::new(std::path::absolute(binary())?);
         command.args([role, "--listen", &address]).args(flags);
+        command.env(OPEN, LOOPBACK);
         command.env("NOTIFY_SOCKET", path).current_dir(dir.path());
         let mut server = command.kill_on_drop(true).spawn()?;
         let mut message = [0; 64];
