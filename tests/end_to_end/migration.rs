@@ -269,7 +269,7 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     reserve(&mut web, a, "mem:64").await?;
 
     // Agent c finds its masters through zk://, and runs a task group.
-    let _agent_c = mesos.agent("c", &format!("zk://{}/mesos", servers.join(",")), &[])?;
+    let mut agent_c = mesos.agent("c", &format!("zk://{}/mesos", servers.join(",")), &[])?;
     let c = &ids(&active(&cluster.operator(), &["a", "b", "c"]).await)[2];
     let pod = ["pod-1", "pod-2"];
     start_with(&mut web, c, pod[1], |offer| group(offer, dir, pod)).await?;
@@ -328,6 +328,8 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
         master.ended().await;
     }
     drop(driver);
+    // Agent c would register with Mesos only if its last master happened to have that address.
+    agent_c.kill()?;
     mesos_master.start_again()?;
     let back = active(&at_address, &["a", "b"]).await;
     assert_eq!(ids(&back), agents);
