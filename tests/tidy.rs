@@ -418,6 +418,10 @@ fn job_runner_is_a_special_framework_only_in_the_listed_places() {
         "core/registry/src/quarantine",
         "master/driver/src/jobs/session.rs",
         "master/own-api/src/console/effects.rs",
+        // The runner is no scheduler that connects, so it needs no opening and no password.
+        "core/registry/src/closing.rs",
+        "core/registry/src/openings.rs",
+        "core/registry/src/settings/in_use.rs",
         // Reported tasks that are not in the log, so the registry has no JobTask for them.
         "core/leader/src/agents/attach.rs",
         // Claims and allocation.

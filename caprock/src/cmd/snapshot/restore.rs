@@ -141,7 +141,8 @@ pub(super) fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
         Ca::Locked => (
             "locked",
             "the CA's key is missing: start the masters with --open for 127.0.0.1 and their own \
-             addresses, then run `caprock cert rotate-ca` and `caprock cluster close` on the leader",
+             addresses, then run `caprock cert rotate-ca` and `caprock cluster close` on the \
+             leader",
         ),
     }
 }

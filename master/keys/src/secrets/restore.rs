@@ -8,7 +8,8 @@ use caprock_registry::Registry;
 use crate::keyring::{SECRETS_FILE, key_id};
 use crate::pki::restore::Keys;
 
-/// A snapshot has secrets or encrypted settings that none of the given keys decrypts. Nothing has been written.
+/// A snapshot has secrets or encrypted settings that none of the given keys decrypts. Nothing has
+/// been written.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the key of the snapshot's {0} is missing: put the .key file that `caprock snapshot \
