@@ -77,7 +77,8 @@ impl Lookups {
 pub async fn handle(context: &Context, uri: Uri) -> Result<Reply, Refusal> {
     let parsed = lookup_url::parse(&context.guard.authenticator.key, uri.path());
     let (holder, path) = parsed.ok_or_else(|| {
-        let text = "This is not a URL of this agent's tasks: use those in $CAPROCK_DISCOVERY\n";
+        let text = "This route is reserved for the lookups of this agent's tasks, and needs their \
+                    token: use a URL from $CAPROCK_DISCOVERY\n";
         reply::text(StatusCode::FORBIDDEN, text)
     })?;
     let query = uri.query().map(|it| format!("?{it}")).unwrap_or_default();
