@@ -28,8 +28,8 @@ with CAPROCK_TEAM or in a context, or add it to a name:
   caprock context set prod --team shop
   caprock job logs web@shop
 
-Everything else belongs to the team 'default'. Teams restrict access only if the masters and agents
-have --acls: see docs/operating/teams.md.";
+Everything else belongs to the team 'default'. A login has only the rights of its teams, unless it
+is an administrator: see docs/operating/teams.md.";
 
 #[derive(Debug, Subcommand)]
 pub enum TeamCommand {

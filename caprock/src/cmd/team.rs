@@ -69,7 +69,7 @@ async fn listing(query: &QueryFlags) -> anyhow::Result<Listing> {
     if !listing.enforced {
         eprintln!(
             "warning: teams only separate names and roles, because everyone may do everything in \
-             this cluster: start the masters and agents with --acls; see {}",
+             this cluster: run `caprock cluster close`, or restrict its ACLs; see {}",
             caprock_process::manual::locate("docs/operating/security.md")
         );
     }

@@ -44,9 +44,9 @@ const enforcement = ({ enforced }) =>
   !enforced &&
   notice(
     "warning",
-    "The ACLs let everyone do everything, so teams only separate names and roles. Start the masters and agents with ",
-    code("--acls"),
-    " to enforce memberships.",
+    "The ACLs let everyone do everything, so teams only separate names and roles. To enforce memberships, restrict the ACLs or run ",
+    code("caprock cluster close"),
+    ".",
   );
 
 /** @param {Team} team */
