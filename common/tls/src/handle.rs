@@ -204,7 +204,7 @@ impl Tls {
     }
 
     /// Replaces the networks of the wide opening, unless `--tls require` cancels it. Connections
-    /// that this affects are closed.
+    /// of the sources that leave it are closed.
     pub fn set_open(&self, networks: &[IpNet]) {
         if self.shared.flag != Some(Mode::Require) {
             let replace = |sources: &mut Sources| {
@@ -349,19 +349,19 @@ impl Tls {
     }
 
     /// Returns, with the reason, when the connection of this peer must be closed: its certificate
-    /// is revoked or expires, its CA is retired, or the opening of its source changes.
+    /// is revoked or expires, its CA is retired, or its source loses its opening.
     pub async fn distrusted(&self, peer: &Peer) -> &'static str {
         tokio::select! {
             reason = self.certificate_distrusted(peer) => reason,
-            () = self.opening_changed(peer) => "the opening of its source has changed",
+            () = self.opening_lost(peer) => "its source has lost its opening",
         }
     }
 
-    /// Returns the peer of a connection for its next request. It is no longer open if its source
-    /// has left the wide opening.
+    /// Returns the peer of a connection for its next request. It is open while its source is in the
+    /// wide opening.
     pub fn current(&self, peer: &Peer) -> Peer {
         let mut current = peer.clone();
-        if peer.is_open() && !peer.is_open_by_user {
+        if !peer.is_open_by_user {
             current.mode = self.mode_from(peer.address.ip());
         }
         current
@@ -372,7 +372,7 @@ impl Tls {
         self.shared.rejected.lock().iter().cloned().collect()
     }
 
-    async fn opening_changed(&self, peer: &Peer) {
+    async fn opening_lost(&self, peer: &Peer) {
         // Reconnecting would interrupt Raft and the agents' sessions, which need no opening.
         let role = peer.identity().map(Identity::role);
         if peer.is_open_by_user || matches!(role, Some(Role::Master | Role::Agent)) {
@@ -382,11 +382,12 @@ impl Tls {
         // A scheduler may lose its tasks with its connection, so one that has a narrow opening
         // stays connected. Its later requests are judged by `Self::current`.
         let is_narrow = || sources::contains(&self.shared.openings.borrow().narrow, host);
-        while is_narrow()
-            || (self.mode_from(host) == peer.mode
-                && (peer.is_encrypted || self.allows_plaintext_from(peer)))
-        {
-            if openings.changed().await.is_err() {
+        let mut was_open = peer.is_open();
+        loop {
+            let is_open = self.mode_from(host) != Mode::Require;
+            was_open |= is_open;
+            let needs_none = !was_open && (peer.is_encrypted || self.allows_plaintext_from(peer));
+            if !(is_open || needs_none || is_narrow()) || openings.changed().await.is_err() {
                 return;
             }
         }

@@ -516,3 +516,24 @@ async fn url_host_must_match_the_certificate() {
         assert!(!stream.is_encrypted());
     }
 }
+
+#[tokio::test]
+async fn connection_survives_a_new_opening_and_ends_with_it() {
+    let sources = tokio::sync::watch::Sender::new(crate::sources::Sources::default());
+    let tls = Tls::with_sources(None, std::sync::Arc::new(sources)).unwrap();
+    let (address, own) = ("192.0.2.7:4000".parse().unwrap(), [192u8, 0, 2, 1].into());
+    let mut peer = Peer::plain(address, own, Mode::Require);
+    peer.is_encrypted = true;
+    let mut ended = Box::pin(tls.distrusted(&peer));
+    let moment = Duration::from_millis(10);
+    assert!(tokio::time::timeout(moment, &mut ended).await.is_err());
+    assert!(!tls.current(&peer).is_open());
+
+    tls.set_open(&[crate::parse_network("192.0.2.0/24").unwrap()]);
+    assert!(tokio::time::timeout(moment, &mut ended).await.is_err());
+    assert!(tls.current(&peer).is_open());
+
+    tls.set_open(&[]);
+    assert!(!tls.current(&peer).is_open());
+    assert!(tokio::time::timeout(WAIT_TIMEOUT, ended).await.is_ok());
+}
