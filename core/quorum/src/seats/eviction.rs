@@ -9,6 +9,10 @@ use super::{Intent, Part, Seats};
 use crate::faults::{self, Fault};
 use crate::{MemberId, Unusable};
 
+/// The least time that a new member has to answer. With a very short delay, each one would
+/// otherwise be evicted while it starts, and join again without end.
+const STARTING: DurationMs = DurationMs(10_000);
+
 /// The decision to remove a failed member. It is stored first, so that every later leader knows
 /// that no operator has removed this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +62,7 @@ impl Seats<'_> {
     /// Evicts a spare or a new master that has been down for as long as a voter would be by now.
     /// One that answers may still be copying a large state.
     fn evict_seatless(&self) -> Option<Eviction> {
-        let limit = DurationMs(self.delay.0.saturating_mul(2));
+        let limit = DurationMs(self.delay.0.saturating_mul(2)).max(STARTING);
         let spares = self.with_part(Part::Spare);
         let member = spares.chain(self.with_part(Part::Joining)).find(|id| {
             self.survey.check(*id) == Err(Unusable::Silent)

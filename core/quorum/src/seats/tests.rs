@@ -22,6 +22,7 @@ struct Cluster {
     spells: Spells,
     now: i64,
     evicts: bool,
+    delay: DurationMs,
     /// The voters after each move.
     history: Vec<Members>,
 }
@@ -49,6 +50,7 @@ impl Cluster {
             spells: Spells::default(),
             now: 0,
             evicts: false,
+            delay: DurationMs(DELAY * 1_000),
             history: Vec::new(),
         }
     }
@@ -91,7 +93,7 @@ impl Cluster {
 
     fn tick(&mut self) -> Option<Step> {
         let survey = self.survey();
-        let (now, delay) = (Millis(self.now * 1_000), DurationMs(DELAY * 1_000));
+        let (now, delay) = (Millis(self.now * 1_000), self.delay);
         self.spells.note(now, &survey, &self.barred, delay);
         self.now += 1;
         let seats = Seats {

@@ -51,6 +51,16 @@ fn spare_that_is_down_is_evicted_but_not_one_that_answers() {
 }
 
 #[test]
+fn new_spare_has_time_to_start_however_short_the_delay_is() {
+    let mut cluster = evicting(Cluster::new("vvvs"));
+    cluster.delay = DurationMs(30);
+    cluster.down.insert(4);
+    assert_eq!(cluster.run(10), []);
+    cluster.run(3);
+    assert_eq!(cluster.members(), [1, 2, 3].into());
+}
+
+#[test]
 fn replacement_by_an_operator_and_an_eviction_fill_one_seat() {
     for (old, part) in [(3, Part::Joining), (4, Part::Spare)] {
         for arrives in [true, false] {
