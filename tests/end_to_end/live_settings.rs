@@ -64,3 +64,18 @@ async fn dns_starts_once_its_port_is_free_and_follows_its_settings() -> Result<(
     eventually("the closed port", bind).await;
     Ok(())
 }
+
+#[tokio::test]
+async fn new_team_runs_jobs_after_root_submissions_has_changed() -> Result<()> {
+    let cluster = SecureCluster::start("127.0.0.1", &["a"], &[]).await?;
+    let run = "caprock job submit --command true --user nobody --wait";
+    for command in [
+        run,
+        "caprock settings set root-submissions false",
+        "caprock team create blog --users nobody",
+        &format!("{run} --team blog"),
+    ] {
+        cluster.output(command).await?;
+    }
+    Ok(())
+}

@@ -96,7 +96,10 @@ impl LeaderState {
 fn check(config: &Config, known: &Framework, update: &UpdateFramework) -> Result<(), Invalid> {
     let info = &update.framework_info;
     check_info(config, info).prefixed("Supplied FrameworkInfo is not valid: ")?;
-    check_immutable(&known.info, info).prefixed("FrameworkInfo update is not valid: ")?;
+    // The job runner's user follows `root-submissions`, and each of its tasks names its own.
+    if !known.is_job_runner {
+        check_immutable(&known.info, info).prefixed("FrameworkInfo update is not valid: ")?;
+    }
     check_offer_preferences(
         info,
         &update.suppressed_roles,
