@@ -93,7 +93,7 @@ fn read(setting: &Setting, value: &str) -> anyhow::Result<String> {
     let checked = || {
         let contents = if value == "-" {
             let (_, text) = source::read_argument(Path::new(value))?;
-            contents::of_local_text(setting, text.trim_end_matches('\n'))?
+            contents::of_local_text(setting, text.trim_end_matches(['\r', '\n']))?
         } else {
             contents::of_flag(setting, value)?
         };
