@@ -164,8 +164,8 @@ fn create_for_quorum(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
         token: answer.token,
         row: answer.record.map(TokenRow::from),
     };
-    let hint = "The token is shown only here. Give the new master the ACLs, credentials and login \
-                settings of the others, and run one of these on it, with any running MASTER:\n  \
+    let hint = "The token is shown only here. Run one of these on the new master, with any \
+                running MASTER:\n  \
                 sudo caprock-setup master --join MASTER\n  \
                 caprock master --join MASTER:5050 --join-token-file FILE --listen 0.0.0.0:5050 \
                 --data-dir DIR";
