@@ -29,6 +29,7 @@ if __name__ == "__main__":
         "spark.cores.max": "2",
         "spark.driver.host": "127.0.0.1",
         "spark.executor.memory": "512m",
+        "spark.executorEnv.JAVA_HOME": os.environ["JAVA_HOME"],
         "spark.mesos.executor.home": os.path.dirname(pyspark.__file__),
         "spark.pyspark.python": sys.executable,
         "spark.ui.enabled": "false",
