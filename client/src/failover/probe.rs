@@ -22,6 +22,9 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const LAST_CHANCE: Duration = Duration::from_millis(50);
 /// The delay before a master that has failed a probe gets the next one.
 const RETRY: Duration = Duration::from_millis(250);
+/// How many probes in a row another master must win before a stream leaves one that responds. After
+/// an election, the followers become ready a moment later than the leader.
+const STREAM_WINS: usize = 4;
 /// For how long a response shows that a master is running.
 const RECENT: Duration = Duration::from_secs(1);
 /// The longest wait for a master once another one has shown that the network works.
@@ -44,6 +47,8 @@ struct Rule {
     keeps: Health,
     /// The health that another master needs. It must also be better than the current one.
     attracts: Health,
+    /// How many probes in a row another master must win, unless the current one is silent.
+    wins: usize,
 }
 
 impl Failover {
@@ -141,6 +146,7 @@ impl Failover {
             head_start: HEAD_START,
             keeps: Health::Ready,
             attracts: Health::Alive,
+            wins: 1,
         };
         sleep(HEAD_START).await;
         loop {
@@ -158,6 +164,7 @@ impl Failover {
             head_start: LAST_CHANCE,
             keeps: Health::Alive,
             attracts: Health::Ready,
+            wins: STREAM_WINS,
         };
         let after_news = async {
             loop {
@@ -199,6 +206,7 @@ impl Failover {
             head_start,
             keeps,
             attracts: Health::Ready,
+            wins: STREAM_WINS,
         };
         let mut wait = INTERVAL;
         loop {
@@ -258,6 +266,7 @@ impl Failover {
     /// Probes an address until it is healthier than `current`, and returns it.
     async fn outdo(&self, address: &str, current: &watch::Sender<Health>, rule: Rule) -> String {
         sleep(rule.head_start).await;
+        let mut wins = 0;
         loop {
             let started = Instant::now();
             if let Ok(health) = self.probe(address, ANSWER_TIMEOUT).await
@@ -266,9 +275,13 @@ impl Failover {
             {
                 // On a slow link or a busy machine, the current master needs more time too.
                 sleep(started.elapsed().min(LAG_MAX)).await;
-                if health > *current.borrow() {
+                let own = *current.borrow();
+                wins = if health > own { wins + 1 } else { 0 };
+                if own == Health::Silent || wins >= rule.wins {
                     return address.to_owned();
                 }
+            } else {
+                wins = 0;
             }
             sleep(RETRY).await;
         }

@@ -204,6 +204,22 @@ async fn report_of_another_master_is_awaited_and_moves_no_client_of_a_ready_mast
     soon(lost).await.unwrap();
 }
 
+#[tokio::test]
+async fn stream_stays_with_a_master_that_becomes_ready_just_after_another() {
+    let (a, b, masters) = pair(Some(503), 200).await;
+    let (failover, address) = (Failover::new(masters, Http::default()), a.address.clone());
+    let lost = tokio::spawn(async move { failover.lost(&address).await });
+    let (mut own, mut other) = (a.probes.subscribe(), b.probes.subscribe());
+    soon(other.wait_for(|count| *count >= 2)).await.unwrap();
+    a.readiness.send_replace(Some(200));
+    let later = *own.borrow() + 3;
+    soon(own.wait_for(|count| *count >= later)).await.unwrap();
+    assert!(!lost.is_finished());
+    // A master that remains without a leader is cut off.
+    a.readiness.send_replace(Some(503));
+    soon(lost).await.unwrap();
+}
+
 /// Sends an error, or else an offer.
 fn emit(body: &UnboundedSender<Piece>, error: Option<&str>) {
     let offer = Offer {
