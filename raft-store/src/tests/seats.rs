@@ -38,6 +38,8 @@ async fn wait_for(member: &Member, voters: &[MemberId], others: &[MemberId]) {
 async fn intents_outlast_a_snapshot_a_restart_and_a_move() {
     let mut cluster = Cluster::started(3, with_spares).await;
     enroll(&mut cluster, 4, free_address().await, Enrollment::Spare).await;
+    // Only a member that has received the log can move.
+    wait_for(&cluster.members[&3], &[1, 2, 3], &[4]).await;
     cluster.stop(3).await;
     wait_for(&cluster.members[&4], &[1, 2, 4], &[3]).await;
     for member in cluster.members.values() {
