@@ -158,7 +158,8 @@ impl Authenticator {
 
     /// Returns whether this is the secret of the principal.
     pub fn knows(&self, principal: &str, secret: &str) -> bool {
-        self.passwords.current().has(principal, secret)
+        let is_outdated = (self.published.as_ref()).is_some_and(|it| it.settings.lacks_logins());
+        !is_outdated && self.passwords.current().has(principal, secret)
     }
 
     /// Returns whether any principal has a password.

@@ -125,6 +125,10 @@ impl access_server::Access for AccessService {
     ) -> Result<Response<CheckPasswordResponse>, Status> {
         check_registration(&self.access, request.extensions().get())?;
         let recency = self.recency()?;
+        if self.published.settings.lacks_logins() {
+            let text = "this master cannot read the cluster's passwords yet";
+            return Err(Status::unavailable(text));
+        }
         let header = HeaderValue::from_bytes(&request.get_ref().authorization);
         let (mut parts, ()) = http::Request::new(()).into_parts();
         (parts.headers).extend(header.ok().map(|value| (AUTHORIZATION, value)));

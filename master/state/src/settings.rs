@@ -48,6 +48,7 @@ pub struct Effective {
 struct Inner {
     /// The values of the last derivation.
     values: Flags,
+    has_derived: bool,
     followers: Vec<Follower>,
 }
 
@@ -72,6 +73,7 @@ impl Effective {
             locked: watch::Sender::default(),
             inner: Mutex::new(Inner {
                 values: own.given.clone(),
+                has_derived: false,
                 followers: Vec::new(),
             }),
             own: watch::Sender::new(own),
@@ -105,7 +107,7 @@ impl Effective {
         }));
     }
 
-    /// Watches the encrypted settings whose key this master lacks. They have no value meanwhile.
+    /// Watches the encrypted settings whose key this master lacks.
     pub fn locked(&self) -> watch::Receiver<BTreeSet<String>> {
         self.locked.subscribe()
     }
@@ -140,9 +142,15 @@ impl Effective {
             in_use: &ADMITTING,
         });
         let records = settings.records.into_iter();
-        let values: Flags = records
+        let mut values: Flags = records
             .filter_map(|(name, record)| Some((name, record.value?)))
             .collect();
+        // New requests wait for a missing key. Those in progress finish with the previous logins.
+        if std::mem::replace(&mut inner.has_derived, true) {
+            let logins = settings.locked.iter().filter(|it| *it != BACKUP_COMMAND);
+            let previous = logins.filter_map(|name| inner.values.get_key_value(name));
+            values.extend(previous.map(|(name, value)| (name.clone(), value.clone())));
+        }
         if inner.values != values {
             match overlaid(&own, &values) {
                 Ok(config) => {

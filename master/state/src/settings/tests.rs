@@ -93,6 +93,17 @@ fn flag_does_not_stand_in_for_passwords_whose_key_is_missing() {
 }
 
 #[test]
+fn passwords_in_force_stay_until_the_key_of_their_successors_arrives() {
+    let own = master(r#"--credentials [{"principal":"a","secret":"b"}]"#);
+    let effective = Effective::new(Arc::new(own), None);
+    effective.derive(&Registry::new(Limits::default()));
+    let before = effective.current().credentials.clone();
+    effective.derive(&registry(&[]));
+    assert!(before.is_some() && effective.lacks_logins());
+    assert_eq!(effective.current().credentials, before);
+}
+
+#[test]
 fn specific_dns_address_stays_local() {
     let stored = [("dns-listen", "0.0.0.0:53")];
     let listens = |line| effective(line, &stored).current().dns.listen[0].to_string();
