@@ -120,6 +120,8 @@ async fn cluster_without_acls_is_shown_those_that_keep_its_logins() -> Result<()
     let message = refusal(&cluster.dir, &flags[..2]).await?;
     ensure!(message.contains(r#""principals": ["bob"]"#), "{message}");
 
+    // The next command presents the master's certificate.
+    let acls = acls.replace("ann", "master-1");
     cluster.masters[0] = start(&cluster.dir, port, &["--tls=require", &acls])?;
     // A change succeeds only after the flags have been stored.
     secure::run(&cluster, &["settings", "set", "cluster", "upgraded"]).await;
