@@ -193,7 +193,7 @@ impl Authenticator {
         Ok(())
     }
 
-    /// Withdraws the principal that a gateway names for its client. Whoever runs a gateway holds
+    /// Withdraws the principal that a gateway names for its client. A gateway's operator holds
     /// its key, and could otherwise name an administrator.
     pub fn limit_vouching(&self, parts: &mut Parts) {
         let (Some(gateway), Some(published)) = (gateway_of(parts), &self.published) else {
