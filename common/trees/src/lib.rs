@@ -1,0 +1,1 @@
+//! Packs a directory into a tree of chunks, and unpacks it.

@@ -1,0 +1,1 @@
+//! The store, which keeps the chunks of workspaces and results beside the log.
