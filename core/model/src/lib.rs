@@ -57,6 +57,7 @@ pub mod task;
 pub mod team;
 pub mod template;
 pub mod time;
+pub mod tree;
 pub mod units;
 pub mod validate;
 
