@@ -17,6 +17,7 @@ pub mod record;
 pub mod routes;
 pub mod spec;
 pub mod timeline;
+pub mod uploads;
 pub mod usage;
 pub mod view;
 

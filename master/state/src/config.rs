@@ -6,6 +6,7 @@ mod leader;
 mod overload;
 mod shown;
 mod sizes;
+mod store;
 mod values;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub use dns::DnsFlags;
 pub(crate) use dns::address as dns_address;
 pub use overload::AdmissionFlags;
 pub use sizes::SizeFlags;
+pub use store::{StoreFlags, StoreSize};
 use values::{NO_QUORUM, domain, percent, quorum_or_none};
 pub use values::{Quorum, milliseconds, quorum};
 
@@ -411,6 +413,8 @@ pub struct MasterConfig {
     pub admission: AdmissionFlags,
     #[command(flatten)]
     pub backups: BackupFlags,
+    #[command(flatten)]
+    pub store: StoreFlags,
     #[command(flatten)]
     pub zookeeper: ZooKeeperFlags,
     /// Do not take over from Mesos masters until `caprock migrate import` has completed: accept no

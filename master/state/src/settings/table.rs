@@ -97,7 +97,9 @@ table! {
     "max-queued-jobs" => admission.max_queued_jobs,
     "max-queued-tasks" => admission.max_queued_tasks,
     "max-state-size" => sizes.max_state_size,
+    "max-store-size" => store.max_store_size,
     "max-task-size" => sizes.max_task_size,
+    "max-workspace-size" => store.max_workspace_size,
     "min-allocatable-resources" => min_allocatable_resources,
     "offer-timeout" => offer_timeout_ms,
     "oidc" => oidc,
@@ -115,6 +117,8 @@ table! {
     "snapshot-command" => backups.snapshot_command,
     "snapshot-interval" => backups.snapshot_interval_ms,
     "snapshot-retain" => backups.snapshot_retain,
+    "store" => store.bucket,
+    "store-retention" => store.store_retention_ms,
     "tls-extra-names" => tls_extra_names,
     "token-issuer" => token_issuer,
 }
