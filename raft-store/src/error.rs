@@ -9,8 +9,8 @@ use crate::{Leader, MemberId};
 
 /// Recovery advice for a member whose disk has lost data.
 pub(crate) const REPLACE: &str = "Replace this member like one that lost its disk: start it with \
-    an empty data directory and a token from `caprock token create --replace` (or with a new id \
-    and `caprock quorum add`); if no other member has the log, see `caprock quorum recover`";
+    an empty data directory and a token from `caprock token create --replace`, which gives it a \
+    new id; if no other member has the log, see `caprock quorum recover`";
 
 /// An error from opening a store. Each variant prints as one line.
 #[derive(Debug, thiserror::Error)]
@@ -124,9 +124,9 @@ pub enum OpenError {
         "the data directory {} is from epoch {found}, but the cluster was recovered without \
          this member and is now in epoch {peers}; data that exists only in this directory is no \
          longer part of the cluster. To rejoin, start this machine with an empty data directory \
-         and a token from `caprock token create --voter` (or with a new id and `caprock quorum \
-         add`). If the recovery or restore was a mistake, stop its masters and run `caprock \
-         quorum recover` on this directory",
+         and a token from `caprock token create --voter`, which gives it a new id. If the \
+         recovery or restore was a mistake, stop its masters and run `caprock quorum recover` on \
+         this directory",
         path.display()
     )]
     OldEpoch {
@@ -140,8 +140,9 @@ pub enum OpenError {
     #[error(
         "the data directory {} was recovered or restored, but the cluster still has a leader in \
          epoch {peers}, so this master stops and the cluster is unchanged. To repair one master, \
-         start it with an empty data directory and a new id, and run `caprock quorum replace`. To \
-         discard the running cluster, run `caprock quorum recover --take-over` on this directory",
+         start it with an empty data directory and a token from `caprock token create --replace`. \
+         To discard the running cluster, run `caprock quorum recover --take-over` on this \
+         directory",
         path.display()
     )]
     NeedlessRecovery {
@@ -217,8 +218,8 @@ pub enum OpenError {
     #[error(
         "the leader's log differs from the committed entries up to {index} in {}: the cluster has \
          lost acknowledged changes, probably because another member's disk was rolled back. Keep \
-         a copy of this directory, which has those changes. To continue without them, add a \
-         member with a new id (`caprock quorum add`) and remove this one. To return to them, \
+         a copy of this directory, which has those changes. To continue without them, replace \
+         this member with a token from `caprock token create --replace`. To return to them, \
          stop all masters and run `caprock quorum recover` here",
         path.display()
     )]
@@ -231,7 +232,7 @@ pub enum OpenError {
     #[error(
         "the state in {} differed from that of the majority at log index {index}, so this member \
          must neither lead nor answer reads. Keep a copy of the directory for a bug report, and \
-         replace the member with `caprock quorum replace`",
+         replace the member with a token from `caprock token create --replace`",
         path.display()
     )]
     StateDiffers {

@@ -37,10 +37,10 @@ pub enum SnapshotCommand {
     /// Create a master's data directory from a snapshot file, after all masters were lost
     ///
     /// The command refuses while the masters in the snapshot still have a leader; to repair one
-    /// master, use `caprock quorum replace`. The cluster keeps its id and starts a new epoch, which
-    /// shuts out the old masters. Changes made after the snapshot are lost, but tasks that still
-    /// run are adopted. Run it on every master with the same file and --epoch, and then start the
-    /// masters.
+    /// master, use `caprock token create --replace`. The cluster keeps its id and starts a new
+    /// epoch, which shuts out the old masters. Changes made after the snapshot are lost, but tasks
+    /// that still run are adopted. Run it on every master with the same file and --epoch, and then
+    /// start the masters.
     Restore(RestoreFlags),
 }
 

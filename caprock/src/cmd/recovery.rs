@@ -29,9 +29,8 @@ pub fn check(old: &OldMembers, takes_over: bool) -> anyhow::Result<()> {
         old.working.is_empty() || takes_over,
         "the cluster still has a leader (reported by {}), so nothing was changed. To repair one \
          master, start it with an empty --data-dir and a token from `caprock token create \
-         --replace`, or use `caprock quorum replace`. To test a backup, run `caprock snapshot \
-         rehearse`. To discard the running cluster with its newer changes, stop its masters or \
-         add --take-over",
+         --replace`. To test a backup, run `caprock snapshot rehearse`. To discard the running \
+         cluster with its newer changes, stop its masters or add --take-over",
         old.working.join(", ")
     );
     Ok(())

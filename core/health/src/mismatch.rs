@@ -68,7 +68,7 @@ impl Mismatch {
             ),
             true => format!(
                 "start member {id} with its own --id and --data-dir, or replace it with `caprock \
-                 quorum replace`"
+                 token create --replace {id}`"
             ),
             false => format!(
                 "start it with --id {id}, an empty --data-dir and a --quorum that lists the \

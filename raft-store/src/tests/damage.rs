@@ -129,7 +129,7 @@ async fn killed(place: &Path) -> Options {
 }
 
 fn refuses_with_a_cure(error: &str) -> bool {
-    error.contains("quorum add") && error.contains("quorum recover")
+    error.contains("token create --replace") && error.contains("quorum recover")
 }
 
 /// Damages each file in every way: at this many offsets of the write-ahead log, and at that many of

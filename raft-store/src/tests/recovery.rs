@@ -62,7 +62,7 @@ async fn one_survivor_recovers_and_the_old_members_are_rejected() {
             matches!(error, OpenError::OldEpoch { peers: EPOCH, .. }),
             "{error}"
         );
-        assert!(error.to_string().contains("quorum add"), "{error}");
+        assert!(error.to_string().contains("token create"), "{error}");
     }
     assert_eq!(cluster.members[&2].store.status().members.len(), 1);
     cluster.stop(2).await;

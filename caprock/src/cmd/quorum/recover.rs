@@ -90,7 +90,7 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
         } else if !plan.working_members.is_empty() {
             println!(
                 "\nNothing was changed. The cluster still has a leader, so it needs no recovery. \
-                 To repair\none master, use `caprock quorum replace`."
+                 To repair\none master, use `caprock token create --replace`."
             );
         } else {
             println!(
