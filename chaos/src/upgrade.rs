@@ -1,4 +1,4 @@
-//! A rolling upgrade under load, as described in `docs/reference/upgrades.md`: every process is
+//! A rolling upgrade under load, as described in `docs/operating/upgrading.md`: every process is
 //! restarted as another version. While the versions are mixed, leaders of both are killed.
 
 mod cli;

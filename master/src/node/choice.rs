@@ -67,7 +67,7 @@ pub(super) fn check(config: &MasterConfig) -> anyhow::Result<Checked> {
         let masters = config.quorum.values().map(String::as_str);
         advise_opening(config.listen, masters.chain(agents))
     };
-    let page = manual::locate("docs/reference/upgrades.md");
+    let page = manual::locate("docs/operating/upgrading.md");
     bail!(InvalidSetting(format!(
         "{advice}\nThe cluster's data is unchanged, so the previous version can still start. \
          See {page}"

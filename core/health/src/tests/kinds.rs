@@ -83,7 +83,7 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "spare_votes",
-        "A [spare](master-failures.md#spares) has the vote of a voter that has failed.",
+        "A [spare](../operating/members.md#spares) has the vote of a voter that has failed.",
         "Start that voter again, or [replace it](../operating/members.md#replacing-a-master). \
          The vote then returns by itself.",
     ),

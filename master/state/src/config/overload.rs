@@ -7,7 +7,7 @@ use clap::builder::RangedU64ValueParser;
 #[derive(Debug, Clone, Args)]
 pub struct AdmissionFlags {
     /// Rates at which the calls of frameworks are processed, by principal, as a file or JSON in
-    /// Mesos' format; see docs/operating/overload.md
+    /// Mesos' format; see docs/mesos/frameworks.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Limits")]
     pub rate_limits: Option<String>,
     /// Number of ordinary scheduler calls that are processed at once. Further calls wait, and
