@@ -23,6 +23,7 @@ mod slurm;
 mod spec;
 pub mod timeline;
 mod totals;
+pub mod trees;
 mod zone;
 
 use caprock_registry::readiness::SILENT_PREFIX;

@@ -24,6 +24,7 @@ mod signal;
 pub mod slurm;
 mod synonyms;
 mod times;
+mod trees;
 pub mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,10 +43,12 @@ pub use identity::Identity;
 pub use index_set::{COUNT_MAX, IndexSet};
 pub use named_ports::{NamedPorts, placeholder_port, port_position, port_variable};
 pub use options::{Fetch, Pool, Port, Variable, Volume};
+use revision::Since;
 pub use route::{Protocol, Route};
 use schema::{closed, field_names};
 pub use signal::signal_name;
 use slurm::Slurm;
+pub use trees::{INPUTS_DIRECTORY, Sources};
 
 /// A batch job, a service or a schedule. It needs `command` or `image`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -238,6 +241,24 @@ pub struct Spec {
     /// Only the main program gets the stop signal, instead of all processes of a task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_main_only: bool,
+    /// A directory that is uploaded at submission, and unpacked where each task starts. In a job
+    /// file it is relative to that file. The HTTP API takes the name that `POST /trees` returns.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = Since(12))]
+    pub workspace: Option<String>,
+    /// Files and directories of the sandbox that are stored when a batch task exits, with the end
+    /// of its logs. A task fails if one is missing. Its next attempt finds them in `inputs/NAME`.
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    #[schemars(transform = Since(12))]
+    pub results: Vec<String>,
+    /// Jobs that must succeed first, and whose `results` are unpacked into `inputs/JOB`. Each task
+    /// of an array has a subdirectory there, named after its index.
+    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    #[schemars(transform = Since(12))]
+    pub inputs: Vec<String>,
+    /// What `workspace`, `results` and `inputs` refer to. The leader sets it at submission.
+    #[serde(skip)]
+    pub sources: Option<Sources>,
 }
 
 /// What a job in `after` has to achieve.
@@ -473,6 +494,10 @@ impl Spec {
             warn_before: None,
             warn_signal: None,
             stop_main_only: false,
+            workspace: None,
+            results: Vec::new(),
+            inputs: Vec::new(),
+            sources: None,
         }
     }
 

@@ -6,6 +6,7 @@ mod filter;
 mod log;
 mod obstacle;
 pub mod quarantine;
+mod results;
 mod states;
 mod task;
 mod timeline;
@@ -23,6 +24,7 @@ use crate::spec::Spec;
 pub use filter::Filter;
 pub use log::{LogFile, LogName, LogPiece, LogSource, NoLog, Stream};
 pub use obstacle::{Obstacle, ObstacleKind};
+pub use results::{StoredResult, StoredTree};
 pub use states::{AttemptState, JobKind, RunState, VersionState};
 pub use task::Task;
 pub use timeline::{Attempt, Crashes, EndDetails, Ending};
@@ -191,6 +193,9 @@ pub struct Detail {
     /// The persistent volumes that belong to the name of a service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<VolumeSummary>,
+    /// What its tasks have stored, ordered by index. It outlasts the job's other details.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub results: Vec<StoredResult>,
     /// The host names of the tasks' agents, by agent ID. Agents that were removed are missing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub hostnames: BTreeMap<String, String>,

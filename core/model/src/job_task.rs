@@ -10,8 +10,9 @@
 //! | [`JobVolumeId`] | the persistence ID of a volume |
 //! | [`JobTask`], [`StartOrder`] | the labels of the task and of its executor |
 //! | [`Signals`] | environment variables |
-//! | [`PseudoSecret`], [`Setting`] | references to secrets that cannot exist |
+//! | [`PseudoSecret`], [`Setting`], [`Transfers`] | references to secrets that cannot exist |
 //! | [`is_free_of_secrets`] | the form of a file's contents |
+//! | [`Saving`] | the message of a status update |
 //! | [`slurm`] | files whose contents are a placeholder |
 //!
 //! [`crate::exit`] is the other direction: what an agent reports when the task has exited.
@@ -21,11 +22,13 @@ mod labels;
 mod pseudo_secrets;
 mod signals;
 pub mod slurm;
+mod transfers;
 
 pub use ids::{JobTaskId, JobVolumeId};
 pub use labels::{JobTask, StartOrder, is_confidential_label, stop_delay};
 pub use pseudo_secrets::{PseudoSecret, Setting, is_free_of_secrets};
 pub use signals::Signals;
+pub use transfers::{Saving, Transfers};
 
 #[cfg(test)]
 mod tests;

@@ -55,5 +55,7 @@ features! {
         ReusableTokens,
         /// A join token records the CA that it pins.
         TokenAuthority,
+        /// Jobs have workspaces, results and inputs, and the job runner records their trees.
+        Store,
     }
 }

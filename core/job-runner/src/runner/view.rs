@@ -136,6 +136,7 @@ impl Jobs {
                 true => Vec::new(),
                 false => self.volumes_of_service(id),
             },
+            results: Vec::new(),
             // The runner does not know unreachable agents, so the API adds these.
             hostnames: [].into(),
             notes: match job.expired {

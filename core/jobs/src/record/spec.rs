@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::routes::RouteRecord;
 use super::slurm::SlurmRecord;
 use super::{Stored, is_default};
+use crate::ids::JobId;
 use crate::spec::{
     Contents, Fetch, File, FileMode, Health, Identity, IndexSet, Megabytes, NamedPorts, Omitted,
-    Pool, Service, Sidecar, Span, Spec, Variable, Volume,
+    Pool, Service, Sidecar, Sources, Span, Spec, Variable, Volume,
 };
 
 /// A duration, stored as `90secs` or `1500ms`.
@@ -188,6 +189,16 @@ pub struct SpecRecord {
     /// The indexes of the entries in `args` that are templates.
     #[serde(default, skip_serializing_if = "is_default")]
     template_args: Vec<usize>,
+    // The following fields were added in log revision 12.
+    #[serde(default, skip_serializing_if = "is_default")]
+    workspace: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    results: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    inputs: Vec<String>,
+    /// The owner of the trees, and the ID and the name of each job in `inputs`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    sources: Option<(String, Vec<(JobId, String)>)>,
 }
 
 #[derive(Debug, Serialize, Deserialize, PartialEq)]
@@ -392,6 +403,10 @@ impl Stored for Arc<Spec> {
             warn_before: spec.warn_before.map(store),
             warn_signal: spec.warn_signal,
             stop_main_only: spec.stop_main_only,
+            workspace: spec.workspace,
+            results: spec.results,
+            inputs: spec.inputs,
+            sources: spec.sources.map(|it| (it.owner, it.inputs)),
             force_pull: spec.force_pull,
             image_user: spec.image_user,
             reserved: spec.resource_pool.map(|pool| pool == Pool::Reserved),
@@ -480,6 +495,10 @@ impl Stored for Arc<Spec> {
             warn_before: record.warn_before.map(load),
             warn_signal: record.warn_signal,
             stop_main_only: record.stop_main_only,
+            workspace: record.workspace,
+            results: record.results,
+            inputs: record.inputs,
+            sources: (record.sources).map(|(owner, inputs)| Sources { owner, inputs }),
             force_pull: record.force_pull,
             image_user: record.image_user,
             resource_pool: record.reserved.map(|reserved| match reserved {

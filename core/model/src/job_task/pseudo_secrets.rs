@@ -12,6 +12,7 @@ const TEMPLATE: &str = "caprock:template";
 const FILE_MODE: &str = "caprock:file-mode";
 const ARGUMENT: &str = "caprock:argument";
 const IDENTITY_PREFIX: &str = "caprock:identity:";
+const TRANSFERS_PREFIX: &str = "caprock:transfers:";
 
 /// A reference that names no stored secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub enum PseudoSecret<'a> {
     /// A request for tokens, with their grant as JSON. The grant is part of the name, because the
     /// leader clears the names that an agent reports but the log does not have.
     Identity(&'a str),
+    /// The [`Transfers`](super::Transfers) of a task as JSON. They are part of the name too.
+    Transfers(&'a str),
 }
 
 impl<'a> PseudoSecret<'a> {
@@ -34,7 +37,7 @@ impl<'a> PseudoSecret<'a> {
         Self::of(&reference.name, reference.key())
     }
 
-    /// Decodes the name of a reference alone. Only an identity then has contents.
+    /// Decodes the name of a reference alone. Only an identity and transfers then have contents.
     pub fn named(name: &'a str) -> Option<Self> {
         Self::of(name, "")
     }
@@ -44,7 +47,8 @@ impl<'a> PseudoSecret<'a> {
             TEMPLATE => Some(Self::Template(key)),
             FILE_MODE => Some(Self::FileMode(key)),
             ARGUMENT => Some(Self::Argument(key)),
-            _ => name.strip_prefix(IDENTITY_PREFIX).map(Self::Identity),
+            _ => (name.strip_prefix(IDENTITY_PREFIX).map(Self::Identity))
+                .or_else(|| name.strip_prefix(TRANSFERS_PREFIX).map(Self::Transfers)),
         }
     }
 
@@ -55,6 +59,7 @@ impl<'a> PseudoSecret<'a> {
             Self::FileMode(mode) => (FILE_MODE.to_owned(), Some(mode)),
             Self::Argument(text) => (ARGUMENT.to_owned(), Some(text)),
             Self::Identity(grant) => (format!("{IDENTITY_PREFIX}{grant}"), None),
+            Self::Transfers(json) => (format!("{TRANSFERS_PREFIX}{json}"), None),
         };
         let key = key.map(str::to_owned);
         Secret {

@@ -45,6 +45,10 @@ fn unsupported(pseudo: PseudoSecret<'_>) -> &'static str {
         PseudoSecret::Identity(_) => {
             "only a job can have an identity, and its agent must support that: upgrade the agent"
         }
+        PseudoSecret::Transfers(_) => {
+            "only a job can have a workspace, results or inputs, and its agent must support them: \
+             upgrade the agent"
+        }
     }
 }
 

@@ -213,6 +213,10 @@ impl Judge<'_> {
             warn_before: _,
             warn_signal: _,
             stop_main_only: _,
+            workspace: _,
+            results: _,
+            inputs: _,
+            sources: _,
         } = spec;
         let (rights, team) = (self.rights, spec.team());
         let denies = |action, object: &str| !rights.allows_in(action, team, Some(object));
