@@ -388,6 +388,12 @@ impl<S> Store<S> {
         self.node.evicts.store(evicts, Ordering::Relaxed);
     }
 
+    /// Sets what this member, while it leads, asks before any removal that is not forced. The
+    /// guard runs on the threads of the log, so it must be quick.
+    pub fn set_removal_guard(&self, guard: crate::RemovalGuard) {
+        *self.node.removal_guard.lock() = Some(guard);
+    }
+
     /// Returns whether a leader has removed this member because it had failed. Unlike a member that
     /// an operator has removed, it is not told to stop, so that its machine can join again.
     pub fn was_evicted(&self, member: MemberId) -> bool {

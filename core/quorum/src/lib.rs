@@ -10,8 +10,9 @@
 //! from its own state. `directory` decides which masters a client tries, and `revision` when the
 //! log revision rises. `floor` decides whether a master may run beside older ones. `seats` decides
 //! when a new master or a spare gets a vote.
-//! `outages` measures the times without a serving leader.
+//! `outages` measures the times without a serving leader, and `copies` who holds stored data.
 
+pub mod copies;
 mod digests;
 pub mod directory;
 pub mod epochs;

@@ -123,6 +123,9 @@ pub struct Seats<'a> {
     pub delay: DurationMs,
     /// Whether failed members are evicted, because new masters can join without an operator.
     pub evicts: bool,
+    /// Members that must not be removed yet, because they may have the last copy of stored data.
+    /// Their votes move like any other.
+    pub kept: &'a Members,
 }
 
 impl Seats<'_> {
@@ -133,7 +136,7 @@ impl Seats<'_> {
             return None;
         }
         let mut leaving = self.replaced().chain(self.with_part(Part::Evicted));
-        if let Some(id) = leaving.find(|id| !self.votes(*id)) {
+        if let Some(id) = leaving.find(|id| !self.votes(*id) && !self.kept.contains(id)) {
             return Some(Step::Remove(id));
         }
         self.move_vote().or_else(|| self.evict().map(Step::Evict))

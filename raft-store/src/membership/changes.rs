@@ -2,6 +2,7 @@
 //! without a vote, and becomes a voter when it has caught up. An id is never used twice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::marks;
@@ -15,6 +16,9 @@ use crate::faults::{self, Fault};
 use crate::node::Node;
 use crate::peers::upgrade;
 use crate::{MemberError, MemberId, ReplicationState, compaction};
+
+/// Returns why a member must not be removed yet, as a phrase that starts with "it".
+pub type RemovalGuard = Arc<dyn Fn(&Survey, MemberId) -> Option<String> + Send + Sync>;
 
 impl Node {
     /// Adds a learner. Its process may be started before or after this call.
@@ -221,6 +225,11 @@ impl Node {
         }
     }
 
+    pub(super) fn why_kept(&self, survey: &Survey, member_id: MemberId) -> Option<String> {
+        let guard = self.removal_guard.lock().clone()?;
+        guard(survey, member_id)
+    }
+
     async fn check_removal(&self, member_id: MemberId) -> Result<(), MemberError> {
         let mut left = self.voters();
         let is_enough = |survey: &Survey| survey.check_removal(member_id).is_ok();
@@ -230,7 +239,10 @@ impl Node {
         };
         let survey = survey.ok_or_else(|| self.not_leader())?;
         let key = match survey.check_removal(member_id) {
-            Ok(()) => return Ok(()),
+            Ok(()) => {
+                let refuse = |reason| Err(MemberError::Refused { member_id, reason });
+                return self.why_kept(&survey, member_id).map_or(Ok(()), refuse);
+            }
             Err(Obstacle::Quorum) => return self.refuse_without_quorum(member_id, &survey, &left),
             Err(Obstacle::LastKey(key)) => key,
         };

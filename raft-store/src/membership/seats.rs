@@ -94,7 +94,10 @@ impl Node {
     }
 
     fn next_step(&self, survey: &Survey, spells: &Spells) -> Option<Step> {
+        let mut kept: Members = survey.members.keys().copied().collect();
+        kept.retain(|id| self.why_kept(survey, *id).is_some());
         let seats = Seats {
+            kept: &kept,
             survey,
             intents: &self.intents(),
             barred: &self.barred(),

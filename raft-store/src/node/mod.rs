@@ -33,6 +33,7 @@ use crate::faults::{self, Fault};
 use crate::lease::read_rounds::ReadRounds;
 use crate::lease::{engine_refuses_writes, followed_at, lease_left};
 use crate::machine::AnyOutcome;
+use crate::membership::changes::RemovalGuard;
 use crate::membership::epoch::Standing;
 use crate::node::lifecycle::{Lifecycle, Refusal};
 use crate::node::published::Published;
@@ -62,6 +63,7 @@ pub(crate) struct Node {
     pub(crate) steps: broadcast::Sender<Step>,
     /// Whether this member evicts failed members while it leads.
     pub(crate) evicts: AtomicBool,
+    pub(crate) removal_guard: Mutex<Option<RemovalGuard>>,
     pub(crate) followers: Followers,
     pub(crate) contact: Arc<Contact>,
     pub(crate) timeouts: Arc<Timeouts>,

@@ -126,6 +126,7 @@ impl Node {
             changing_members: tokio::sync::Mutex::default(),
             steps: tokio::sync::broadcast::Sender::new(STEPS_KEPT),
             evicts: false.into(),
+            removal_guard: None.into(),
             followers,
             contact: Arc::new(Contact::default()),
             timeouts,

@@ -78,6 +78,7 @@ impl Seats<'_> {
             && self.has_failed(id)
             && !self.is_being_replaced(id)
             && !self.survey.may_have_last_key(id)
+            && !self.kept.contains(&id)
     }
 
     /// A replacement has inherited the part that the member had then, which must not change.

@@ -22,6 +22,7 @@ struct Cluster {
     spells: Spells,
     now: i64,
     evicts: bool,
+    kept: Members,
     delay: DurationMs,
     /// The voters after each move.
     history: Vec<Members>,
@@ -50,6 +51,7 @@ impl Cluster {
             spells: Spells::default(),
             now: 0,
             evicts: false,
+            kept: Members::new(),
             delay: DurationMs(DELAY * 1_000),
             history: Vec::new(),
         }
@@ -103,6 +105,7 @@ impl Cluster {
             spells: &self.spells,
             delay,
             evicts: self.evicts,
+            kept: &self.kept,
         };
         let step = seats.next()?;
         match step {

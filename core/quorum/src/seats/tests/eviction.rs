@@ -122,3 +122,28 @@ fn leap(cluster: &mut Cluster, delays: u32) {
         cluster.run(8);
     }
 }
+
+#[test]
+fn member_with_a_last_copy_loses_its_vote_but_is_not_evicted() {
+    let mut cluster = evicting(Cluster::new("vvvs"));
+    cluster.kept.insert(3);
+    cluster.down.insert(3);
+    cluster.run(5 * DELAY);
+    assert_eq!(cluster.voters, [1, 2, 4].into());
+    assert_eq!(cluster.intents[&3].part, Part::Voter);
+    cluster.kept.clear();
+    cluster.run(3);
+    assert_eq!(cluster.members(), [1, 2, 4].into());
+}
+
+#[test]
+fn replaced_member_stays_until_its_last_copy_has_been_fetched() {
+    let mut cluster = Cluster::new("vvv");
+    cluster.kept.insert(3);
+    cluster.enroll(4, Part::Joining, Some(3));
+    cluster.run(DELAY);
+    assert_eq!(cluster.voters, [1, 2, 4].into());
+    assert_eq!(cluster.members(), [1, 2, 3, 4].into());
+    cluster.kept.clear();
+    assert_eq!(cluster.run(3), [Step::Remove(3)]);
+}
