@@ -110,6 +110,41 @@ groups:
             of --snapshot-dir. A master that is not ready writes no snapshots.
           runbook: docs/operating/backup.md#scheduled-snapshots
 
+      - alert: CaprockStoreFull
+        expr: sum without (kind) (caprock_health_problems{kind="store_full"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The store for workspaces and results is nearly full
+          description: >-
+            Uploads may be refused, and results may wait in their sandboxes. Run 'caprock job
+            clean', raise max-store-size, or free space on the master that `caprock status` names.
+          runbook: docs/reference/problems.md#:~:text=store_full
+
+      - alert: CaprockStoreDataAtRisk
+        expr: caprock_health_problems{kind=~"store_few_copies|workspaces_lost"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Workspaces or results have too few copies, or are lost
+          description: >-
+            Start the masters that are down, and check the free space of --store-dir. Submit a job
+            whose workspace is lost again.
+          runbook: docs/reference/problems.md#:~:text=store_few_copies
+
+      - alert: CaprockBucketUnusable
+        expr: sum without (kind) (caprock_health_problems{kind="bucket_unusable"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A master cannot use the bucket of the store
+          description: >-
+            Tasks that need files from it wait. `caprock status` gives the reason.
+          runbook: docs/reference/problems.md#:~:text=bucket_unusable
+
       - alert: CaprockStateHalfFull
         expr: >-
           caprock_state_size_bytes / caprock_state_quota_bytes

@@ -280,6 +280,22 @@ tests:
               severity="critical"}
             value: 1
 
+  - name: the store fills while its bucket fails, and a new master copies chunks
+    interval: 1m
+    input_series:
+      - {series: 'caprock_health_problems{kind="store_full", instance="a"}', values: '1x20'}
+      - {series: 'caprock_health_problems{kind="bucket_unusable", instance="a"}', values: '3x20'}
+      - {series: 'caprock_health_problems{kind="store_few_copies", instance="a"}', values: '2x20'}
+      - {series: 'caprock_health_problems{kind="store_chunks_missing", instance="a"}', values: '9x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="CaprockStoreFull"}', value: 1}
+          - {labels: '{alertname="CaprockStoreDataAtRisk"}', value: 1}
+          - {labels: '{alertname="CaprockBucketUnusable"}', value: 1}
+
   - name: scheduled snapshots stop on one master
     interval: 1m
     input_series:

@@ -12,6 +12,7 @@ mod quarantine;
 mod quorum;
 mod seats;
 mod settings;
+mod store;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -26,6 +27,7 @@ pub use mismatch::Mismatch;
 pub use quarantine::Quarantined;
 pub use quorum::{NEVER_JOINED_ADVICE, Quorum, UNREADABLE_SECRETS_ADVICE};
 pub use seats::describe_seat;
+pub use store::StoreFacts;
 pub use upkeep::{Certificates, Migration, StateSize};
 pub use verdict::{Alarm, Check, Problem, Status, Verdict};
 pub use work::{OFFER_HELD_MS, RECENT_MS, Work, is_degraded, is_troubled};
@@ -46,6 +48,7 @@ pub struct Facts {
     pub openings: Vec<String>,
     pub quarantined: Quarantined,
     pub state: Option<StateSize>,
+    pub store: Option<StoreFacts>,
     pub certificates: Option<Certificates>,
 }
 
@@ -66,6 +69,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         facts.migration.check(),
         facts.quarantined.check(),
         facts.state.as_ref().map(StateSize::check),
+        facts.store.as_ref().map(StoreFacts::check),
         facts.certificates.as_ref().map(Certificates::check),
     ];
     Verdict::of(checks.into_iter().flatten().collect())

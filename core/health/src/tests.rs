@@ -4,6 +4,7 @@ mod backups;
 mod kinds;
 mod reference;
 mod seats;
+mod store;
 
 use caprock_jobs::JobId;
 use caprock_jobs::view::{Counts, State, Summary};

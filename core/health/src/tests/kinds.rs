@@ -181,6 +181,27 @@ pub const WARNINGS: &[Kind] = &[
          `--max-state-size`.",
     ),
     kind(
+        "store_full",
+        "Workspaces and results have reached 90% of `max-store-size`, or a master's disk is \
+         nearly full. Uploads may be refused, and results may wait in their sandboxes.",
+        "Run `caprock job clean`, shorten `store-retention`, or raise the limit.",
+    ),
+    kind(
+        "store_few_copies",
+        "Fewer than a majority of the voters hold some workspaces or results.",
+        "Start the masters that are down, and check the free space of `--store-dir`.",
+    ),
+    kind(
+        "workspaces_lost",
+        "No master has the workspace of an unfinished job, usually after a restore.",
+        "Submit the same directory again, or cancel the job.",
+    ),
+    kind(
+        "bucket_unusable",
+        "A master cannot use the bucket of the setting `store`. Tasks that need its files wait.",
+        "The message has the reason. Check the bucket and `store-credentials`.",
+    ),
+    kind(
         "restore_held",
         "After a restore or a recovery, the cluster holds back kills and repeated work until an \
          administrator decides.",
@@ -278,6 +299,16 @@ pub const REMARKS: &[Kind] = &[
         "member_joining",
         "A new master does not have its place in the quorum yet.",
         "Wait. If it will never start, remove it with `caprock quorum remove`.",
+    ),
+    kind(
+        "store_chunks_missing",
+        "A master is fetching workspaces or results from the others.",
+        "Wait. If it lasts, check that master's `--store-dir`.",
+    ),
+    kind(
+        "results_lost",
+        "No master has some results or unused workspaces, usually after a restore.",
+        "Retry the jobs whose results you need.",
     ),
     kind(
         "names_unresolved",

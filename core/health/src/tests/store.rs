@@ -1,0 +1,40 @@
+//! Tests the check of the store.
+
+use super::*;
+
+fn with(change: impl FnOnce(&mut StoreFacts)) -> impl FnOnce(&mut Facts) {
+    let mut store = StoreFacts {
+        used: 899,
+        limit: 1_000,
+        ..StoreFacts::default()
+    };
+    change(&mut store);
+    |facts| facts.store = Some(store)
+}
+
+#[test]
+fn store_is_full_near_its_limit_or_the_floor_of_a_disk() {
+    expect(Ok, "", with(|_| {}));
+    expect(Warning, "store_full!", with(|it| it.used = 900));
+    expect(Warning, "store_full!", with(|it| it.full_members.push(2)));
+}
+
+#[test]
+fn missing_chunks_are_a_warning_only_without_enough_copies() {
+    let copying = with(|it| it.missing_chunks.push((2, 5)));
+    expect(Ok, "store_chunks_missing", copying);
+    expect(Warning, "store_few_copies!", with(|it| it.scarce_trees = 1));
+}
+
+#[test]
+fn lost_tree_is_a_warning_only_while_a_job_needs_it() {
+    expect(Ok, "results_lost", with(|it| it.lost_trees = 3));
+    let needed = with(|it| (it.lost_trees, it.lost_workspaces) = (1, 1));
+    expect(Warning, "workspaces_lost!", needed);
+}
+
+#[test]
+fn bucket_that_any_member_cannot_use_is_a_warning() {
+    let failing = with(|it| it.bucket_failures.push((3, "timeout".to_owned())));
+    expect(Warning, "bucket_unusable!", failing);
+}
