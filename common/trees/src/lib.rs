@@ -1,1 +1,33 @@
 //! Packs a directory into a tree of chunks, and unpacks it.
+//!
+//! ```text
+//!   directory ── Selection ── pack ──┐                    ┌── unpack ──► directory
+//!                                    ├─► tar ── Chunker ──┤
+//!   foreign tar ───── normalize ─────┘                    └── select ──► tar of one path
+//! ```
+//!
+//! A tree is a tar stream of directories, files and symbolic links, sorted by path, without times
+//! or owners. The same content therefore always has the same name (`caprock_model::tree`).
+//!
+//! Everything here blocks. Archives and sandboxes are untrusted: every file is reached through
+//! directory handles, one component at a time, so that no link can redirect an access. An error
+//! that the content causes has the kind [`std::io::ErrorKind::InvalidData`]. An error of the
+//! caller's reader or writer is returned unchanged.
+
+mod chunker;
+mod entry;
+mod links;
+mod normalize;
+mod pack;
+mod reader;
+mod root;
+mod rules;
+mod selection;
+mod unpack;
+
+pub use chunker::{Chunker, chunks, digest};
+pub use normalize::normalize;
+pub use pack::{cut, pack};
+pub use reader::{select, top_level};
+pub use selection::Selection;
+pub use unpack::{unpack, unpack_at};

@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 /// The maximum size of a chunk of a tar stream.
 pub const MAX_CHUNK_BYTES: usize = 2 << 20;
-/// The maximum size of an encoded manifest, which is enough for a tree of about 100 GB.
+/// The maximum size of an encoded manifest, which is enough for a tree of about 80 GB.
 pub const MAX_MANIFEST_BYTES: usize = 4 << 20;
 /// The maximum number of chunks in a tree.
 pub const MAX_CHUNKS: usize = (MAX_MANIFEST_BYTES - MAGIC.len()) / ENTRY_BYTES;

@@ -1,0 +1,206 @@
+//! Reads an untrusted tar stream with bounded memory, and checks each entry.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+use tar::EntryType;
+
+use crate::entry::{BUFFER_BYTES, Entry, Kind, invalid, is_root, joined, quoted, relative};
+
+/// The library keeps long names and extended attributes in memory.
+const MAX_HEADER_BYTES: u64 = 1 << 20;
+const MAX_TARGET_BYTES: usize = 4095;
+const COMPRESSED: [(&[u8], &str); 5] = [
+    (b"\x1f\x8b", "compressed with gzip"),
+    (b"BZh", "compressed with bzip2"),
+    (b"\xfd7zXZ", "compressed with xz"),
+    (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
+    (b"PK", "a ZIP file"),
+];
+
+pub enum Item {
+    Entry(Entry),
+    /// A second name of an earlier entry. Only foreign archives have these.
+    HardLink(PathBuf),
+}
+
+/// The stream below the library, which cannot distinguish a truncated archive from a whole one.
+struct Source<'a> {
+    stream: RefCell<BufReader<&'a mut dyn Read>>,
+    /// The number of bytes that may still be read.
+    budget: Cell<u64>,
+    /// The first bytes, which identify other formats.
+    start: RefCell<Vec<u8>>,
+    has_failed: Cell<bool>,
+}
+
+impl Read for &Source<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.budget.get() == 0 {
+            return Err(invalid("an entry has more than 1 MB of headers"));
+        }
+        let count = loop {
+            match self.stream.borrow_mut().read(buffer) {
+                Ok(0) if !buffer.is_empty() => {
+                    return Err(invalid("the archive is truncated"));
+                }
+                Ok(count) => break count,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => {
+                    self.has_failed.set(true);
+                    return Err(error);
+                }
+            }
+        };
+        self.budget.update(|it| it.saturating_sub(count as u64));
+        let mut start = self.start.borrow_mut();
+        let lacking = 8 - start.len();
+        start.extend_from_slice(&buffer[..count.min(lacking)]);
+        Ok(count)
+    }
+}
+
+impl Source<'_> {
+    fn explain(&self, error: io::Error, is_first: bool) -> io::Error {
+        if self.has_failed.get() {
+            return error;
+        }
+        let start = self.start.borrow();
+        let format = COMPRESSED.iter().find(|it| start.starts_with(it.0));
+        invalid(match format {
+            Some((_, format)) if is_first => {
+                format!("the archive is {format}: send a plain tar, as from 'tar -c .'")
+            }
+            _ if start.is_empty() => "the archive is empty: send a plain tar".to_owned(),
+            // The library's message would quote arbitrary bytes.
+            _ if is_first => "the data is not a tar archive, or its start is damaged".to_owned(),
+            _ => format!("invalid tar archive: {}", error.to_string().escape_debug()),
+        })
+    }
+}
+
+type Visitor<'a> = dyn FnMut(PathBuf, Item, &mut dyn Read) -> io::Result<()> + 'a;
+
+/// Calls `visit` with each directory, file and link below the root, and then reads the stream to
+/// its end, so that its writer is not cut off.
+pub fn read_items(stream: &mut dyn Read, visit: &mut Visitor<'_>) -> io::Result<()> {
+    let source = Source {
+        stream: RefCell::new(BufReader::with_capacity(BUFFER_BYTES, stream)),
+        budget: Cell::new(MAX_HEADER_BYTES),
+        start: RefCell::default(),
+        has_failed: Cell::new(false),
+    };
+    let mut archive = tar::Archive::new(&source);
+    for (position, entry) in archive.entries()?.enumerate() {
+        let mut entry = entry.map_err(|error| source.explain(error, position == 0))?;
+        source.budget.set(u64::MAX);
+        if let Some((path, item)) = describe(&mut entry)? {
+            visit(path, item, &mut entry)?;
+        }
+        io::copy(&mut entry, &mut io::sink())?;
+        source.budget.set(MAX_HEADER_BYTES);
+    }
+    io::copy(&mut *source.stream.borrow_mut(), &mut io::sink())?;
+    Ok(())
+}
+
+/// Like [`read_items`], for an archive that Caprock has written.
+pub fn read_tree(
+    stream: &mut dyn Read,
+    mut visit: impl FnMut(&Path, &Entry, &mut dyn Read) -> io::Result<()>,
+) -> io::Result<()> {
+    read_items(stream, &mut |path, item, content| match item {
+        Item::Entry(entry) => visit(&path, &entry, content),
+        Item::HardLink(_) => Err(invalid(format!(
+            "{} is a hard link, which a stored tree cannot have",
+            quoted(&path)
+        ))),
+    })
+}
+
+fn describe(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<(PathBuf, Item)>> {
+    let kind = entry.header().entry_type();
+    if kind.is_pax_global_extensions() || kind.is_pax_local_extensions() {
+        return Ok(None);
+    }
+    let name = entry.path_bytes().into_owned();
+    let path = relative(Path::new(OsStr::from_bytes(&name)))?;
+    let refused = |reason: &str| invalid(format!("{} {reason}", quoted(&path)));
+    let mut extensions = entry.pax_extensions()?.into_iter().flatten().flatten();
+    if kind.is_gnu_sparse() || extensions.any(|it| it.key_bytes().starts_with(b"GNU.sparse.")) {
+        return Err(refused(
+            "is a sparse entry: create the archive without --sparse, or on macOS with \
+             --no-read-sparse",
+        ));
+    }
+    let mode = entry.header().mode();
+    let mode = mode.map_err(|_| refused("has an invalid mode"))?;
+    let target = || match entry.link_name_bytes() {
+        Some(bytes) if (1..=MAX_TARGET_BYTES).contains(&bytes.len()) && !bytes.contains(&0) => {
+            Ok(PathBuf::from(OsStr::from_bytes(&bytes)))
+        }
+        _ => Err(refused("is a link without a valid target")),
+    };
+    let kind = match kind {
+        EntryType::Directory => Kind::Directory,
+        // The oldest format has no type for directories.
+        EntryType::Regular if name.ends_with(b"/") => Kind::Directory,
+        EntryType::Fifo | EntryType::Char | EntryType::Block => return Ok(None),
+        _ if is_root(&path) => return Err(invalid("the archive has a file without a name")),
+        EntryType::Regular | EntryType::Continuous => Kind::File { size: entry.size() },
+        EntryType::Symlink => Kind::Link { target: target()? },
+        EntryType::Link => {
+            let original = relative(&target()?)?;
+            return Ok(Some((path, Item::HardLink(original))));
+        }
+        _ => return Err(refused("is not a file, a directory or a link")),
+    };
+    Ok((!is_root(&path)).then(|| (path, Item::Entry(Entry::new(kind, mode)))))
+}
+
+/// Checks that a tree is a whole archive, and returns its top-level paths in sorted order.
+pub fn top_level(mut tree: impl Read) -> io::Result<Vec<PathBuf>> {
+    let mut names = BTreeSet::new();
+    read_tree(&mut tree, |path, _, _| {
+        names.extend(path.iter().next().map(PathBuf::from));
+        Ok(())
+    })?;
+    Ok(names.into_iter().collect())
+}
+
+/// Appends `path` and everything below it to an archive, under the name `prefix`. Returns whether
+/// the tree has that path. An empty `path` or `.` is the whole tree.
+///
+/// With an empty `prefix`, a directory's content is at the top, and a file keeps its last name.
+pub fn select<W: Write>(
+    mut tree: impl Read,
+    path: &Path,
+    prefix: &Path,
+    archive: &mut tar::Builder<W>,
+) -> io::Result<bool> {
+    let (path, prefix) = (relative(path)?, relative(prefix)?);
+    let out = archive.get_mut();
+    let mut is_found = is_root(&path);
+    if is_found && !is_root(&prefix) {
+        Entry::DIRECTORY.write(&prefix, &mut io::empty(), &mut *out)?;
+    }
+    read_tree(&mut tree, |name, entry, content| {
+        let Ok(rest) = name.strip_prefix(&path) else {
+            return Ok(());
+        };
+        is_found = true;
+        let mut renamed = joined(&prefix, rest);
+        if is_root(&renamed) {
+            if entry.kind == Kind::Directory {
+                return Ok(());
+            }
+            renamed.extend(name.file_name());
+        }
+        entry.write(&renamed, content, &mut *out)
+    })?;
+    Ok(is_found)
+}
