@@ -44,10 +44,14 @@ class Step:
 
 
 class Runbook:
-    """A page whose steps begin with "1. On `m1` and `m2`", and have one block of commands each."""
+    """A page whose steps begin with "1. On `m1` and `m2`", and have one block of commands each.
+
+    The runbook ends with its last block. Sections that follow it describe other cases.
+    """
 
     def __init__(self, page: str) -> None:
-        self.text = (PAGES / page).read_text()
+        text, fence, rest = (PAGES / page).read_text().rpartition("```")
+        self.text = text + fence + rest.partition("\n## ")[0]
         self.steps = {
             int(number): Step(re.findall(r"`(\w+)`", place), textwrap.dedent(script))
             for number, place, script in STEP.findall(self.text)
