@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!  entry points   recover, statistics, lifecycle, nested, exec_session, canary, image_collector
-//!                 disk_report, self_test ─► canary
+//!                 dial, disk_report, self_test ─► canary
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► description ─► home ─► container_config
 //!                 launch ─► waiting
@@ -30,6 +30,7 @@ mod counts;
 mod deletions;
 mod description;
 mod descriptors;
+mod dial;
 mod disk;
 mod disk_report;
 mod disk_survey;

@@ -22,6 +22,7 @@ mod on_behalf;
 mod operator;
 mod output;
 mod permission;
+mod port_forward;
 mod route;
 mod sandbox_file;
 mod sandboxes;
@@ -44,6 +45,7 @@ use crate::inbox::Inbox;
 pub use audit::Audit;
 pub use lookups::Lookups;
 pub use permission::{Guard, Permission};
+pub use port_forward::Forwards;
 
 /// A response that ends the handling of a request early.
 type Refusal = Box<Reply>;
@@ -61,6 +63,7 @@ pub struct Context {
     pub guard: Arc<Guard>,
     pub audit: Arc<Audit>,
     pub lookups: Arc<Lookups>,
+    pub forwards: Arc<Forwards>,
     pub tls: caprock_tls::Tls,
     /// What the caller may do.
     pub permission: Arc<Permission>,

@@ -114,6 +114,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         link,
     });
     let http = HttpContext {
+        forwards: Arc::default(),
         tls,
         inbox: inbox.clone(),
         containerizer: containerizer.clone(),

@@ -61,6 +61,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("job move", "wait if-revision"),
     ("job pause", "if-revision"),
     ("job policy", "backfill"),
+    ("job port-forward", "port index"),
     ("job promote", "wait if-revision"),
     ("job release", "if-revision"),
     ("job restart", "wait if-revision"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerId, TtyInfo};
-use http::{Response, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use hyper::body::Incoming;
 use percent_encoding::utf8_percent_encode;
 use serde::de::DeserializeOwned;
@@ -30,6 +30,24 @@ pub struct Agent {
     direct: Option<String>,
     /// The URL prefix of the agent's paths, once a route has worked.
     route: Option<String>,
+}
+
+/// A port of a task.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TaskPort {
+    pub framework: String,
+    pub task: String,
+    /// One of the task's ports on its agent, or any port of its own network.
+    pub port: u16,
+}
+
+impl TaskPort {
+    fn path(&self) -> String {
+        let [framework, task] = [&self.framework, &self.task]
+            .map(|id| utf8_percent_encode(id, percent_encoding::NON_ALPHANUMERIC));
+        let port = self.port;
+        format!("/port-forward?framework={framework}&task={task}&port={port}")
+    }
 }
 
 /// A file that is being downloaded.
@@ -115,12 +133,50 @@ impl Agent {
         let route = self.through_any(Kind::Change, |route| async { Ok(route) });
         let route = route.await?;
         let session = Session::open(&route, container, command, terminal).await?;
+        self.watch_master(&route, &session);
+        Ok(session)
+    }
+
+    /// Opens a TCP connection to a port of a task. Empty data in the session's output means that
+    /// the task has closed its side.
+    ///
+    /// # Errors
+    /// Fails if the agent is unreachable, access is denied, the port is not the task's, or nothing
+    /// listens on it.
+    pub async fn connect(&mut self, port: &TaskPort) -> Result<Session, ClientError> {
+        let (http, path) = (&self.failover.http.clone(), &port.path());
+        // Nothing has been sent on a new connection, so it can be opened through another master.
+        let connect = |route: String| async move {
+            let session = in_time(&route, TIMEOUT, Session::connect(http, &route, path)).await?;
+            Ok((route, session))
+        };
+        let (route, session) = self.through_any(Kind::Read, connect).await?;
+        self.watch_master(&route, &session);
+        Ok(session)
+    }
+
+    /// Checks that [`Self::connect`] would be allowed, without connecting.
+    ///
+    /// # Errors
+    /// Fails like [`Self::connect`], but not if nothing listens on the port.
+    pub async fn check_port(&mut self, port: &TaskPort) -> Result<(), ClientError> {
+        let http = &self.failover.http.clone();
+        let (path, headers) = (&format!("{}&dry_run", port.path()), &HeaderMap::new());
+        let check = |route: String| async move {
+            let sent = http.post(&route, path, headers, Bytes::new());
+            let (address, response) = in_time(&route, TIMEOUT, sent).await?;
+            expect_status(&address, response, &[StatusCode::OK]).await?;
+            Ok(())
+        };
+        self.through_any(Kind::Read, check).await
+    }
+
+    fn watch_master(&self, route: &str, session: &Session) {
         if let Some((master, _)) = route.split_once("/agents/") {
             // A session cannot move, so its master gets much more time than that of a stream.
             let (failover, master) = (self.failover.clone(), master.to_owned());
             session.fail_on(async move { failover.silent_for(&master, TIMEOUT).await });
         }
-        Ok(session)
     }
 
     /// Fetches a whole body. The request is repeated if its connection breaks.

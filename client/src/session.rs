@@ -1,4 +1,5 @@
-//! An exec session: a command that runs in a task's container while a client is connected.
+//! A session: a command that runs in a task's container while a client is connected, or a TCP
+//! connection to a port of the task.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -87,6 +88,34 @@ impl Session {
         })
     }
 
+    /// Opens a connection with this request for `/port-forward`.
+    pub(crate) async fn connect(http: &Http, agent: &str, path: &str) -> Result<Self, ClientError> {
+        let mut headers = HeaderMap::new();
+        headers.insert(header::ACCEPT, HeaderValue::from_static(RECORDS));
+        headers.insert("message-accept", HeaderValue::from_static(PROTOBUF));
+        let (address, response) = http.post(agent, path, &headers, Bytes::new()).await?;
+        let response = expect_status(&address, response, &[StatusCode::OK]).await?;
+        let ids = response.headers().get("caprock-session");
+        let ids = ids.and_then(|it| it.to_str().ok()).into_iter();
+        let id = ids
+            .flat_map(|it| it.split('.'))
+            .fold(None, |parent, value| {
+                let value = value.to_owned();
+                Some(Box::new(ContainerId { value, parent }))
+            });
+        let id = id.ok_or_else(|| ClientError::BadAnswer {
+            address,
+            reason: "the response names no session".to_owned(),
+        })?;
+        Ok(Self {
+            http: http.clone(),
+            agent: agent.to_owned(),
+            id: *id,
+            output: EventStream::new(agent.to_owned(), response.into_body(), SILENCE_MAX),
+            rejections: mpsc::channel(1),
+        })
+    }
+
     /// Makes [`Self::next`] fail with this error, if it occurs before the session is dropped.
     pub(crate) fn fail_on(&self, error: impl Future<Output = ClientError> + Send + 'static) {
         let rejections = self.rejections.0.clone();
@@ -103,6 +132,7 @@ impl Session {
     /// # Errors
     /// Fails if the connection breaks or the input is rejected.
     pub async fn next(&mut self) -> Result<Option<Data>, ClientError> {
+        self.output.resume();
         loop {
             let record = tokio::select! {
                 record = self.output.next() => record?,

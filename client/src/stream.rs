@@ -151,6 +151,11 @@ impl<E: Message + Default> EventStream<E> {
         }
     }
 
+    /// Starts the idle time again, for a reader that may have paused the stream itself.
+    pub(crate) fn resume(&mut self) {
+        self.heard_at = Instant::now();
+    }
+
     /// Returns how much longer the stream may be idle. Callers may cancel and repeat a read, so
     /// this counts from the last received data. It is not a deadline, because an executor's limit
     /// is too large to be added to an instant.

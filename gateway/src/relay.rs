@@ -39,13 +39,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const CHUNKS_BUFFERED: usize = 4;
 /// The response headers of an agent that a client receives. An agent must not set cookies or
 /// redirect clients in the name of a master.
-const RETURNED: [HeaderName; 7] = [
+const RETURNED: [HeaderName; 8] = [
     header::ACCEPT_RANGES,
     header::CONTENT_DISPOSITION,
     header::CONTENT_LENGTH,
     header::CONTENT_RANGE,
     header::CONTENT_TYPE,
     header::WWW_AUTHENTICATE,
+    caprock_auth::proxied::SESSION,
     MESSAGE_CONTENT_TYPE,
 ];
 

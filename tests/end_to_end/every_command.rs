@@ -90,6 +90,7 @@ const CASES: &[Case] = &[
     Prints("caprock task files web", "stdout"),
     Prints("caprock task cp web stdout . && cat stdout", "up"),
     Prints("echo piped | caprock task exec -i web cat", "piped"),
+    Fails("caprock job port-forward web 0 --port 9", "does not belong to task"),
     Prints("caprock ui --no-open --ttl 1s", "/#/?code="),
     Prints("caprock task top -o json", "\"cpus_allocated\": 0.1,"),
     Prints("caprock agent disk $ANN -o json", "\"name\": \"web."),

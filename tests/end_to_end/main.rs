@@ -84,6 +84,7 @@ mod own_machines;
 mod pauses;
 mod peer_identity;
 mod pipelining;
+mod port_forward;
 mod power_failure;
 mod preemption;
 mod program;

@@ -140,6 +140,15 @@ pub async fn check_input(
     }
 }
 
+/// Authorizes a session in a container, which may be unknown.
+pub async fn check_session(
+    context: &Context,
+    container: Option<&ContainerId>,
+) -> Result<(), Refusal> {
+    let usage = ContainerUse::new(Verb::LaunchSession, container);
+    check_use(context, usage, None).await
+}
+
 /// Authorizes reading a sandbox, whose owner may be unknown.
 pub async fn check_sandbox(context: &Context, owner: Option<RunOwner>) -> Result<(), Refusal> {
     let (permission, holder) = (&context.permission, Holder::from_iter(owner.clone()));

@@ -2,7 +2,10 @@
 //! not wait for its record, which is kept in memory until a leader has committed it.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use caprock_auth::containers::{self, ContainerUse, Verb};
 use caprock_auth::proxied::{RECORDED, Requester};
@@ -26,6 +29,9 @@ use crate::inbox::Inbox;
 
 /// The maximum number of records that wait for a leader.
 const WAITING_MAX: usize = 10_000;
+/// A browser opens hundreds of connections, whose records would displace the rest of the trail. A
+/// record therefore stands for a client's connections to one port during this time.
+const FORWARD_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The queue of records.
 #[derive(Debug)]
@@ -33,6 +39,17 @@ pub struct Audit {
     records: mpsc::Sender<SessionRecord>,
     /// The principal that opened each session. Its input is part of the same session.
     openers: Mutex<BTreeMap<ContainerPath, Option<String>>>,
+    /// When each recent record of a forwarded port was queued.
+    forwards: Mutex<BTreeMap<Forward, Instant>>,
+}
+
+/// What the connections of one record have in common.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Forward {
+    principal: String,
+    host: String,
+    container: Vec<String>,
+    port: u16,
 }
 
 impl Audit {
@@ -49,8 +66,12 @@ impl Audit {
                 }
             }
         };
-        let openers = Mutex::default();
-        (Self { records, openers }, delivery)
+        let audit = Self {
+            records,
+            openers: Mutex::default(),
+            forwards: Mutex::default(),
+        };
+        (audit, delivery)
     }
 }
 
@@ -105,6 +126,34 @@ pub fn note_input(context: &Context, caller: &Caller, extensions: &Extensions, i
     };
     let opener = context.audit.openers.lock().get(&record.container).cloned();
     if opener.is_none_or(|opener| opener.as_deref() != caller.principal()) {
+        queue(context, record);
+    }
+}
+
+/// Queues the record of a connection to a task's port, unless a recent one stands for it.
+pub fn note_forward(
+    context: &Context,
+    caller: &Caller,
+    extensions: &Extensions,
+    (container, port): (&ContainerId, u16),
+) {
+    let kind = Type::LaunchNestedContainerSession;
+    let Some(mut record) = describe(caller, extensions, kind, container) else {
+        return;
+    };
+    record.port = port.into();
+    let address = record.origin.as_ref().map_or("", |it| it.address.as_str());
+    let host = address.parse::<SocketAddr>().map(|it| it.ip().to_string());
+    let forward = Forward {
+        principal: record.principal.clone(),
+        host: host.unwrap_or_else(|_| address.to_owned()),
+        container: record.container.clone(),
+        port,
+    };
+    let mut recent = context.audit.forwards.lock();
+    recent.retain(|_, queued_at| queued_at.elapsed() < FORWARD_INTERVAL);
+    if let Entry::Vacant(entry) = recent.entry(forward) {
+        entry.insert(Instant::now());
         queue(context, record);
     }
 }

@@ -265,7 +265,11 @@ async fn find(
         let text = "Expecting 'attach_container_input.container_id' to be present";
         return Err(reply::bad_request(text).into());
     };
-    let input = context.containerizer.input_of(&path_of(id)?).await;
+    let path = path_of(id)?;
+    if let Some(input) = context.forwards.take_input(&path) {
+        return Ok(input);
+    }
+    let input = context.containerizer.input_of(&path).await;
     Ok(input.ok_or_else(|| not_found(id))?)
 }
 

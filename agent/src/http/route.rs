@@ -20,7 +20,7 @@ use hyper::body::Incoming;
 use super::table::{Endpoint, ROUTES, WITH_JSON_SUFFIX};
 use super::{
     Context, Refusal, access, containers, disk, executor, files, legacy, log_batch, metrics,
-    operator,
+    operator, port_forward,
 };
 use crate::auth::Caller;
 
@@ -124,6 +124,10 @@ async fn handle(
         Endpoint::FilesDownload => files::download(context, headers, query).await,
         Endpoint::FilesLogs => log_batch::read(context, raw_query).await,
         Endpoint::FilesDebug => files::debug(context, headers, query).await,
+        Endpoint::PortForward => {
+            let parts = (headers, request.extensions());
+            Box::pin(port_forward::open(context, &caller, parts, query)).await
+        }
         Endpoint::Metrics => metrics::for_prometheus(context, headers).await,
         Endpoint::MetricsSnapshot => metrics::snapshot(context, headers, query).await,
         Endpoint::Containers => containers::containers(context, headers, query).await,

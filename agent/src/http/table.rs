@@ -37,6 +37,7 @@ pub enum Endpoint {
     FilesDownload,
     FilesLogs,
     FilesDebug,
+    PortForward,
 }
 
 const SANDBOX: Acl = PerObject(&[AccessSandboxes]);
@@ -91,6 +92,8 @@ pub const ROUTES: &[Route<Endpoint>] = &[
     local(GET, "/files/logs", E::FilesLogs, ReadOnly, SANDBOX, "Read several logs"),
     local(GET, "/files/debug", E::FilesDebug, ReadOnly, Path,
         "Paths of the sandboxes, filtered by `view_executors`"),
+    local(POST, "/port-forward", E::PortForward, ReadWrite, SESSION,
+        "Connect to a port of a task; `ATTACH_CONTAINER_INPUT` sends the input"),
 ];
 
 /// Routes that older tools request with the suffix `.json`.

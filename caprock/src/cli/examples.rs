@@ -51,6 +51,10 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ("Follow the output of all instances", "web -f --tail 20"),
         ("Show what task 3 printed before it was restarted", "web --index 3 --previous"),
     ]),
+    ("job port-forward", &[
+        ("Open a notebook at http://127.0.0.1:8888", "notebook 8888"),
+        ("Reach a named port of one instance", "web 9000 --port admin --index 2"),
+    ]),
     ("job wait", &[("Wait up to an hour for two jobs", "17 18 --deadline 1h")]),
     ("job cancel", &[
         ("Stop and remove a service", "web"),

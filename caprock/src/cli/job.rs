@@ -79,6 +79,13 @@ pub enum JobCommand {
     },
     /// Print the output of a job's tasks
     Logs(LogsFlags),
+    /// Connect a local port to a port of a job's task, such as that of a notebook
+    ///
+    /// It listens on 127.0.0.1, which every user of this machine can reach, and runs until it is
+    /// interrupted. Connections pass through the masters, and need the permissions of 'caprock
+    /// task exec'. The task may listen on its loopback address. Each connection looks up the job
+    /// again, so new ones follow a task that has restarted.
+    PortForward(PortForwardFlags),
     /// Cancel jobs and kill their tasks
     ///
     /// With filters instead of IDs or names, it cancels the unfinished jobs that 'caprock job list'
@@ -455,6 +462,23 @@ pub struct LogsFlags {
     #[arg(long, value_name = "NAME")]
     pub sidecar: Option<String>,
     /// Only the task with this index
+    #[arg(long, value_name = "N")]
+    pub index: Option<u32>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, Args)]
+pub struct PortForwardFlags {
+    /// Job ID or name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub job: String,
+    /// Port to listen on; 0 selects a free one
+    pub local_port: u16,
+    /// Name or number of the task's port; the default is its first, PORT0
+    #[arg(long, value_name = "NAME|NUMBER", value_parser = NonEmptyStringValueParser::new())]
+    pub port: Option<String>,
+    /// Index of the task; the default is the first that is ready, or else running
     #[arg(long, value_name = "N")]
     pub index: Option<u32>,
     #[command(flatten)]

@@ -11,6 +11,7 @@ mod logs;
 mod owner;
 mod plan;
 mod policy;
+mod port_forward;
 mod reasons;
 mod retry;
 mod scale;
@@ -103,6 +104,7 @@ fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         } => list::run(*all, submitter.as_deref(), &filter.typed, query),
         JobCommand::Status { job, all, query } => status::run(job, *all, query),
         JobCommand::Logs(flags) => logs::run(flags),
+        JobCommand::PortForward(flags) => port_forward::run(flags),
         JobCommand::Cancel {
             jobs,
             submitter,

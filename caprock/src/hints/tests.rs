@@ -27,7 +27,8 @@ const MISTAKES: &[(&str, &str)] = &[
     ("top nodes", "--agent"),
     ("secret create db", "'caprock secret set'"),
     ("secret set db hunter2", "standard input"),
-    ("port-forward web 8080", "'caprock service resolve NAME'"),
+    ("port-forward web 8080", "caprock job port-forward"),
+    ("expose web", "'caprock service resolve NAME'"),
     // Docker
     ("ps", "'caprock job list'"),
     ("run nginx", "--image debian:13"),

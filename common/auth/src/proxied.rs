@@ -24,6 +24,8 @@ pub const AGENT: HeaderName = HeaderName::from_static("caprock-agent");
 pub const TASK: HeaderName = HeaderName::from_static("caprock-task");
 /// In an agent's response, says that the agent adds the session to the audit trail.
 pub const RECORDED: HeaderName = HeaderName::from_static("caprock-recorded");
+/// In the response to `/port-forward`, the container IDs of the session, joined by dots.
+pub const SESSION: HeaderName = HeaderName::from_static("caprock-session");
 /// In an agent's response, the owner of the sandbox that the request names.
 pub const SANDBOX_OWNER: HeaderName = HeaderName::from_static("caprock-sandbox-owner");
 /// The key of [`Recency`] in the metadata of a response to `Access.Teams`.

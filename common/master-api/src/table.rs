@@ -28,6 +28,7 @@ const SESSION: Acl = PerObject(&[
     WaitNestedContainers,
     KillNestedContainers,
 ]);
+const PORT_FORWARD: Acl = PerObject(&[LaunchSessionsUnderParent, LaunchSessionsAsUser]);
 const FRAMEWORK: Acl = PerObject(&[
     RegisterFrameworks,
     RunTasks,
@@ -76,6 +77,8 @@ pub const ROUTES: &[Route] = &[
         "Proxied: what occupies the disk, filtered by `view_containers` and `view_roles`"),
     local(POST, "/agents/{agent_id}/api/v1", E::AgentProxy, Jobs, SESSION,
         "Proxied: run a command in a container, attach to it, wait for it or kill it"),
+    local(POST, "/agents/{agent_id}/port-forward", E::AgentProxy, Jobs, PORT_FORWARD,
+        "Proxied: connect to a port of a task"),
 
     leader(POST, "/api/v1/scheduler", E::SchedulerApi, Scheduler, FRAMEWORK, "Scheduler API"),
     leader(POST, "/api/v1", E::OperatorApi, ReadWrite, PerCall, "Operator API"),

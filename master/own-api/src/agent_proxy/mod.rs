@@ -1,5 +1,6 @@
-//! `/agents/{agent_id}/...`: sandbox files, exec sessions and container statistics of an agent,
-//! served by any master, so that users need neither a route to the agent nor a login there.
+//! `/agents/{agent_id}/...`: sandbox files, exec sessions, ports of tasks and container statistics
+//! of an agent, served by any master, so that users need neither a route to the agent nor a login
+//! there.
 //!
 //! ```text
 //!   client ──► [gateway ──►] master ── authenticate, apply ACLs ──► agent, on the caller's behalf
@@ -66,7 +67,7 @@ type Refusal = Box<Reply>;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The endpoints of an agent that masters proxy.
-const ENDPOINTS: [(&str, Kind); 9] = [
+const ENDPOINTS: [(&str, Kind); 10] = [
     ("/health", Kind::Health),
     ("/files/browse", Kind::Files),
     ("/files/read", Kind::Files),
@@ -76,6 +77,7 @@ const ENDPOINTS: [(&str, Kind); 9] = [
     ("/monitor/statistics", Kind::Statistics),
     ("/disk", Kind::Disk),
     ("/api/v1", Kind::Calls),
+    ("/port-forward", Kind::PortForward),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,6 +88,7 @@ enum Kind {
     Statistics,
     Disk,
     Calls,
+    PortForward,
 }
 
 /// The relays to both kinds of agents, with the parts of the master that the proxy uses.
@@ -157,6 +160,7 @@ where
             request.input(body).await
         }
         Kind::Calls => request.call(body).await,
+        Kind::PortForward => request.port_forward().await,
     }
 }
 
@@ -345,7 +349,25 @@ impl Proxied<'_> {
             call: call.r#type().as_str_name().to_owned(),
             terminal: containers::opens_terminal(call),
             time_ms: clock::wall().0,
+            port: 0,
         })
+    }
+
+    /// Opens a connection to a port of a task. Its agent checks the port, and reports the session.
+    async fn port_forward(&self) -> Result<Reply, Refusal> {
+        let query = query::parse(self.parts.uri.query().unwrap_or_default());
+        let text = |name: &str| query.get(name).map_or("", String::as_str);
+        self.permission
+            .check_session(text("framework"), text("task"))?;
+        let response = self.exchange(reply::full(""), Some(TIMEOUT)).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            let text = format!(
+                "agent {} cannot forward ports: upgrade it to Caprock 0.9.0 or later",
+                self.agent
+            );
+            return Err(error(StatusCode::NOT_IMPLEMENTED, text));
+        }
+        self.pass_on(response)
     }
 
     /// Forwards ATTACH_CONTAINER_INPUT, whose first record names the container.

@@ -5,7 +5,7 @@ use caprock_auth::acl::Action;
 use caprock_auth::containers::{ContainerUse, Forbidden, Holder, Verb, lineage};
 use caprock_master_access::Caller;
 use caprock_model::owner::RunOwner;
-use caprock_model::{AgentId, ExecutorId, FrameworkId};
+use caprock_model::{AgentId, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::ContainerId;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
@@ -93,6 +93,31 @@ impl<'a> Permission<'a> {
         let input = call.attach_container_input.as_ref();
         let id = input.and_then(|input| input.container_id.as_ref());
         self.check_use(ContainerUse::new(Verb::AttachInput, id))
+    }
+
+    /// Checks a session in the container of a task.
+    pub fn check_session(&self, framework: &str, task: &str) -> Result<(), Refusal> {
+        let checked = ContainerUse::new(Verb::LaunchSession, None).check(
+            self.caller.rules(),
+            self.caller.principal(),
+            &self.holder_of_task(&FrameworkId::from(framework), &TaskId::from(task)),
+        );
+        checked.map_err(|forbidden| refusal(&forbidden))
+    }
+
+    /// This member may lag behind the leader, so it does not rely on the task's statuses.
+    fn holder_of_task(&self, framework: &FrameworkId, task: &TaskId) -> Holder {
+        let registry = self.proxy.published.registry();
+        let found = (registry.framework(framework)).zip(registry.task(framework, task));
+        let Some((framework, task)) = found.filter(|(_, task)| task.agent_id == *self.agent) else {
+            return Holder::default();
+        };
+        let mut holder = Holder::from_iter(owner_of(&registry, framework, task));
+        if task.group {
+            let user = task.info.user();
+            (holder.task_users).insert(user.unwrap_or_else(|| framework.info.user.clone()));
+        }
+        holder
     }
 
     fn check_use(&self, usage: ContainerUse<'_>) -> Result<(), Refusal> {

@@ -123,7 +123,9 @@ impl SessionLog {
 }
 
 fn describe(session: &SessionRecord, task: Option<&Task>) -> Result<String, Status> {
+    let connected = format!("connected to port {} of", session.port);
     let action = match Type::from_str_name(&session.call) {
+        Some(Type::LaunchNestedContainerSession) if session.port != 0 => connected.as_str(),
         Some(Type::LaunchNestedContainerSession) if session.terminal => "opened a terminal in",
         Some(Type::LaunchNestedContainerSession) => "ran a command in",
         Some(Type::LaunchContainer) if session.container.len() == 1 => "launched",

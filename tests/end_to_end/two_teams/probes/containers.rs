@@ -27,7 +27,18 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
     // The agent also serves a sandbox under its path in the file system.
     let directory = aim.world.work_dir().join("slaves").join(agent);
     let paths = || sandboxes().flat_map(|it| [format!("{}{it}", directory.display()), it]);
+    let forwards = || {
+        let running = tasks.iter().filter(|task| task.container.is_some());
+        running.map(|task| {
+            let (framework, task) = (&task.framework, &task.id);
+            let path = format!("/port-forward?framework={framework}&task={task}&port=9");
+            // The port is not the task's, so the owner's request fails after the authorization.
+            Probe::act(Request::post(path, "").to(To::Agent)).applies(false)
+        })
+    };
     match key {
+        Key::Route("POST /agents/{agent_id}/port-forward") => forwards().map(proxied).collect(),
+        Key::AgentRoute("POST /port-forward") => forwards().collect(),
         Key::Route("POST /agents/{agent_id}/api/v1") => {
             let calls = PROXIED.into_iter();
             let calls =
