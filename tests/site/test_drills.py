@@ -9,10 +9,9 @@ from xml.etree import ElementTree
 import pytest
 
 from drills import FAULTS, Report, broken, drill, taking_orders
-from harness.host import wait_until
+from harness.host import CHECKOUT, wait_until
 from harness.machine import Machine
 from harness.site import Site, site_with_cluster
-from reader import PAGES
 from workload import Workload
 
 pytestmark = pytest.mark.long
@@ -117,8 +116,8 @@ def test_orderly_reboot_is_clean_although_the_agent_stops_after_the_master(packa
 
 def test_chaos_toolkit_example_works_as_written(package: Path) -> None:
     toolkit = Path(os.environ["CAPROCK_TEST_CHAOS_TOOLKIT"])
-    section = (PAGES / "failover.md").read_text().split("## Use another tool")[1].split("\n## ")[0]
-    blocks = dict(re.findall(r"^```(\w+)\n(.*?)^```", section, re.MULTILINE | re.DOTALL))
+    page = (CHECKOUT / "examples/chaos-toolkit/README.md").read_text()
+    blocks = dict(re.findall(r"^```(\w+)\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
     # The site has no route to PyPI, so the suite has installed the version that the page names.
     install, run = blocks["sh"].split("\n", 1)
     version = install.removeprefix("pip install chaostoolkit==")
