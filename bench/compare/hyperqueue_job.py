@@ -2,6 +2,7 @@
 
 The arguments are the worker's slots, and the size of each job. The tasks' output is kept in the
 working directory, as Caprock keeps it in sandboxes. This runs in HyperQueue's own environment.
+Its client polls only once per second, so a job ends at the time of its newest output file.
 """
 
 import sys
@@ -21,10 +22,11 @@ def main() -> None:
             job = Job()
             for _ in range(count):
                 job.program(["/bin/sh", "-c", "true"])
-            started = time.perf_counter()
+            started = time.time()
             # This raises an error if a task has failed.
             client.wait_for_jobs([client.submit(job)])
-            print(time.perf_counter() - started, flush=True)
+            ended = max(it.stat().st_mtime for it in Path.cwd().rglob("*.stdout"))
+            print(ended - started, flush=True)
 
 
 if __name__ == "__main__":
