@@ -10,7 +10,7 @@ from pathlib import Path
 
 from clusters import WAIT_TIMEOUT, request, running, wait_until
 from report import Row
-from systems import Caprock
+from secured import SecuredCaprock
 
 SLOTS = 16
 COUNT = 2000
@@ -22,25 +22,25 @@ def count_at(scale: float) -> int:
     return max(SLOTS, round(COUNT * scale))
 
 
-def run_job(cluster: Caprock, name: str, count: int) -> float:
+def run_job(cluster: SecuredCaprock, name: str, count: int) -> float:
     """Returns the seconds from the submission to the last task's success."""
     leader = cluster.leader()
     job = {"name": name, "user": getpass.getuser(), "command": "true", "count": count}
     # The agent has 1,000 CPUs.
     size = {"cpus": 1000 / SLOTS, "mem": 32}
     started = time.perf_counter()
-    request(leader, "/jobs", json.dumps(job | size))
+    request(leader, "/jobs", json.dumps(job | size), login=cluster.login)
 
     def has_succeeded() -> bool:
-        return bool(request(leader, f"/jobs/{name}?runs=1")["state"] == "succeeded")
+        shown = request(leader, f"/jobs/{name}?runs=1", login=cluster.login)
+        return bool(shown["state"] == "succeeded")
 
     wait_until("Caprock's job", has_succeeded, 5 * WAIT_TIMEOUT)
     return time.perf_counter() - started
 
 
 def measure_caprock(binary: str, scale: float) -> dict[Row, float]:
-    cluster, count = Caprock(binary), count_at(scale)
-    cluster.isolation = "auto"
+    cluster, count = SecuredCaprock(binary), count_at(scale)
     with running(cluster, 1):
         run_job(cluster, "warm", WARM_UP_COUNT)
         return {RATE: count / run_job(cluster, "measured", count)}
@@ -55,8 +55,3 @@ def measure_hyperqueue(python: str, scale: float) -> dict[Row, float]:
             command, cwd=directory, env=without_progress, text=True, timeout=5 * WAIT_TIMEOUT
         )
     return {RATE: count / float(output.split()[-1])}
-
-
-def hyperqueue_version(python: str) -> str:
-    code = "from importlib.metadata import version; print(version('hyperqueue'))"
-    return subprocess.check_output([python, "-c", code], text=True).strip()

@@ -1,4 +1,4 @@
-"""Measures Caprock, Mesos, Nomad, etcd and HyperQueue in turn, and prints their medians."""
+"""Measures Caprock, Mesos, Nomad, etcd, HyperQueue and Ray in turn, and prints their medians."""
 
 import argparse
 import os
@@ -15,6 +15,7 @@ import commands
 import launches
 import overload
 import preemption
+import projects
 import quorum
 import secured
 from etcd import Etcd, TunedEtcd
@@ -24,7 +25,7 @@ from systems import Caprock, Mesos, Nomad, TunedNomad
 
 Systems = dict[str, Callable[[], dict[Row, float]]]
 
-DEFAULT_TABLES = ["quorum", "secured", "preemption", "mesos", "commands"]
+DEFAULT_TABLES = ["quorum", "secured", "preemption", "mesos", "commands", "projects"]
 CHARTED = [
     quorum.SILENT,
     quorum.KILLED,
@@ -33,6 +34,7 @@ CHARTED = [
     quorum.JOB,
     launches.ONE_AGENT,
     commands.RATE,
+    projects.SECOND,
 ]
 
 
@@ -41,6 +43,11 @@ def version(binary: str) -> str:
     if found := re.search(r"\d+\.\d+\.\d+", output):
         return found[0]
     raise RuntimeError(f"{binary} printed no version: {output}")
+
+
+def package_version(python: str, package: str) -> str:
+    code = f"from importlib.metadata import version; print(version('{package}'))"
+    return subprocess.check_output([python, "-c", code], text=True).strip()
 
 
 def alternate(systems: Systems, rounds: int) -> Results:
@@ -83,7 +90,7 @@ def main() -> None:
     if flags.baseline and not shutil.which(flags.baseline):
         parser.error(f"--baseline {flags.baseline} is not an executable file; use an absolute path")
     tables = flags.only or DEFAULT_TABLES
-    if flags.svg and not {"commands", "mesos", "quorum"}.intersection(tables):
+    if flags.svg and not {"commands", "mesos", "projects", "quorum"}.intersection(tables):
         parser.error(f"the chart does not include {' or '.join(tables)}; omit --svg")
 
     print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
@@ -154,12 +161,23 @@ def main() -> None:
         )
     if "commands" in tables:
         python = f"{flags.peers}/hyperqueue/bin/python"
-        notes += [f"HyperQueue {commands.hyperqueue_version(python)}, with one worker."]
+        notes += [f"HyperQueue {package_version(python, 'hyperqueue')}, with one worker."]
         print(f"\n{notes[-1]}")
         results |= alternate(
             {
                 **of_each(partial(commands.measure_caprock, scale=flags.scale)),
                 "HyperQueue": partial(commands.measure_hyperqueue, python, flags.scale),
+            },
+            flags.rounds,
+        )
+    if "projects" in tables:
+        ray = f"{flags.peers}/ray"
+        notes += [f"Ray {package_version(f'{ray}/bin/python', 'ray')}, with one node."]
+        print(f"\n{notes[-1]}")
+        results |= alternate(
+            {
+                **of_each(partial(projects.measure_caprock, scale=flags.scale)),
+                "Ray": partial(projects.measure_ray, ray, flags.scale),
             },
             flags.rounds,
         )
