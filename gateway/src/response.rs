@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use caprock_http::{Reply, stream};
+use caprock_http::{Reply, download, stream};
 use caprock_master_api::headers::TERM;
 use caprock_proto::recordio::Decoder;
 use http::Response;
@@ -30,6 +30,7 @@ where
     let is_lines = content_type.is_some_and(|it| it == "application/x-ndjson");
     let body = match body.size_hint().exact() {
         Some(_) => caprock_http::Body::new(FixedLength(body)),
+        None if download::is_archive(&parts.headers) => caprock_http::Body::new(Archive(body)),
         None if is_lines => caprock_http::Body::new(FixedLength(body)),
         None => caprock_http::Body::new(Records {
             body,
@@ -74,6 +75,27 @@ impl<B: Body<Data = Bytes, Error: Display> + Unpin> Body for FixedLength<B> {
 
     fn size_hint(&self) -> SizeHint {
         self.0.size_hint()
+    }
+}
+
+/// A body of unknown length, whose interruption must reach the client.
+struct Archive<B>(B);
+
+impl<B: Body<Data = Bytes, Error: Display> + Unpin> Body for Archive<B> {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let frame = ready!(Pin::new(&mut self.0).poll_frame(context));
+        Poll::Ready(frame.map(|frame| {
+            Ok(frame.unwrap_or_else(|error| {
+                tracing::info!(%error, "a download was interrupted");
+                download::interruption()
+            }))
+        }))
     }
 }
 

@@ -10,7 +10,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::{Body, Reply};
+use crate::{Body, Reply, download};
 
 /// Returns whether a response is a stream of unknown length.
 pub fn is_stream(reply: &Reply) -> bool {
@@ -20,6 +20,7 @@ pub fn is_stream(reply: &Reply) -> bool {
 /// Ends the body when `end` completes. Its producer is disconnected at that moment, even if the
 /// client is not reading.
 pub fn until(reply: Reply, end: impl Future<Output = ()> + Send + 'static) -> Reply {
+    let is_archive = download::is_archive(reply.headers());
     reply.map(|body| {
         let (body, reader) = (Some(body), Waker::noop().clone());
         let shared = Arc::new(Mutex::new(Shared { body, reader }));
@@ -31,7 +32,11 @@ pub fn until(reply: Reply, end: impl Future<Output = ()> + Send + 'static) -> Re
             shared.reader.wake_by_ref();
         });
         let watcher = watcher.abort_handle();
-        Body::new(Cutoff { shared, watcher })
+        Body::new(Cutoff {
+            shared,
+            watcher,
+            is_archive,
+        })
     })
 }
 
@@ -43,6 +48,7 @@ struct Shared {
 struct Cutoff {
     shared: Arc<Mutex<Shared>>,
     watcher: AbortHandle,
+    is_archive: bool,
 }
 
 impl Drop for Cutoff {
@@ -63,7 +69,7 @@ impl http_body::Body for Cutoff {
         shared.reader.clone_from(context.waker());
         match &mut shared.body {
             Some(body) => Pin::new(body).poll_frame(context),
-            None => Poll::Ready(None),
+            None => Poll::Ready(self.is_archive.then(|| Ok(download::interruption()))),
         }
     }
 

@@ -21,6 +21,7 @@ pub mod call;
 pub mod completion;
 pub mod cors;
 pub mod cutoff;
+pub mod download;
 mod faults;
 pub mod limits;
 pub mod logging_level;

@@ -117,7 +117,7 @@ pub trait Service: Send + Sync + 'static {
 
 /// Converts an ordinary response body to an [`AnyBody`].
 pub fn any_body(body: crate::Body) -> AnyBody {
-    body.map_err(|never| match never {}).boxed_unsync()
+    crate::download::Abortable(body).boxed_unsync()
 }
 
 /// Binds the port; nothing is served yet.

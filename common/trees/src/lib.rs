@@ -15,6 +15,7 @@
 //! caller's reader or writer is returned unchanged.
 
 mod chunker;
+pub mod download;
 mod entry;
 mod links;
 mod normalize;
