@@ -3,6 +3,7 @@
 //! Reading order: `table`, `route`, `executor`, `operator`, then the `legacy` readers.
 
 mod access;
+mod archive;
 mod audit;
 mod byte_range;
 mod clusterd;

@@ -55,6 +55,8 @@ impl TaskPort {
 pub struct Download {
     address: String,
     body: Incoming,
+    /// How long the sender may be silent.
+    timeout: Duration,
 }
 
 impl Agent {
@@ -102,8 +104,16 @@ impl Agent {
     /// Fails like [`Self::read`].
     pub async fn download(&mut self, path: &str) -> Result<Download, ClientError> {
         let (address, response) = self.get(&with_path("/files/download", path)).await?;
-        let body = response.into_body();
-        Ok(Download { address, body })
+        Ok(Download::new(address, response.into_body(), TIMEOUT))
+    }
+
+    /// Starts to download a file or a directory as a tar.
+    ///
+    /// # Errors
+    /// Fails like [`Self::read`]. Mesos agents, and those of Caprock 0.8.0, respond with 404.
+    pub async fn archive(&mut self, path: &str) -> Result<Download, ClientError> {
+        let (address, response) = self.get(&with_path("/files/archive", path)).await?;
+        Ok(Download::new(address, response.into_body(), TIMEOUT))
     }
 
     /// Fetches a JSON endpoint, such as `/containers`.
@@ -266,13 +276,21 @@ impl Agent {
 }
 
 impl Download {
+    pub(crate) fn new(address: String, body: Incoming, timeout: Duration) -> Self {
+        Self {
+            address,
+            body,
+            timeout,
+        }
+    }
+
     /// Returns the next bytes, or `None` at the end of the file.
     ///
     /// # Errors
     /// Fails if the connection breaks before the file is complete.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let piece = next_piece(&self.address, &mut self.body);
-        in_time(&self.address, TIMEOUT, piece).await
+        in_time(&self.address, self.timeout, piece).await
     }
 }
 

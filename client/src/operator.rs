@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::master::{Call, Event, Response, call};
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
+use crate::agent::Download;
 use crate::failover::handover::{Handover, Opened};
 use crate::failover::{Kind, Request, Retries, unless_retryable};
 use crate::http::{
@@ -18,6 +19,8 @@ use crate::http::{
 use crate::{ClientError, EventStream, Failover, Masters};
 
 const PATH: &str = "/api/v1";
+/// A master that copies the files of many tasks is silent while it tries their dead agents.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Returns whether a path describes the master that answers it, rather than the cluster.
 fn is_about_one_master(path: &str) -> bool {
@@ -153,6 +156,28 @@ impl Operator {
             ..Request::get(path)
         };
         Ok(self.fetch(Kind::Read, &request).await?.1)
+    }
+
+    /// Starts to download the response of an endpoint in this media type.
+    ///
+    /// # Errors
+    /// Fails if no master responds in time, or if the request is rejected.
+    pub async fn download(
+        &self,
+        path: &str,
+        media_type: &'static str,
+    ) -> Result<(HeaderMap, Download), ClientError> {
+        let request = &Request {
+            headers: HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(media_type))]),
+            ..Request::get(path)
+        };
+        let retries = &self.retries(Kind::Read);
+        let attempt = |address: String| async move {
+            unless_retryable(self.send_to(&address, request, retries).await)
+        };
+        let (address, response) = self.failover.ask(retries, attempt).await??;
+        let (head, body) = response.into_parts();
+        Ok((head.headers, Download::new(address, body, DOWNLOAD_TIMEOUT)))
     }
 
     /// Fetches an endpoint like [`Self::get_path`], and also returns its entity tag. The body is

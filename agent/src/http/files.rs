@@ -380,7 +380,8 @@ fn read_part(mut file: File, offset: Option<u64>, length: Option<u64>) -> io::Re
     })
 }
 
-async fn open(context: &Context, path: String) -> Result<File, Refusal> {
+/// Opens a file or a directory that the caller may read.
+pub async fn open(context: &Context, path: String) -> Result<File, Refusal> {
     let found = find(context, &path).await?;
     blocking(move || found.open()).await
 }
@@ -438,7 +439,8 @@ fn refusal(error: &io::Error) -> Refusal {
     })
 }
 
-fn path_of(query: &Query) -> Result<String, Refusal> {
+/// Returns the parameter `path`.
+pub fn path_of(query: &Query) -> Result<String, Refusal> {
     match query.get("path") {
         Some(path) if !path.is_empty() => Ok(path.clone()),
         _ => Err(reply::bad_request("Expecting 'path=value' in query.").into()),

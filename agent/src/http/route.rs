@@ -122,6 +122,7 @@ async fn handle(
         Endpoint::FilesBrowse => files::browse(context, headers, query).await,
         Endpoint::FilesRead => files::read(context, headers, query).await,
         Endpoint::FilesDownload => files::download(context, headers, query).await,
+        Endpoint::FilesArchive => super::archive::serve(context, query).await,
         Endpoint::FilesLogs => log_batch::read(context, raw_query).await,
         Endpoint::FilesDebug => files::debug(context, headers, query).await,
         Endpoint::PortForward => {

@@ -67,6 +67,8 @@ pub const ROUTES: &[Route] = &[
         "Proxied: read a part of a file as text"),
     local(GET, "/agents/{agent_id}/files/download", E::AgentProxy, ReadOnly, SANDBOX,
         "Proxied: download a file"),
+    local(GET, "/agents/{agent_id}/files/archive", E::AgentProxy, ReadOnly, SANDBOX,
+        "Proxied: download a file or a directory as a tar"),
     local(GET, "/agents/{agent_id}/files/logs", E::AgentProxy, ReadOnly, SANDBOX,
         "Proxied: read several logs"),
     local(GET, "/agents/{agent_id}/containers", E::AgentProxy, ReadOnly, STATISTICS,

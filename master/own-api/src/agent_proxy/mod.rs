@@ -67,11 +67,12 @@ type Refusal = Box<Reply>;
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The endpoints of an agent that masters proxy.
-const ENDPOINTS: [(&str, Kind); 10] = [
+const ENDPOINTS: [(&str, Kind); 11] = [
     ("/health", Kind::Health),
     ("/files/browse", Kind::Files),
     ("/files/read", Kind::Files),
     ("/files/download", Kind::Files),
+    ("/files/archive", Kind::Files),
     ("/files/logs", Kind::Logs),
     ("/containers", Kind::Statistics),
     ("/monitor/statistics", Kind::Statistics),

@@ -72,7 +72,7 @@ fn file(name: &str, sandbox: &str) -> Option<Probe> {
     Some(match name {
         "/files/browse" => Probe::show(get(sandbox)),
         "/files/read" => Probe::show(get(&format!("{stdout}&offset=0"))),
-        "/files/download" => Probe::show(get(&stdout)),
+        "/files/download" | "/files/archive" => Probe::show(get(&stdout)),
         "/files/logs" => Probe::show(Request::get(format!("{name}?log=0:{stdout}")).to(To::Agent)),
         "LIST_FILES" => Probe::show(call(sandbox)),
         "READ_FILE" => Probe::act(call(&stdout)),
