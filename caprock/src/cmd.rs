@@ -10,6 +10,7 @@ pub mod cert;
 pub mod clients;
 pub mod completions;
 pub mod context;
+mod copy;
 pub mod debug;
 pub mod dev;
 pub mod doctor;

@@ -54,6 +54,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("framework list", "all"),
     ("job cancel", "index if-revision submitter state user name"),
     ("job convert", "strict"),
+    ("job cp", "index"),
     ("job detach", "if-revision"),
     ("job hold", "if-revision"),
     ("job list", "all submitter state user name"),

@@ -68,6 +68,7 @@ const CASES: &[Case] = &[
     Prints("caprock job submit --name once --user $ME --command 'echo done'", ""),
     Prints("caprock job wait once", ""),
     Prints("caprock job logs 1 $ANN", "done"),
+    Prints("caprock job cp once stdout -", "done"),
     Prints("caprock usage --by team -o csv $ANN", "\ndefault,1,"),
     Prints("caprock task logs once", "done"),
     Prints("caprock task logs once -o json", "\"line\":\"done\""),

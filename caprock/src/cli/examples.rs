@@ -55,6 +55,10 @@ const EXAMPLES: &[(&str, &[Example])] = &[
         ("Open a notebook at http://127.0.0.1:8888", "notebook 8888"),
         ("Reach a named port of one instance", "web 9000 --port admin --index 2"),
     ]),
+    ("job cp", &[
+        ("Copy a directory into the current one", "train model ."),
+        ("Copy a file of each task to losses/INDEX/loss", "sweep loss losses"),
+    ]),
     ("job wait", &[("Wait up to an hour for two jobs", "17 18 --deadline 1h")]),
     ("job cancel", &[
         ("Stop and remove a service", "web"),

@@ -79,6 +79,12 @@ pub enum JobCommand {
     },
     /// Print the output of a job's tasks
     Logs(LogsFlags),
+    /// Copy a file or a directory from a job's tasks
+    ///
+    /// It reads stored results, and otherwise the sandbox, and writes like 'cp -r'. The files of a
+    /// job with several tasks go to DESTINATION/INDEX. If some are unavailable, it copies the
+    /// others and exits with 1.
+    Cp(CopyFlags),
     /// Connect a local port to a port of a job's task, such as that of a notebook
     ///
     /// It listens on 127.0.0.1, which every user of this machine can reach, and runs until it is
@@ -481,6 +487,27 @@ pub struct PortForwardFlags {
     /// Index of the task; the default is the first that is ready, or else running
     #[arg(long, value_name = "N")]
     pub index: Option<u32>,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, Args)]
+pub struct CopyFlags {
+    /// Job ID or name
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub job: String,
+    /// File or directory, relative to the sandbox; . means all stored results
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub path: String,
+    /// Local file or directory, or - for standard output
+    pub destination: std::path::PathBuf,
+    /// Copy only from the task with this index, without a directory for it
+    #[arg(long, value_name = "N")]
+    pub index: Option<u32>,
+    /// Output format; json says what was written
+    #[arg(id = DATA_FORMAT, short = 'o', long = "output", value_name = "OUTPUT")]
+    #[arg(value_enum, default_value_t)]
+    pub output: Format,
     #[command(flatten)]
     pub target: Target,
 }

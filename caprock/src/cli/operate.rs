@@ -127,15 +127,15 @@ pub enum TaskCommand {
         #[command(flatten)]
         query: QueryFlags,
     },
-    /// Copy a file out of a task's sandbox
+    /// Copy a file or a directory out of a task's sandbox
     Cp {
         #[command(flatten)]
         task: OneTask,
-        /// File, relative to the sandbox
+        /// File or directory, relative to the sandbox
         file: String,
         /// Local file or directory, or - for standard output
         destination: PathBuf,
-        /// Output format; json names the file that was written
+        /// Output format; json says what was written
         #[arg(id = DATA_FORMAT, short = 'o', long = "output", value_name = "OUTPUT")]
         #[arg(value_enum, default_value_t)]
         output: Format,

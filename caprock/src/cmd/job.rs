@@ -3,6 +3,7 @@
 mod action;
 mod cancel;
 mod convert;
+mod cp;
 mod definition;
 mod history;
 mod last_output;
@@ -104,6 +105,7 @@ fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         } => list::run(*all, submitter.as_deref(), &filter.typed, query),
         JobCommand::Status { job, all, query } => status::run(job, *all, query),
         JobCommand::Logs(flags) => logs::run(flags),
+        JobCommand::Cp(flags) => cp::run(flags),
         JobCommand::PortForward(flags) => port_forward::run(flags),
         JobCommand::Cancel {
             jobs,

@@ -47,7 +47,14 @@ pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
             destination,
             output,
             target,
-        } => block_on(files::copy(task, file, destination, *output, target))?,
+        } => {
+            let request = super::copy::Request {
+                path: file,
+                destination,
+                format: *output,
+            };
+            block_on(files::copy(task, request, target))?
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod drains;
 pub mod dry_run;
+pub mod files;
 mod filter;
 mod log;
 mod obstacle;
@@ -22,7 +23,9 @@ use crate::ids::{Index, JobId};
 use crate::queue::Rules;
 use crate::spec::Spec;
 pub use filter::Filter;
-pub use log::{LogFile, LogName, LogPiece, LogSource, NoLog, Stream};
+pub use log::{
+    LOG_OFFSET, LOG_SIZE, LogFile, LogName, LogPiece, LogSource, NoLog, SAVED_LOG, Stream,
+};
 pub use obstacle::{Obstacle, ObstacleKind};
 pub use results::{StoredResult, StoredTree};
 pub use states::{AttemptState, JobKind, RunState, VersionState};

@@ -1,11 +1,12 @@
 //! `caprock job logs`: the output of a job's tasks, read from their sandboxes.
 //!
 //! Reading order: this file (the polls), `attempts` (which output), `readers` (how it is read from
-//! many agents), `log` (what a failure means).
+//! many agents), `log` (what a failure means), `saved` (the fallback to the store).
 
 mod attempts;
 mod log;
 mod readers;
+mod saved;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -113,7 +114,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         }
         refresh.set(client.detail(&job));
     }
-    if detail.details_expired && detail.runs.is_empty() {
+    if detail.details_expired && detail.runs.is_empty() && !has_output {
         bail!(NoLog::Expired(detail.summary.id));
     }
     if !has_output {

@@ -149,6 +149,27 @@ impl Output {
         Ok(has_news.then(|| tail.piece(self.prefix.as_deref(), chunk)))
     }
 
+    /// Returns the name of a stream, with the offset at which it continues.
+    pub fn stream(&self, stream: usize) -> (&'static str, u64) {
+        (self.tails[stream].file, self.tails[stream].offset)
+    }
+
+    /// Takes the saved end of a stream. Returns what to write, and how many of the wanted bytes
+    /// before it are lost.
+    pub fn accept_saved(&mut self, stream: usize, mut chunk: LogChunk) -> (Piece, u64) {
+        let tail = &mut self.tails[stream];
+        let lines = tail.last_lines.take();
+        let skipped = lines.map_or(0, |lines| length_before_last(&chunk.data, lines));
+        let lost = match skipped {
+            0 => chunk.offset.saturating_sub(tail.offset),
+            _ => 0,
+        };
+        chunk.data.advance(skipped);
+        chunk.offset += skipped as u64;
+        tail.offset = chunk.offset;
+        (tail.piece(self.prefix.as_deref(), chunk), lost)
+    }
+
     /// Returns whether both streams were empty so far.
     pub fn is_empty(&self) -> bool {
         self.tails.iter().all(|tail| tail.offset == 0)

@@ -1,16 +1,18 @@
 //! `caprock task files` and `caprock task cp`.
 
-use std::io::Write;
-use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::bail;
+use caprock_client::ClientError;
+use caprock_trees::download::top_name;
 use serde::{Deserialize, Serialize};
 
 use super::Found;
 use crate::cli::operate::OneTask;
 use crate::cli::{QueryFlags, Target};
-use crate::output::{self, Format, Row};
+use crate::cmd::copy::{Content, Request};
+use crate::cmd::lookup::Named;
+use crate::output::{self, Row};
 
 /// An entry of `/files/browse`.
 #[derive(Serialize, Deserialize)]
@@ -61,55 +63,28 @@ pub async fn list(
 
 pub async fn copy(
     named: &OneTask,
-    file: &str,
-    destination: &Path,
-    format: Format,
+    request: Request<'_>,
     target: &Target,
 ) -> anyhow::Result<ExitCode> {
-    anyhow::ensure!(
-        format == Format::Table || destination != Path::new("-"),
-        "the file and -o json cannot share standard output: name a local file"
-    );
+    request.check()?;
     let mut found = Found::even_without_leader(named, target).await?;
-    let path = found.path_of(file);
-    let download = found.agent.download(&path).await;
-    let mut download = download.map_err(|error| found.unreadable(file, error))?;
-    let incomplete = || format!("the download of {file} is incomplete");
-    if destination == Path::new("-") {
-        while !output::is_closed()
-            && let Some(data) = download.next().await.with_context(incomplete)?
-        {
-            output::write_out(&data)?;
-        }
-        return Ok(ExitCode::SUCCESS);
-    }
-    let destination = match destination.is_dir() {
-        true => destination.join(base_name(file)),
-        false => destination.to_owned(),
+    let suffix = top_name(request.path).map_or("/.", |_| "");
+    let path = found.path_of(request.path) + suffix;
+    let unreadable = match found.agent.archive(&path).await {
+        Ok(archive) => return request.receive(archive, Content::Archive).await,
+        // Mesos agents, and those of Caprock 0.8.0, serve only single files.
+        Err(ClientError::Status {
+            status: 403 | 404, ..
+        }) => match found.agent.download(&path).await {
+            Ok(file) => return request.receive(file, Content::File).await,
+            Err(ClientError::Status { status: 400, .. }) => bail!(
+                "the agent of task {} or the masters cannot send directories: upgrade them, or \
+                 name a file",
+                found.task.id()
+            ),
+            Err(error) => error,
+        },
+        Err(error) => error,
     };
-    let cannot_write = || format!("cannot write {}", destination.display());
-    let report = || {
-        if format == Format::Json {
-            let written = destination.to_string_lossy();
-            output::print_one(&serde_json::json!({"name": file, "destination": written}))?;
-        }
-        anyhow::Ok(ExitCode::SUCCESS)
-    };
-    // A device or a pipe, such as /dev/null, must be written to and not replaced.
-    if destination.metadata().is_ok_and(|it| !it.is_file()) || destination.is_symlink() {
-        let mut file = std::fs::File::create(&destination).with_context(cannot_write)?;
-        while let Some(data) = download.next().await.with_context(incomplete)? {
-            file.write_all(&data).with_context(cannot_write)?;
-        }
-        return report();
-    }
-    // A broken download must not leave a partial file under the final name.
-    let absolute = std::path::absolute(&destination)?;
-    let directory = absolute.parent().unwrap_or(&absolute);
-    let mut partial = tempfile::NamedTempFile::new_in(directory).with_context(cannot_write)?;
-    while let Some(data) = download.next().await.with_context(incomplete)? {
-        partial.write_all(&data).with_context(cannot_write)?;
-    }
-    partial.persist(&destination).with_context(cannot_write)?;
-    report()
+    Err(found.unreadable(request.path, unreadable))
 }

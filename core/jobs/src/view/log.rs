@@ -5,6 +5,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Index, JobId};
 
+/// The media type with which a client asks for the bytes of a log's saved end, and not for its
+/// sandbox.
+pub const SAVED_LOG: &str = "application/vnd.caprock.saved-log";
+/// The response header with the position of such bytes in the whole log.
+pub const LOG_OFFSET: &str = "caprock-offset";
+/// The response header with the size of the whole log.
+pub const LOG_SIZE: &str = "caprock-log-size";
+
 /// One of the two outputs of a task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -77,6 +85,10 @@ pub struct LogPiece {
     pub more: bool,
     /// Whether the attempt has finished, and this piece is the end of its output.
     pub complete: bool,
+    /// Whether the output before `offset` is missing because the sandbox is unavailable, and only
+    /// the end of the log was saved.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub saved_end: bool,
     /// If no leader was asked, the age of the state from which the attempt was chosen. The output
     /// itself is current.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -101,6 +113,7 @@ impl LogPiece {
             text: String::from_utf8_lossy(&bytes[..length]).into_owned(),
             more,
             complete,
+            saved_end: false,
             state_age_ms: None,
         }
     }

@@ -27,6 +27,8 @@ pub struct Attempt {
     pub never_started: Option<String>,
     /// The agent could not launch the task, so any output is the agent's.
     pub is_launch_failure: bool,
+    /// The store has the end of its main container's logs.
+    pub is_saved: bool,
 }
 
 impl Attempt {
@@ -75,7 +77,10 @@ impl Attempt {
         let has_exited = end.exit_code.is_some() || reason == Some(EndReason::Completed);
         // A sidecar that has failed has output of its own.
         let has_run = !self.is_starting || has_exited || failed_sidecar.is_some();
+        let index = Index(self.position().0);
+        let stored = detail.results.binary_search_by_key(&index, |it| it.index);
         Self {
+            is_saved: stored.is_ok_and(|at| detail.results[at].logs.task == self.id),
             has_ended: true,
             is_starting: false,
             failed_sidecar: failed_sidecar.map(str::to_owned),
@@ -102,7 +107,17 @@ impl Attempt {
 pub fn selected(detail: &Detail, flags: &LogsFlags, follows: bool) -> anyhow::Result<Vec<Attempt>> {
     let job = detail.summary.id;
     if detail.details_expired && detail.runs.is_empty() {
-        bail!(NoLog::Expired(job));
+        let saved = detail.results.iter().map(|stored| Attempt {
+            id: stored.logs.task.clone(),
+            has_ended: true,
+            is_saved: true,
+            ..Attempt::default()
+        });
+        let saved = Vec::from_iter(saved.filter(|it| it.is_selected(flags) && !flags.previous));
+        if saved.is_empty() {
+            bail!(NoLog::Expired(job));
+        }
+        return Ok(saved);
     }
     let is_missing = |index: &Index| detail.runs.iter().all(|task| task.index != *index);
     if let Some(index) = flags.index.map(Index).filter(is_missing) {

@@ -51,7 +51,8 @@ struct Failure {
 impl Log {
     pub fn new(attempt: Attempt, detail: &Detail, flags: &LogsFlags, tail: Option<usize>) -> Self {
         let (framework, id) = (&detail.framework_id, &attempt.id);
-        let mut output = Output::new(framework, id, detail.runs.len() > 1);
+        let tasks = detail.runs.len().max(detail.results.len());
+        let mut output = Output::new(framework, id, tasks > 1);
         if attempt.has_sidecars {
             let sidecar = flags.sidecar.as_ref();
             let member = sidecar.map_or_else(|| id.clone(), |name| JobTaskId::of_sidecar(id, name));
@@ -83,6 +84,11 @@ impl Log {
         let failure = self.failure.as_ref();
         let is_overdue = failure.is_some_and(|it| it.since.elapsed() > OUTAGE_MAX);
         self.is_last_try = pass == Pass::Only || (pass == Pass::AfterJob && is_overdue);
+    }
+
+    /// Returns whether the store has the end of this log.
+    pub fn is_saved(&self) -> bool {
+        self.attempt.is_saved && self.sidecar.is_none()
     }
 
     pub fn has_failed(&self) -> bool {

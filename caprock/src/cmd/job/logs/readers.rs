@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
 use super::log::Log;
+use super::saved;
 use crate::cli::Target;
 use crate::cmd::last_known;
 use crate::cmd::lookup::{self, Named};
@@ -22,6 +23,8 @@ use crate::cmd::run::output::Piece;
 
 /// How long the output of other agents waits for a silent one.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a silent agent is waited for if the store has the end of the log.
+const SAVED_TIMEOUT: Duration = Duration::from_secs(5);
 const LATE_POLL: Duration = Duration::from_millis(20);
 /// Each request in flight needs a file descriptor.
 const REQUESTS_MAX: usize = 128;
@@ -108,6 +111,7 @@ impl<'a> Readers<'a> {
                 agent,
                 operator: last_known::impatient(self.target),
             },
+            leader: lookup::operator(self.target),
             requests: Rc::clone(&self.requests),
             events: sender,
         };
@@ -184,6 +188,7 @@ impl Source {
 struct Worker {
     reader: LogReader,
     watch: Watch,
+    leader: Operator,
     requests: Rc<Semaphore>,
     events: mpsc::Sender<Event>,
 }
@@ -193,7 +198,27 @@ impl Worker {
         while let Some(mut order) = orders.recv().await {
             self.reader.forget();
             let mut outage: Option<Rc<ClientError>> = None;
+            // A job that has forgotten its tasks names no agent.
+            let mut prefers_store = self.watch.at.id.is_empty();
             while let Some(mut log) = order.logs.pop_front() {
+                if log.is_saved() {
+                    if !prefers_store && outage.is_none() {
+                        let Err(error) = self.read(&mut log, &order).await else {
+                            self.send(Event::End(Box::new(log), None)).await;
+                            continue;
+                        };
+                        if error.access_problem().is_some() {
+                            let error = Some(Rc::new(error));
+                            self.send(Event::End(Box::new(log), error)).await;
+                            continue;
+                        }
+                        prefers_store = error.is_agent_unavailable();
+                    }
+                    let error = Box::pin(self.read_saved(&mut log)).await.err();
+                    let error = error.map(Rc::new);
+                    self.send(Event::End(Box::new(log), error)).await;
+                    continue;
+                }
                 let error = match &outage {
                     Some(error) => Some(Rc::clone(error)),
                     None => self.read(&mut log, &order).await.err().map(Rc::new),
@@ -224,6 +249,26 @@ impl Worker {
         Ok(())
     }
 
+    /// Continues a log with its saved end.
+    async fn read_saved(&self, log: &mut Log) -> Result<(), ClientError> {
+        for stream in 0..log.output.positions().count() {
+            let (name, offset) = log.output.stream(stream);
+            let permit = self.requests.acquire().await;
+            let chunk = saved::read(&self.leader, &log.attempt.id, name, offset).await?;
+            drop(permit);
+            let (piece, lost) = log.output.accept_saved(stream, chunk);
+            if lost > 0 {
+                eprintln!(
+                    "caprock: this is only the saved end of the {name} of {}, without {lost} \
+                     earlier bytes: its sandbox is unavailable",
+                    log.attempt.id
+                );
+            }
+            self.send(Event::Piece(piece)).await;
+        }
+        Ok(())
+    }
+
     async fn read_part(
         &mut self,
         log: &Log,
@@ -246,6 +291,10 @@ impl Worker {
             biased;
             part = Box::pin(self.reader.read(first, positions, length)) => part,
             error = Box::pin(self.watch.until_lost()) => Err(error),
+            () = sleep(SAVED_TIMEOUT), if log.is_saved() => Err(ClientError::Broken {
+                address: log.attempt.agent.address.clone(),
+                reason: "the agent does not respond".to_owned(),
+            }),
         }
     }
 

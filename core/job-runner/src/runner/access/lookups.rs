@@ -316,6 +316,20 @@ impl Visible<'_> {
         summary
     }
 
+    /// Checks that the caller may read the job's files, also those that have left its sandboxes.
+    ///
+    /// # Errors
+    /// The caller may not read the job's sandboxes.
+    pub fn check_sandboxes(&self) -> Result<(), Forbidden> {
+        let action = Action::AccessSandboxes;
+        let owner = self.jobs.spec(self.id).map(Spec::owner);
+        if owner.is_some_and(|owner| self.rights.allows_on(action, owner)) {
+            return Ok(());
+        }
+        let team = owner.and_then(|owner| owner.team);
+        Err(Forbidden::Denied(self.rights.denial(action, team)))
+    }
+
     /// Returns where a log is. The proxy to agents checks the owner of a sandbox. Until there is
     /// one, the job's owner decides.
     ///

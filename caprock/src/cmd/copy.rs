@@ -1,0 +1,123 @@
+//! Receives the downloads of `caprock job cp` and `caprock task cp`, and reports them.
+
+mod destination;
+
+use std::io::{self, Read};
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::ensure;
+use bytes::{Buf, Bytes};
+use caprock_client::agent::Download;
+use caprock_trees::download::{self, Item, Kind, top_name};
+use indicatif::{ProgressBar, ProgressStyle};
+use tokio::runtime::Handle;
+
+use crate::output::{self, Format};
+use destination::Destination;
+
+/// What a download holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Content {
+    Archive,
+    /// An archive with a directory for each index.
+    IndexedArchive,
+    /// The bytes of one file.
+    File,
+}
+
+/// The arguments of a copy.
+#[derive(Debug, Clone, Copy)]
+pub struct Request<'a> {
+    pub path: &'a str,
+    pub destination: &'a Path,
+    pub format: Format,
+}
+
+impl Request<'_> {
+    /// Rejects arguments that contradict each other.
+    pub fn check(self) -> anyhow::Result<()> {
+        ensure!(
+            self.format == Format::Table || self.destination != Path::new("-"),
+            "the file and -o json cannot share standard output: name a local file"
+        );
+        Ok(())
+    }
+
+    /// Writes a download to the destination. It fails unless everything has arrived.
+    pub async fn receive(self, download: Download, content: Content) -> anyhow::Result<ExitCode> {
+        let top = top_name(self.path).filter(|_| content != Content::IndexedArchive);
+        let mut destination = Destination::new(self.destination, top)?;
+        let name = top.unwrap_or_default().into();
+        let style = ProgressStyle::with_template("{spinner} {bytes} {bytes_per_sec} {wide_msg}")?;
+        let progress = match self.destination == Path::new("-") {
+            true => ProgressBar::hidden(),
+            false => ProgressBar::no_length().with_style(style),
+        };
+        let mut input = progress.wrap_read(Input {
+            download,
+            rest: Bytes::new(),
+            runtime: Handle::current(),
+        });
+        let work = tokio::task::spawn_blocking(move || {
+            let mut add = |item: Item, content: &mut dyn Read| {
+                progress.set_message(output::visible(&item.path.to_string_lossy()).into_owned());
+                destination.add(&item, content)
+            };
+            let outcome = if content == Content::File {
+                let file = Item {
+                    path: name,
+                    kind: Kind::File { size: 0 },
+                    mode: 0o644,
+                    modified: 0,
+                };
+                add(file, &mut input)
+            } else {
+                download::read(&mut input, &mut add)
+            };
+            progress.finish_and_clear();
+            (destination, outcome)
+        });
+        let (destination, outcome) = work.await?;
+        let error = outcome.err().filter(|_| !output::is_closed());
+        let error = error.map(|error| error.to_string()).unwrap_or_default();
+        if self.format == Format::Json {
+            output::print_one(&serde_json::json!({
+                "name": self.path,
+                "destination": destination.written().to_string_lossy(),
+                "files": destination.files,
+                "bytes": destination.bytes,
+                "errors": Vec::from_iter(error.lines()),
+            }))?;
+        }
+        if error.is_empty() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        for line in error.lines() {
+            eprintln!("caprock: {}", output::visible(line));
+        }
+        let (path, files) = (output::visible(self.path), destination.files);
+        eprintln!("caprock: the copy of '{path}' is incomplete; files written: {files}");
+        Ok(ExitCode::FAILURE)
+    }
+}
+
+/// A download, for a thread that may block.
+struct Input {
+    download: Download,
+    rest: Bytes,
+    runtime: Handle,
+}
+
+impl Read for Input {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.rest.is_empty() {
+            let next = self.runtime.block_on(self.download.next());
+            match next.map_err(|error| io::Error::other(error.to_string()))? {
+                Some(data) => self.rest = data,
+                None => return Ok(0),
+            }
+        }
+        (&mut self.rest).reader().read(buffer)
+    }
+}

@@ -1,0 +1,141 @@
+//! Decides where the files of a job's tasks are read: in the store, or in their sandboxes.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use caprock_model::tree::TreeId;
+
+use super::{Detail, NoLog, StoredResult, Task};
+use crate::ids::Index;
+
+/// The response header which says that an archive has a directory for each index.
+pub const INDEXED: &str = "caprock-indexed";
+
+/// A place that may have the files of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    Store {
+        owner: String,
+        tree: TreeId,
+        /// It has only the results among the files that were asked for.
+        is_partial: bool,
+    },
+    Sandbox {
+        agent_id: String,
+        /// The virtual path on the agent, with a slash at its end.
+        directory: String,
+    },
+}
+
+/// Returns the places that may have a path, for each selected index, in the order in which to try
+/// them. The path is relative to the sandbox, and `.` means the results of a task that has any.
+///
+/// # Errors
+/// The job has no such task, or has forgotten its tasks.
+pub fn places(
+    detail: &Detail,
+    index: Option<Index>,
+    path: &str,
+) -> Result<BTreeMap<Index, Vec<Place>>, NoLog> {
+    let mut tasks = BTreeMap::<Index, (Option<&Task>, Option<&StoredResult>)>::new();
+    for run in &detail.runs {
+        tasks.entry(run.index).or_default().0 = Some(run);
+    }
+    for stored in &detail.results {
+        tasks.entry(stored.index).or_default().1 = Some(stored);
+    }
+    if tasks.is_empty() && detail.details_expired {
+        return Err(NoLog::Expired(detail.summary.id));
+    }
+    tasks.retain(|own, _| index.is_none_or(|index| index == *own));
+    if tasks.is_empty() {
+        return Err(NoLog::Index(detail.summary.id, index.unwrap_or_default()));
+    }
+    let coverage = Coverage::of(path, &detail.spec.results);
+    let of_task = |(run, stored): (Option<&Task>, Option<&StoredResult>)| {
+        let stored = stored.filter(|_| coverage != Coverage::Nothing);
+        let store = stored.and_then(|stored| {
+            Some(Place::Store {
+                owner: stored.owner.clone(),
+                tree: stored.files.as_ref()?.id,
+                is_partial: coverage == Coverage::Part,
+            })
+        });
+        let sandbox = run.and_then(|run| sandbox(run, &detail.framework_id));
+        // A running attempt has a newer checkpoint than the one that was stored before it.
+        let is_running = run.is_some_and(|run| run.started_at.is_some() && run.ended_at.is_none());
+        let order = match coverage {
+            Coverage::Results if store.is_some() => [store, None],
+            Coverage::Whole if !is_running => [store, sandbox],
+            _ => [sandbox, store],
+        };
+        Vec::from_iter(order.into_iter().flatten())
+    };
+    let tasks = tasks.into_iter();
+    Ok(tasks.map(|(index, task)| (index, of_task(task))).collect())
+}
+
+/// Returns the sandbox of the latest attempt.
+fn sandbox(run: &Task, framework: &str) -> Option<Place> {
+    let current = run.id.as_ref().zip(run.agent.as_ref());
+    let current = current.map(|(id, agent)| (id, agent, run.has_sidecars == Some(true)));
+    let previous = run.attempts.last();
+    let previous = previous.map(|it| (&it.id, &it.agent, it.has_sidecars));
+    let (task, agent, has_sidecars) = current.or(previous)?;
+    let mut directory = format!("/frameworks/{framework}/executors/{task}/runs/latest/");
+    if has_sidecars {
+        directory += &format!("tasks/{task}/");
+    }
+    Some(Place::Sandbox {
+        agent_id: agent.id.clone(),
+        directory,
+    })
+}
+
+/// How much of a path the declared results hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Coverage {
+    /// The path is `.`, which means the results themselves.
+    Results,
+    Whole,
+    /// The path is a directory that contains a result, and maybe other files.
+    Part,
+    Nothing,
+}
+
+impl Coverage {
+    fn of(path: &str, results: &[String]) -> Self {
+        // The leading `.` makes `./out` equal to `out`.
+        let rooted = |path: &str| Path::new(".").join(path);
+        let path = rooted(path);
+        if path == Path::new(".") {
+            Self::Results
+        } else if results.iter().any(|it| path.starts_with(rooted(it))) {
+            Self::Whole
+        } else if results.iter().any(|it| rooted(it).starts_with(&path)) {
+            Self::Part
+        } else {
+            Self::Nothing
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_cover_whole_components_of_a_path() {
+        let results = ["./out/model/".to_owned()];
+        for (path, coverage) in [
+            (".", Coverage::Results),
+            ("", Coverage::Results),
+            ("out/model", Coverage::Whole),
+            ("./out/model/weights", Coverage::Whole),
+            ("out/.", Coverage::Part),
+            ("out/models", Coverage::Nothing),
+        ] {
+            assert_eq!(Coverage::of(path, &results), coverage, "{path}");
+        }
+    }
+}
