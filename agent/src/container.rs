@@ -16,6 +16,7 @@ pub mod stored_owner;
 pub mod team_file;
 #[cfg(test)]
 pub mod test_support;
+pub mod trees;
 pub mod view;
 pub mod watch;
 

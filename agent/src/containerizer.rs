@@ -10,6 +10,7 @@
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► description ─► home ─► container_config
 //!                 launch ─► waiting
+//!  trees          launch ─► unpack ─► tree_process ─► fetch; results ─► tree_process
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, features, identity, namespaces
 //!  shared state   state ─► collector, descriptors, enclosures, launchers, exits, counts, settings
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
@@ -63,6 +64,7 @@ mod prepare;
 pub mod protections;
 mod recover;
 mod registry_login;
+mod results;
 mod rootfs;
 mod self_test;
 mod settings;
@@ -73,6 +75,8 @@ mod subject;
 mod supported;
 mod templates;
 pub mod tools;
+mod tree_process;
+mod unpack;
 mod unused_images;
 mod waiting;
 

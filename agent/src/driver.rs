@@ -337,6 +337,8 @@ impl Loop {
                 self.checks.start(container, check, health, style);
             }
             Effect::StopChecks(container) => self.checks.stop(&container),
+            Effect::SaveResults(spec) => self.containerizer.save_results(*spec),
+            Effect::StopSaving(container) => self.containerizer.stop_saving(&container),
             Effect::CollectSandbox(container) => self.containerizer.collect(&container),
             Effect::Wake { at, key } => self.timers.set(key, at),
             Effect::Log(line) => caprock_process::log_line!(*line),

@@ -123,13 +123,15 @@ impl Item {
 impl From<&Uri> for Item {
     fn from(uri: &Uri) -> Self {
         let of_job = uri.value.strip_prefix(destination::PREFIX);
+        let value = of_job.unwrap_or(&uri.value).trim();
         Self {
-            uri: of_job.unwrap_or(&uri.value).trim().to_string(),
+            uri: value.to_string(),
             has_destination: of_job.is_some(),
             is_of_job: false,
             executable: uri.executable(),
             extract: uri.extract(),
-            cache: uri.cache(),
+            // A file with a checksum cannot be out of date.
+            cache: uri.cache() || checksum::split(value).0.is_some(),
             output_file: uri.output_file.clone().filter(|name| !name.is_empty()),
         }
     }
@@ -164,6 +166,10 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
     if let Some(dir) = target.parent() {
         fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     }
+    // A download replaces the file of a workspace, which may be read-only or a link.
+    if item.is_of_job && target.symlink_metadata().is_ok_and(|it| !it.is_dir()) {
+        fs::remove_file(&target).map_err(|error| Error::file("replace", &target, error))?;
+    }
     let cache = spec.cache.as_ref().filter(|_| item.cache);
     // The registration timeout ends a framework's download, but not a job's.
     let limit = item.is_of_job.then_some(spec.stall_timeout);
@@ -183,7 +189,14 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
         checksum::verify(path, checksum)
     };
     match cache.filter(|_| !matches!(source, Source::Local(_))) {
-        Some(directory) => cache::fetch(directory, &item.uri, &target, save)?,
+        Some(directory) => {
+            cache::fetch(directory, &item.uri, &target, save)?;
+            // Other tasks of the same user may be able to write to the cache.
+            if checksum::verify(&target, checksum).is_err() {
+                cache::forget(directory, &item.uri)?;
+                save(&target)?;
+            }
+        }
         None => save(&target)?,
     }
     if item.executable {

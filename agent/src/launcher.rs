@@ -28,6 +28,7 @@ mod signals;
 mod supervision;
 mod team_init;
 mod terminal;
+mod trees;
 mod turns;
 
 use std::ffi::OsString;
@@ -48,6 +49,9 @@ pub const FORK_SERVER: &str = "--fork-server";
 
 /// The argument of a fetcher process. It reads its work from stdin, and prints an error to stdout.
 pub(crate) const FETCH: &str = "--fetch";
+
+/// The argument of a process that unpacks or packs trees: see [`crate::container::trees`].
+pub(crate) const TREES: &str = "--trees";
 
 /// The first argument of a process that runs a session's command, with stdin as its controlling
 /// terminal if that is a terminal.
@@ -99,6 +103,7 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let outcome = match arguments.as_slice() {
         [word] if word == FETCH => fetch::run(),
+        [word] if word == TREES => return trees::run(),
         [word] if word == CHECK => return command::begin_check().report_to_session(),
         [word] if word == FORK_SERVER => fork_server::run(None),
         [word, group] if word == FORK_SERVER => fork_server::run(Some(Path::new(group))),

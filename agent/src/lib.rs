@@ -13,8 +13,8 @@
 //! `connections` are the event loop; `checkpoint_store` and `disk_reserve` persist state;
 //! `master_link` and `http` are the network interfaces, guarded by `auth`, `passwords`, `acl`,
 //! `cluster_rules` and `access_link`;
-//! `containerizer` with [`launcher`], `container`, `fetcher`, `secrets` and `checks` runs the
-//! tasks; `monitor` measures the machine.
+//! `containerizer` with [`launcher`], `container`, `fetcher`, `store`, `secrets` and `checks` runs
+//! the tasks; `monitor` measures the machine.
 //!
 //! [`master_link`], [`inbox`], [`links`] and [`timers`] are also used by the simulated agents of
 //! `caprock-bench`, which are another shell around the same state machine.
@@ -57,6 +57,7 @@ mod processes;
 mod scheduling;
 mod secrets;
 pub mod signals;
+mod store;
 pub mod timers;
 mod volumes;
 

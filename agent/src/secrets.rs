@@ -62,6 +62,11 @@ impl Resolver {
         &self.masters
     }
 
+    /// Returns the connector with which it reaches them.
+    pub fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
     /// Resolves all references in a message. Without references, it makes no request.
     pub async fn resolve(&self, owner: Owner, message: &mut impl HasSecrets) -> Result<(), Error> {
         let names = message.secret_names();

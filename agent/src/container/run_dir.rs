@@ -62,6 +62,8 @@ const BELOW: &str = "containers";
 
 /// The path of the directory with a plain container's secret files.
 const SECRETS: &str = "secrets.json";
+/// Marks a container whose sandbox has results, which are stored after its exit.
+const RESULTS: &str = "results";
 /// The path of a batch script's `TMPDIR`.
 const TMPDIR: &str = "tmpdir.json";
 
@@ -424,10 +426,16 @@ impl RunDir {
         Ok(true)
     }
 
-    /// Returns whether all processes have exited and the exit status is known.
+    /// Keeps the sandbox after the container's exit, until the state machine releases it.
+    pub fn mark_results(&self) -> io::Result<()> {
+        self.make()?;
+        self.write_atomically(RESULTS, "")
+    }
+
+    /// Returns whether all processes have exited, the exit status is known, and no results wait.
     pub fn has_terminated(&self) -> bool {
         let ended = self.status().is_some() && self.processes().is_none();
-        ended || self.collect_after().is_some()
+        (ended && !self.path.join(RESULTS).exists()) || self.collect_after().is_some()
     }
 
     /// Returns the time at which the container terminated, if it has.

@@ -119,6 +119,7 @@ impl Containerizer {
             is_executor: false,
             is_measured: false,
             batch_job: None,
+            trees: None,
             network_of: None,
             pod: None,
             resources: ContainerResources::default(),

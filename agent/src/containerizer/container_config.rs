@@ -4,7 +4,9 @@
 use std::path::{Path, PathBuf};
 
 use caprock_agent_core::{ContainerResources, LaunchSpec, VolumeMount};
+use caprock_model::job_task::Transfers;
 use caprock_model::{Confinement, Protection};
+use caprock_proto::caprock::store::TaskName;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
 use super::error::Error;
@@ -17,6 +19,7 @@ use super::{cgroups, confinement, environment, java_library, supported};
 use crate::container::account::{self, Account};
 use crate::container::run_dir::{ExecSpec, RunDir};
 use crate::container::sandbox::Sandbox;
+use crate::container::trees::Place;
 use crate::volumes;
 
 /// Everything that is needed to launch a container.
@@ -40,6 +43,8 @@ pub(super) struct ContainerConfig {
     pub is_measured: bool,
     /// See [`LaunchSpec::batch_job`].
     pub batch_job: Option<String>,
+    /// Set if it has a workspace, inputs or results.
+    pub trees: Option<Box<Trees>>,
     /// The ancestor container whose network this container uses.
     pub network_of: Option<String>,
     /// The pod whose network this container shares.
@@ -66,6 +71,15 @@ pub(super) struct ContainerConfig {
     pub parent_sandbox: Option<PathBuf>,
     /// The main process of the parent container, if the parent has its own namespaces.
     pub parent_pid: Option<u32>,
+}
+
+/// The stored directories that a task gets in its sandbox.
+#[derive(Debug, Clone)]
+pub(super) struct Trees {
+    pub task: TaskName,
+    pub transfers: Transfers,
+    /// The task's user is part of this, because a Docker engine's client runs as the agent's.
+    pub place: Place,
 }
 
 impl ContainerConfig {
@@ -102,6 +116,10 @@ impl Containerizer {
         if spec.container_info.iter().all(|it| it.docker.is_none()) {
             let mounts = spec.pod_volumes.iter().chain(&spec.volumes);
             volumes::hand_over(work_dir, mounts, account.as_ref())?;
+        }
+        let trees = trees_of(&spec, &sandbox.path, account.as_ref());
+        if spec.transfers.iter().any(|it| !it.results.is_empty()) {
+            run.mark_results().map_err(Error::Sandbox)?;
         }
         let mut parent = None;
         if let Some(pod) = &spec.parent {
@@ -146,6 +164,7 @@ impl Containerizer {
             inherited: confinement::inherited_from(parent.as_ref()),
             is_measured: spec.is_job,
             batch_job: spec.batch_job,
+            trees,
             is_executor: spec.task_id.is_none(),
             inside: None,
             network_of: None,
@@ -185,4 +204,18 @@ impl Containerizer {
             None => Ok(None),
         }
     }
+}
+
+/// `sandbox` is that of the pod, if the task has one.
+fn trees_of(spec: &LaunchSpec, sandbox: &Path, account: Option<&Account>) -> Option<Box<Trees>> {
+    let transfers = spec.transfers.as_deref()?;
+    let member = spec.parent.as_ref().map(|_| &spec.container);
+    Some(Box::new(Trees {
+        task: TaskName {
+            agent_id: spec.agent_id.clone(),
+            task_id: spec.task_id.clone().unwrap_or_default(),
+        },
+        transfers: transfers.clone(),
+        place: Place::new(sandbox.to_owned(), member, account.cloned()),
+    }))
 }

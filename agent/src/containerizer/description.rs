@@ -2,6 +2,8 @@
 //! (`prepare`), an OCI runtime (`oci_bundle`) and a Docker engine (`engine`) only apply the result.
 //! docs/reference/containers.md lists the differences that remain between them.
 
+use std::path::PathBuf;
+
 use caprock_model::Protection;
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_proto::mesos::v1::linux_info::IpcMode;
@@ -51,6 +53,8 @@ pub(super) struct Description {
     pub process_limit: Option<u64>,
     /// The signal that replaces SIGTERM and the image's stop signal.
     pub stop_signal: Option<Signal>,
+    /// The directory that replaces the image's `WORKDIR`.
+    pub working_dir: Option<PathBuf>,
 }
 
 impl Description {
@@ -94,8 +98,12 @@ impl Description {
             .copied()
             .unwrap_or_default();
         let of_job = config.is_measured.then(|| environment::job_defaults(cpus));
+        // The workspace, the inputs and the results are all relative to the sandbox.
+        let starts_in_sandbox = config.trees.is_some() && !has_machine_root;
+        let mounted_sandbox = &settings.tools.allowed.defaults.sandbox_directory;
         Ok(Self {
             is_ordinary,
+            working_dir: starts_in_sandbox.then(|| mounted_sandbox.clone()),
             default_variables: of_job.unwrap_or_default(),
             pids: scope(Protection::Processes, asks_for_own_pids(info), of_team),
             ipc: scope(Protection::Tmp, asks_for_own_ipc(info), Scope::Own),

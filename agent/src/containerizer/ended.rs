@@ -276,6 +276,10 @@ mod tests {
         assert_eq!(remove_all(work.path()), 2);
         assert!(!runs.path.exists());
         assert_eq!(run.status(), Some(0));
+        runs.create(None).unwrap();
+        run.mark_results().unwrap();
+        remove_all(work.path());
+        assert!(runs.path.exists(), "its results are not stored yet");
     }
 
     #[test]

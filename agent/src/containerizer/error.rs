@@ -184,6 +184,8 @@ pub enum Error {
     InjectGpus(#[source] GpuError),
     #[error("{pull}; cannot read the Docker configuration in the sandbox: {source}")]
     SandboxLogin { pull: Box<Self>, source: io::Error },
+    #[error("Failed to download the workspace or an input: {0}")]
+    Store(#[from] crate::store::Error),
     #[error("Failed to fetch all URIs: {0}")]
     FetcherExited(ExitStatus),
     #[error("the launcher exited without a reply")]

@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::error::Error;
 use super::prepare::Prepared;
 use super::state::Containerizer;
+use crate::container::account::Account;
 use crate::container::signal::signal_group;
 use crate::fetcher::FetchSpec;
 use crate::launcher::FETCH;
@@ -19,7 +20,7 @@ use crate::processes::Identity;
 const FETCH_ERROR_MAX_BYTES: u64 = 4096;
 
 /// A fetcher process. If its launch is cancelled, it is killed together with its Hadoop client.
-struct Fetcher(tokio::process::Child);
+pub(super) struct Fetcher(pub tokio::process::Child);
 
 impl Drop for Fetcher {
     fn drop(&mut self) {
@@ -27,6 +28,15 @@ impl Drop for Fetcher {
         if let Some(leader) = self.0.id() {
             signal_group(leader, Signal::KILL);
         }
+    }
+}
+
+/// Returns the user of the fetcher. A Docker engine's client runs as the agent's user, who must not
+/// write among the files of a workspace.
+fn account_of(prepared: &Prepared) -> Option<&Account> {
+    match &prepared.trees {
+        Some(trees) => trees.place.account.as_ref(),
+        None => prepared.launch_info.account.as_ref(),
     }
 }
 
@@ -40,7 +50,7 @@ impl Containerizer {
         let Some(cache) = cache.filter(|_| prepared.items.iter().any(|item| item.cache)) else {
             return self.run_fetcher(prepared, None).await;
         };
-        let directory = cache.directory_of(prepared.launch_info.account.as_ref());
+        let directory = cache.directory_of(account_of(prepared), prepared.team.as_deref());
         let directory = directory.inspect_err(|error| {
             tracing::warn!(%error, "cannot use the fetcher cache; downloading directly");
         });
@@ -61,7 +71,7 @@ impl Containerizer {
             items: prepared.items.clone(),
             frameworks_home: self.settings().frameworks_home.clone(),
             hadoop_home: self.settings().hadoop_home.clone(),
-            account: prepared.launch_info.account.clone(),
+            account: account_of(prepared).cloned(),
             stall_timeout: self.settings().fetcher_stall_timeout,
             cache,
             hidden: protections.hidden_from_fetcher(prepared.launch_info.confinement),

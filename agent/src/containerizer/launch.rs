@@ -198,6 +198,9 @@ impl Containerizer {
     ) -> Result<Started, Error> {
         let (fetched, is_fetched) = watch::channel(false);
         let fetch = async {
+            if let Some(trees) = &prepared.trees {
+                Box::pin(self.unpack_trees(trees)).await?;
+            }
             self.fetch(&prepared).await?;
             fetched.send_replace(true);
             Ok::<_, Error>(())
@@ -218,7 +221,8 @@ impl Containerizer {
             }
         });
         // Only a stall ends a job's download, as it does the pull of an image.
-        let provided = if prepared.root.is_some() || prepared.items.iter().any(|it| it.is_of_job) {
+        let of_job = prepared.trees.is_some() || prepared.items.iter().any(|it| it.is_of_job);
+        let provided = if prepared.root.is_some() || of_job {
             self.report_if_slow(&prepared.id, provided).await
         } else {
             provided.await

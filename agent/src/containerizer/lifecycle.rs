@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use caprock_agent_core::{ContainerResources, Input, LaunchSpec, VolumeMount, VolumeWork};
 use caprock_images::Images;
@@ -26,6 +27,7 @@ use super::settings::Settings;
 use super::state::{Containerizer, Live, Sessions, Shared};
 use crate::container::run_dir::{Grace, LaunchInfo, RunDir};
 use crate::inbox::Inbox;
+use crate::store::Store;
 use crate::volumes;
 
 impl Containerizer {
@@ -37,6 +39,12 @@ impl Containerizer {
         image_collector::start(&settings);
         let collector = Collector::start(&settings, Arc::clone(&counts));
         let live = Mutex::new(BTreeMap::new());
+        let store = Store::new(
+            settings.secrets.masters().clone(),
+            settings.secrets.connector().clone(),
+            settings.tools.fetcher_cache.clone(),
+            Duration::from_secs_f64(settings.fetcher_stall_timeout.seconds_f64()),
+        );
         Ok(Self {
             shared: Arc::new(Shared {
                 settings,
@@ -55,6 +63,8 @@ impl Containerizer {
                 fork_server: ForkServer::default(),
                 descriptors: Descriptors::default(),
                 counts,
+                store,
+                savings: Mutex::default(),
             }),
         })
     }

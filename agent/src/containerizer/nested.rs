@@ -184,6 +184,7 @@ impl Containerizer {
             is_executor: false,
             is_measured: false,
             batch_job: None,
+            trees: None,
             inside,
             // The top-level container or pod is the one that is attached to networks.
             network_of: above.first().cloned(),

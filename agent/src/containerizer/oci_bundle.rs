@@ -129,6 +129,9 @@ impl Containerizer {
         if let Some(signal) = description.stop_signal {
             container.stop_signal = Some(signal.as_raw());
         }
+        if let Some(directory) = &description.working_dir {
+            container.working_dir.clone_from(directory);
+        }
         if description.no_new_privileges {
             confinement::forbid_new_privileges(container);
         }

@@ -10,7 +10,7 @@ use caprock_model::job_task::slurm;
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_runtime::container::Namespace;
 
-use super::container_config::ContainerConfig;
+use super::container_config::{ContainerConfig, Trees};
 use super::description::{Description, Scope};
 use super::error::{DOCKER_DISABLED, Error};
 use super::pod::split_volumes;
@@ -34,6 +34,9 @@ pub(super) struct Prepared {
     pub group: Option<cgroups::Request>,
     /// `None` for a plain container, which runs without an OCI runtime.
     pub root: Option<OciContainer>,
+    /// `None` is the default team.
+    pub team: Option<String>,
+    pub trees: Option<Box<Trees>>,
     pub items: Vec<Item>,
     /// The files that follow the downloads into the sandbox, and the directory for secret ones.
     /// Those of an OCI container are not known yet.
@@ -99,6 +102,8 @@ impl Containerizer {
             run: config.run.clone(),
             launch_info,
             group: config.group.clone(),
+            team: config.team.clone(),
+            trees: config.trees.take(),
             items: config.command.uris.iter().map(item).collect(),
             files: (
                 of_engine.unwrap_or(files),
@@ -141,7 +146,7 @@ impl Containerizer {
         let described = volumes::described::attach(&info, &sandbox.path, parent, account)?;
         let marks = &config.templates.marks;
         let mut files = Files::of(&info, marks, &sandbox.path, parent, account);
-        if !config.command.uris.is_empty() {
+        if !config.command.uris.is_empty() || config.trees.is_some() {
             files.expect_downloads()?;
         }
         let inherited = [config.read_only.as_slice(), &described].concat();

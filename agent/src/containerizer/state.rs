@@ -13,6 +13,7 @@ use caprock_process::open_files;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Signal;
 use tokio::sync::{mpsc, watch as channel};
+use tokio::task::AbortHandle;
 
 use super::collector::Collector;
 use super::counts::Counts;
@@ -28,6 +29,7 @@ use crate::container::signal;
 use crate::inbox::Inbox;
 use crate::launcher::OPEN_FILES;
 use crate::processes::Identity;
+use crate::store::Store;
 
 /// A cheaply cloneable handle to all containers of the agent.
 #[derive(Debug, Clone)]
@@ -57,6 +59,9 @@ pub(super) struct Shared {
     pub fork_server: ForkServer,
     pub descriptors: Descriptors,
     pub counts: Arc<Counts>,
+    pub store: Store,
+    /// The background tasks that store the results of exited containers.
+    pub savings: Mutex<BTreeMap<ContainerId, AbortHandle>>,
 }
 
 /// The last measurement of the whole disk, and until when it is reused.

@@ -19,6 +19,7 @@ use super::error::Error;
 use super::state::Containerizer;
 use crate::container::sandbox::Sandbox;
 use crate::gauges::Gauge;
+use crate::store;
 
 /// After this time, the task of a job returns to the queue, so that another agent can take it.
 const LONG_WAIT: Duration = Duration::from_secs(30);
@@ -90,7 +91,8 @@ impl Containerizer {
         error: Error,
         waits: &mut Waits,
     ) -> Result<(), Error> {
-        let is_certain = error.is_lack();
+        // A store that does not deliver is not the task's fault either.
+        let is_certain = error.is_lack() || matches!(error, Error::Store(store::Error::Stalled(_)));
         if !is_certain && (!error.may_be_lack() || waits.guesses >= GUESSES_MAX) {
             return Err(error);
         }

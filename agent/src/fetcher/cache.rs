@@ -1,6 +1,8 @@
-//! The cache for URIs with `cache: true`. Each user has a directory in it, as in Mesos. Fetcher
-//! processes fill it, using a file lock so that concurrent tasks share one download, and the agent
-//! evicts the least recently used entries.
+//! The cache for URIs with `cache: true` or a checksum. Each user has a directory in it, as in
+//! Mesos, and one more for each team. Fetcher processes fill it, using a file lock so that
+//! concurrent tasks share one download, and the agent evicts the least recently used entries.
+//!
+//! The agent keeps the chunks of each owner's trees here too, where no task can read them.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
@@ -8,6 +10,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use caprock_model::tree;
 use rustix::fs::{Mode, OFlags};
 use sha2::{Digest, Sha256};
 
@@ -18,6 +21,8 @@ use crate::container::sandbox::{create_directories, own};
 
 /// Extension of a download in progress, which is also the lock of its entry.
 const PARTIAL: &str = "part";
+/// Stands for the user in the name of a directory of chunks.
+const CHUNKS: &str = "chunks";
 
 /// The cache as the agent manages it.
 #[derive(Debug, Clone)]
@@ -41,14 +46,30 @@ impl Cache {
         &self.root
     }
 
-    /// Creates the directory of a user.
-    pub fn directory_of(&self, account: Option<&Account>) -> io::Result<PathBuf> {
-        let name = account.map_or("agent".into(), |account| account.uid.to_string());
-        let directory = self.root.join(name);
-        create_directories(&directory)?;
-        fs::set_permissions(&directory, Permissions::from_mode(0o700))?;
+    /// Creates the directory of a user in a team, because two teams can share a user. `None` is the
+    /// default team.
+    pub fn directory_of(
+        &self,
+        account: Option<&Account>,
+        team: Option<&str>,
+    ) -> io::Result<PathBuf> {
+        let user = account.map_or("agent".into(), |account| account.uid.to_string());
+        let directory = self.path_of(&user, team);
+        create_private(&directory)?;
         own(&directory, account)?;
         Ok(directory)
+    }
+
+    /// Returns the path of an owner's chunk, which need not exist.
+    pub fn chunk_path(&self, owner: &str, digest: tree::Digest) -> PathBuf {
+        self.path_of(CHUNKS, Some(owner)).join(digest.to_string())
+    }
+
+    fn path_of(&self, user: &str, owner: Option<&str>) -> PathBuf {
+        self.root.join(match owner {
+            Some(owner) => format!("{user}-{}", hex::encode(Sha256::digest(owner))),
+            None => user.to_owned(),
+        })
     }
 
     /// Enforces the size limit. Eviction does not disturb a fetcher that is copying an entry,
@@ -107,15 +128,47 @@ impl Cache {
     }
 }
 
+fn create_private(directory: &Path) -> io::Result<()> {
+    create_directories(directory)?;
+    fs::set_permissions(directory, Permissions::from_mode(0o700))
+}
+
+/// Writes a chunk without syncing it, because the cache is emptied when the agent starts. No other
+/// caller may write the same chunk meanwhile.
+pub fn write_chunk(path: &Path, data: &[u8]) -> io::Result<()> {
+    path.parent().map_or(Ok(()), create_private)?;
+    let partial = path.with_extension(PARTIAL);
+    let mut file = File::create(&partial)?;
+    // Eviction removes a partial file that is not locked, so also that of a failed write.
+    file.lock()?;
+    file.write_all(data)?;
+    fs::rename(&partial, path)
+}
+
+/// Opens a chunk, and marks it as recently used.
+pub fn open_chunk(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    file.set_modified(SystemTime::now())?;
+    Ok(file)
+}
+
 fn is_user_name(name: &str) -> bool {
-    name == "agent" || name.parse::<u32>().is_ok()
+    let user = match name.split_once('-') {
+        Some((user, owner)) if is_digest(owner.as_bytes()) => user,
+        _ if name == CHUNKS => return false,
+        _ => name,
+    };
+    user == "agent" || user == CHUNKS || user.parse::<u32>().is_ok()
+}
+
+fn is_digest(text: &[u8]) -> bool {
+    text.len() == 64 && text.iter().all(u8::is_ascii_hexdigit)
 }
 
 /// Returns whether a file is a cache entry. Entries are named by the SHA-256 digest of their URI.
 fn is_entry(path: &Path) -> bool {
     let stem = path.file_stem().unwrap_or_default().as_encoded_bytes();
-    let is_digest = stem.len() == 64 && stem.iter().all(u8::is_ascii_hexdigit);
-    is_digest && path.extension().is_none_or(|end| end == PARTIAL)
+    is_digest(stem) && path.extension().is_none_or(|end| end == PARTIAL)
 }
 
 /// Removes the partial download of a fetcher that was killed.
@@ -219,7 +272,7 @@ mod tests {
         let cache = Cache::open(work.path().join("fetcher-cache"), 100)
             .unwrap()
             .unwrap();
-        let directory = cache.directory_of(None).unwrap();
+        let directory = cache.directory_of(None, None).unwrap();
         let broken = |path: &Path| {
             fs::write(path, "half of the file").unwrap();
             Err(Error::Empty)
@@ -242,6 +295,22 @@ mod tests {
             }
         });
         assert_eq!(downloads.load(Ordering::SeqCst), 1);
+    }
+
+    #[test]
+    fn chunks_are_private_kept_apart_by_owner_and_evicted() {
+        let work = tempfile::tempdir().unwrap();
+        let cache = Cache::open(work.path().to_owned(), 3).unwrap().unwrap();
+        let digest = tree::Digest::of(b"data");
+        let (own, other) = (cache.chunk_path("a", digest), cache.chunk_path("b", digest));
+        write_chunk(&own, b"data").unwrap();
+        assert!(open_chunk(&own).is_ok() && open_chunk(&other).is_err());
+        let directory = own.parent().unwrap().metadata().unwrap();
+        assert_eq!(directory.mode() & 0o777, 0o700);
+        cache.evict().unwrap();
+        assert!(!own.exists());
+        let of_team = |team| cache.directory_of(None, team).unwrap();
+        assert_ne!(of_team(Some("a")), of_team(Some("b")));
     }
 
     #[test]
@@ -268,7 +337,7 @@ mod tests {
         let cache = Cache::open(work.path().join("fetcher-cache"), 100)
             .unwrap()
             .unwrap();
-        let directory = cache.directory_of(None).unwrap();
+        let directory = cache.directory_of(None, None).unwrap();
         let entry = |uri: &str| hex::encode(Sha256::digest(uri));
         let files = [
             (entry("old"), 10),

@@ -56,6 +56,8 @@ pub struct Agent {
     pub(crate) attached_at_index: Option<u64>,
     pub(crate) frameworks: BTreeMap<FrameworkId, Framework>,
     pub(crate) owners: BTreeMap<ContainerId, ContainerOwner>,
+    /// The exited containers whose tasks' results are being stored.
+    pub(crate) savings: BTreeMap<ContainerId, crate::results::Progress>,
     pub(crate) connections: BTreeMap<ConnectionId, (FrameworkId, ExecutorId)>,
     pub(crate) streams: BTreeMap<(FrameworkId, TaskId), Stream>,
     /// The memory that the pending updates of all streams are charged for.
@@ -115,6 +117,7 @@ impl Agent {
             attached_at_index: None,
             frameworks: BTreeMap::new(),
             owners: BTreeMap::new(),
+            savings: BTreeMap::new(),
             connections: BTreeMap::new(),
             streams: BTreeMap::new(),
             pending_update_bytes: 0,
@@ -202,6 +205,11 @@ impl Agent {
                 let cause = limitation.map(|it| self.termination_by(&container, it));
                 self.container_exited(&container, wait_status, cause);
             }
+            Input::SavingDelayed {
+                container,
+                obstacle,
+            } => self.saving_delayed(&container, obstacle.as_deref()),
+            Input::Saved { container, outcome } => self.saved(&container, outcome),
             Input::CheckResult { container, status } => self.check_result(&container, &status),
             Input::Measured(readings) => self.measured(readings),
             Input::UsageMeasured(usage) => self.usage_measured(usage),

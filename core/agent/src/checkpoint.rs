@@ -31,7 +31,8 @@ pub(crate) fn outlasts_power(key: &Key, record: Option<&Record>) -> bool {
         // These writes ensure that a task is launched at most once, and that its terminal state is
         // reported at least once.
         (Key::Task(..), Some(Record::Task(task))) => {
-            task.state() == TaskState::TaskStaging || is_terminal(task.state())
+            let has_exited = task.results.iter().any(|it| it.held_status.is_some());
+            task.state() == TaskState::TaskStaging || is_terminal(task.state()) || has_exited
         }
         (Key::Run(..), Some(Record::Run(run))) => run.pid == 0 && run.state() == State::Registering,
         (Key::Update(..), Some(Record::Update(update))) => {

@@ -3,6 +3,7 @@
 //! it too.
 
 use caprock_model::exit::{Consumption, ExitReport, Intervention};
+use caprock_model::job_task::Transfers;
 use caprock_model::owner::RunOwner;
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -62,11 +63,12 @@ impl Agent {
             return;
         };
         let Some(process) = &task.process else { return };
-        let command = task
-            .info
-            .command
-            .clone()
-            .unwrap_or_else(CommandInfo::default);
+        let mut command = task.info.command.clone().unwrap_or_default();
+        // A framework's task keeps such a variable, which the masters then refuse to resolve.
+        if let (Some(_), Some(environment)) = (&task.transfers, &mut command.environment) {
+            let variables = &mut environment.variables;
+            variables.retain(|it| Transfers::decode(it).is_none());
+        }
         let is_pod = found.kind == ExecutorKind::Pods;
         // Only the main task of a group says that it is an instance.
         let mut of_jobs = found.tasks.values().filter_map(|it| it.job.as_ref());
@@ -77,6 +79,7 @@ impl Agent {
             framework_id: framework.to_string(),
             is_job: task.job.is_some(),
             batch_job: batch_job.map(|it| format!("{}.{}", it.name, it.job)),
+            transfers: task.transfers.clone(),
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),
             user: Some(
@@ -237,7 +240,7 @@ impl Agent {
         let reports_killing = owner.capabilities.task_killing_state || (is_news && is_job);
         // Any stop of a preemptible task may be one for which another job waits.
         let priority = owner.task(id).and_then(Task::eviction_priority);
-        let Some(task) = owner.task_mut(id).filter(|task| !task.is_terminal()) else {
+        let Some(task) = owner.task_mut(id).filter(|task| task.may_run()) else {
             return;
         };
         let grace = if priority.is_some() {
@@ -419,7 +422,7 @@ impl Agent {
             let mut status = self.termination_status(framework, executor, id, &termination);
             exit.write(&mut status);
             status.timestamp = exited_at.map(Millis::seconds_f64).or(status.timestamp);
-            self.apply_status(framework, executor, status);
+            self.conclude(framework, executor, status);
         } else {
             let state = end_state(cause, wait_status);
             let mut status = self.process_status(framework, executor, id, state);
@@ -443,7 +446,7 @@ impl Agent {
             }
             exit.write(&mut status);
             status.timestamp = exited_at.map(Millis::seconds_f64).or(status.timestamp);
-            self.apply_status(framework, executor, status);
+            self.conclude(framework, executor, status);
         }
         self.after_process_exit(framework, executor, id, wait_status);
     }
@@ -479,7 +482,7 @@ impl Agent {
     }
 
     /// Updates the executor after one of its processes has exited.
-    fn after_process_exit(
+    pub(crate) fn after_process_exit(
         &mut self,
         framework: &FrameworkId,
         executor: &ExecutorId,

@@ -1,6 +1,7 @@
 //! The effects that the agent asks the I/O shell to perform. They are performed in order, and those
 //! after an [`Effect::Checkpoint`] only once it is on disk. [`take_early`] is the exception.
 
+use caprock_model::job_task::Transfers;
 use caprock_model::log_line::LogLine;
 use caprock_model::owner::RunOwner;
 use caprock_model::secrets::HasSecrets;
@@ -14,6 +15,7 @@ use caprock_proto::mesos::v1::{
 use crate::checkpoint::Write;
 use crate::container_resources::ContainerResources;
 use crate::input::{ConnectionId, Input, LinkId, RequestId, TimerKey};
+use crate::results::SaveSpec;
 use crate::volumes::{Outcome, Step, VolumeMount, Work as VolumeWork};
 
 /// The effects of one step.
@@ -85,6 +87,11 @@ pub enum Effect {
         container: ContainerId,
         resources: ContainerResources,
     },
+    /// Store the results and the logs of a task that has exited. Answer each attempt that has to be
+    /// repeated with [`crate::Input::SavingDelayed`], and the last with [`crate::Input::Saved`].
+    SaveResults(Box<SaveSpec>),
+    /// Stop saving the results of the task in this container.
+    StopSaving(ContainerId),
     /// Schedule the sandbox for garbage collection after the configured delay.
     CollectSandbox(ContainerId),
     /// Step again with [`crate::Input::Timer`] at this time. This replaces any pending timer with
@@ -162,6 +169,8 @@ pub struct LaunchSpec {
     pub is_job: bool,
     /// Identifies the job, unless it is a service or the framework is not the job runner.
     pub batch_job: Option<String>,
+    /// The workspace, the inputs and the results of a job's task. `command` does not repeat them.
+    pub transfers: Option<Box<Transfers>>,
     pub executor_id: String,
     pub agent_id: String,
     /// Command of the executor, or of the task itself for a command task.

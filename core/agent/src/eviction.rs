@@ -116,12 +116,14 @@ impl Executor {
 }
 
 impl Agent {
+    /// Returns the executors that use the machine. One that only saves its results does not, so no
+    /// launch waits for the store.
     pub(crate) fn running_executors(&self) -> impl Iterator<Item = &Executor> {
         let all = self
             .frameworks
             .values()
             .flat_map(|it| it.executors.values());
-        all.filter(|executor| executor.state != ExecutorState::Terminated)
+        all.filter(|executor| executor.state != ExecutorState::Terminated && !executor.only_saves())
     }
 
     /// Passes a container to the shell as soon as no revocable container holds its resources.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::job_task::JobTask;
+use caprock_model::job_task::{JobTask, Transfers};
 use caprock_model::{Capabilities, ExecutorId, FrameworkId, TaskId, job_runner};
 use caprock_proto::mesos::v1::FrameworkInfo;
 
@@ -52,6 +52,11 @@ impl Framework {
     pub fn decode(&self, mut task: Task) -> Task {
         let decode = || Box::new(JobTask::decode(task.info.labels.as_ref()));
         task.job = self.is_job_runner.then(decode);
+        if self.is_job_runner {
+            let environment = task.info.command.iter().flat_map(|it| &it.environment);
+            let mut variables = environment.flat_map(|it| &it.variables);
+            task.transfers = variables.find_map(Transfers::decode).map(Box::new);
+        }
         task
     }
 

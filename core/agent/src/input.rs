@@ -139,6 +139,17 @@ pub enum Input {
         /// Whether the sandbox has the mark of a job's failed prologue.
         prologue_failed: bool,
     },
+    /// An attempt to store the results of this container's task has met an obstacle, and will be
+    /// repeated. Without an obstacle, the saving takes a while but makes progress.
+    SavingDelayed {
+        container: ContainerId,
+        obstacle: Option<String>,
+    },
+    /// The shell has finished a [`crate::Effect::SaveResults`].
+    Saved {
+        container: ContainerId,
+        outcome: crate::SaveOutcome,
+    },
     /// A check of a task that the agent runs itself produced a result that needs a status update.
     /// Only `reason`, `message`, `healthy` and `check_status` are used. The agent fills in the
     /// rest, and kills a task after `consecutive_failures` unhealthy results.

@@ -29,7 +29,8 @@ impl Agent {
             self.kill_of_unknown(&framework, &id);
             return;
         };
-        let Some(found) = owner.executors.get(&executor) else {
+        self.limit_saving(&framework, &executor);
+        let Some(found) = self.executor(&framework, &executor) else {
             return;
         };
         let Some(task) = found.tasks.get(&id).filter(|task| !task.is_terminal()) else {
@@ -126,6 +127,13 @@ impl Agent {
         executor: &ExecutorId,
         id: &TaskId,
     ) {
+        // Its command has come and gone while the agent was down.
+        if self
+            .task_mut(framework, id)
+            .is_some_and(|it| it.is_saving())
+        {
+            return;
+        }
         let status = self.agent_status(
             framework,
             executor,

@@ -22,7 +22,8 @@
 //! `status_updates` delivers them. [`checkpoint`] and [`recovery`] preserve the state across
 //! restarts, and [`view`] exposes it to readers. [`conditions`], `health` and `launch_probes` take
 //! an unhealthy agent out of service, [`collection`] chooses the sandboxes to delete, and
-//! [`shortage`] the task to stop.
+//! [`shortage`] the task to stop. `results` holds a terminal status back until the task's results
+//! are stored.
 
 pub mod checkpoint;
 pub mod collection;
@@ -71,6 +72,7 @@ mod pods;
 mod read;
 mod reconcile;
 mod reservations;
+mod results;
 mod retire;
 mod sent_kills;
 mod shutdown;
@@ -94,6 +96,7 @@ pub use drain::Drain;
 pub use effect::{Effect, Effects, LaunchSpec, Reply, Signal};
 pub use input::{ConnectionId, Input, Limitation, LinkId, Moment, RequestId, TimerKey};
 pub use recovery::{ContainerProbe, Recovered, StoredContainer, agent_id_in, containers_in};
+pub use results::{SaveOutcome, SaveSpec};
 pub use slack::ContainerUsage;
 pub use view::AgentView;
 pub use volumes::{

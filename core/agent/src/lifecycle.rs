@@ -186,7 +186,7 @@ impl Agent {
         }
         let mut containers = vec![found.container.clone()];
         if found.kind == ExecutorKind::Pods {
-            let live = found.tasks.values().filter(|task| !task.is_terminal());
+            let live = found.tasks.values().filter(|task| task.may_run());
             let processes = live.filter_map(|task| task.process.as_ref());
             containers = processes.map(|process| process.container.clone()).collect();
         }
@@ -231,6 +231,11 @@ impl Agent {
         let Some(found) = self.executor_mut(framework, executor) else {
             return;
         };
+        // The sandbox must not be collected yet. The end of the saving leads here again.
+        if found.tasks.values().any(Task::is_saving) {
+            self.evictions.request_review();
+            return;
+        }
         found.state = ExecutorState::Terminated;
         found.awaited = false;
         found.destroy_at = None;

@@ -69,7 +69,8 @@ impl Agent {
         // A terminal task of a removed framework has already left its executor.
         let over = found.tasks.get(id);
         // A reboot has ended the other started tasks too, and each of them reports that.
-        let reason = over.and_then(|it| Some(it.statuses.last()?.reason()));
+        let last = over.and_then(|it| it.results.held.as_deref().or(it.statuses.last()));
+        let reason = last.map(|it| it.reason());
         let has_rebooted = reason == Some(crate::executor::Termination::rebooted().reason);
         if has_rebooted && found.queue.is_empty() {
             return;

@@ -63,7 +63,7 @@ impl Agent {
 
     /// Completes the shutdown once nothing is running.
     pub(crate) fn continue_retiring(&mut self) {
-        let idle = self.owners.is_empty() && self.orphans.is_empty();
+        let idle = self.owners.is_empty() && self.orphans.is_empty() && self.savings.is_empty();
         if self.phase == Phase::Retiring && idle {
             self.end_retirement();
         }
@@ -135,6 +135,7 @@ impl Agent {
         self.identity = Default::default();
         self.frameworks.clear();
         self.owners.clear();
+        self.savings.clear();
         self.connections.clear();
         self.finished = Default::default();
         self.orphans.clear();

@@ -35,6 +35,7 @@ impl Agent {
         grace: DurationMs,
     ) {
         let now = self.now;
+        self.limit_saving(framework, executor);
         let Some(found) = self.executor_mut(framework, executor) else {
             return;
         };

@@ -63,7 +63,7 @@ impl Executor {
         let cause = |it: &Task| Some(it.process.as_ref()?.kill?.cause);
         let main = self.start_order().pop().and_then(|it| self.tasks.get(&it));
         let is_needed = main.is_some_and(|main| {
-            main.info.task_id != task.info.task_id && !main.is_terminal() && cause(main).is_none()
+            main.info.task_id != task.info.task_id && main.may_run() && cause(main).is_none()
         });
         is_needed
             && self.is_live()

@@ -120,7 +120,7 @@ impl Agent {
             return self.start_pod_tasks(framework, executor);
         }
         let main = found.start_order().pop().filter(|main| {
-            let task = found.tasks.get(main).filter(|task| !task.is_terminal());
+            let task = found.tasks.get(main).filter(|task| task.may_run());
             task.is_some()
         });
         if main
@@ -152,7 +152,8 @@ impl Agent {
         };
         let order = found.start_order();
         let rank = |id: &TaskId| order.iter().position(|it| it == id);
-        let Some(id) = found.live_tasks().into_iter().max_by_key(rank) else {
+        let running = found.tasks.iter().filter(|(_, task)| task.may_run());
+        let Some(id) = running.map(|(id, _)| id.clone()).max_by_key(rank) else {
             return self.executor_gone(framework, executor, Some(0));
         };
         let policy = policy.filter(|_| order.last() == Some(&id));

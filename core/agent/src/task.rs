@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use caprock_model::exit::Consumption;
-use caprock_model::job_task::JobTask;
+use caprock_model::job_task::{JobTask, Transfers};
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::mesos::v1::{KillPolicy, NetworkInfo, TaskInfo, TaskState, TaskStatus};
 
+use crate::results::Results;
 use crate::sent_kills::SentKills;
 use crate::sidecar_restarts::Restarts;
 
@@ -20,6 +21,9 @@ pub(crate) struct Task {
     pub info: Arc<TaskInfo>,
     /// What the job runner states about the task, if it belongs to a job.
     pub job: Option<Box<JobTask>>,
+    /// What it exchanges with the store, if it belongs to a job.
+    pub transfers: Option<Box<Transfers>>,
+    pub results: Results,
     pub launch_index: u64,
     /// The launch index of the task's group, or 0 for a task that was launched alone.
     pub group_index: u64,
@@ -89,6 +93,8 @@ impl Task {
         Self {
             info,
             job: None,
+            transfers: None,
+            results: Results::default(),
             launch_index,
             group_index,
             delivered: false,
@@ -164,6 +170,7 @@ impl Task {
             extended_limit_ms: self.extended_limit.0,
             sent_kills: self.sent_kills.to_records(),
             restarts: self.restarts.as_ref().map(|it| it.to_record(paused)),
+            results: self.has_results().then(|| self.results.to_record()),
         }
     }
 
@@ -171,6 +178,8 @@ impl Task {
         Some(Self {
             info: Arc::new(record.info?),
             job: None,
+            transfers: None,
+            results: record.results.map(Results::from_record).unwrap_or_default(),
             launch_index: record.launch_index,
             group_index: record.group_index,
             delivered: record.delivered,

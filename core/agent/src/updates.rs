@@ -260,9 +260,29 @@ impl Agent {
         executor: &ExecutorId,
         mut status: TaskStatus,
     ) {
-        self.mark_sidecar_failure(framework, executor, &mut status);
-        self.mark_as_drained(framework, &mut status);
-        self.mark_as_evicted(framework, executor, &mut status);
+        self.mark_causes(framework, executor, &mut status);
+        self.record_status(framework, executor, status);
+    }
+
+    /// Names the sidecar, the drain or the eviction that has stopped a task.
+    pub(crate) fn mark_causes(
+        &self,
+        framework: &FrameworkId,
+        executor: &ExecutorId,
+        status: &mut TaskStatus,
+    ) {
+        self.mark_sidecar_failure(framework, executor, status);
+        self.mark_as_drained(framework, status);
+        self.mark_as_evicted(framework, executor, status);
+    }
+
+    /// Works like [`Self::apply_status`] for a status that already names its causes.
+    pub(crate) fn record_status(
+        &mut self,
+        framework: &FrameworkId,
+        executor: &ExecutorId,
+        status: TaskStatus,
+    ) {
         let id = TaskId::from(&status.task_id);
         let Some(found) = self.frameworks.get_mut(framework) else {
             return;

@@ -19,7 +19,9 @@ pub(super) fn of(description: &Description) -> Vec<Parameter> {
     let restriction = description
         .no_new_privileges
         .then(|| "no-new-privileges".to_owned());
+    let working_dir = description.working_dir.as_ref();
     let all = [
+        ("workdir", working_dir.map(|it| it.display().to_string())),
         ("pid", of_host(description.pids)),
         ("ipc", of_host(description.ipc)),
         ("shm-size", shm_bytes.map(|it| it.to_string())),

@@ -242,6 +242,8 @@ impl World {
                 Effect::Exit { error } => exit = Some(error),
                 Effect::TendVolume(work) => self.tend_volume(agent, work),
                 Effect::Checkpoint(_)
+                | Effect::SaveResults(_)
+                | Effect::StopSaving(_)
                 | Effect::FollowMasters(_)
                 | Effect::StartChecks { .. }
                 | Effect::StopChecks(_)

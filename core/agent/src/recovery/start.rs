@@ -399,6 +399,9 @@ impl Agent {
         container: &ContainerId,
         probes: &Probes,
     ) {
+        if self.save_results(framework, executor, id) {
+            return;
+        }
         self.set_owner(framework, executor, Some(id), container);
         let probe = probes.get(container);
         if probe.is_none_or(|probe| !probe.alive) {

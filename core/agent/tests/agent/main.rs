@@ -19,6 +19,7 @@ mod pods;
 mod recovery;
 mod repeated_kills;
 mod reservations;
+mod results;
 mod retire;
 mod shortage;
 mod sidecar_restarts;

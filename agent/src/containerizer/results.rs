@@ -1,0 +1,334 @@
+//! Stores the results and the logs of a task that has exited.
+//!
+//! The sandbox is packed twice: first to learn the chunks, so that the masters can refuse before an
+//! upload, and then to send those that they lack. Nothing is written to the agent's disk, which may
+//! be full, and a restarted agent simply begins again.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufReader};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use caprock_agent_core::{Input, SaveOutcome, SaveSpec};
+use caprock_model::ContainerId;
+use caprock_model::tree::{Chunk, Digest, MAX_CHUNKS, Manifest};
+use caprock_proto::caprock::store::TaskName;
+use tokio::sync::mpsc;
+use tokio::task::{JoinError, JoinHandle, JoinSet, spawn_blocking};
+use tonic::{Code, Status};
+
+use super::error::Error;
+use super::state::Containerizer;
+use super::tree_process::TreeProcess;
+use crate::container::account::AccountError;
+use crate::container::sandbox;
+use crate::container::trees::{Action, Packed, Place, Work, read_line};
+
+/// A saving that finishes faster than this is not reported.
+const QUICK_SAVE: Duration = Duration::from_secs(1);
+/// The pause before another attempt doubles between these limits.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How many chunks of one task are on their way at once.
+const WRITES_MAX: usize = 3;
+
+/// Why an attempt has ended.
+#[derive(Debug)]
+enum Failure {
+    /// Another attempt may succeed.
+    Obstacle(String),
+    Final(String),
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        let message = status.message().to_owned();
+        match status.code() {
+            Code::FailedPrecondition | Code::InvalidArgument => Self::Final(message),
+            Code::Unavailable => Self::Obstacle(format!("no master accepts them ({message})")),
+            _ => Self::Obstacle(message),
+        }
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Obstacle(format!("the agent cannot pack them: {error}"))
+    }
+}
+
+impl From<JoinError> for Failure {
+    fn from(error: JoinError) -> Self {
+        io::Error::other(error).into()
+    }
+}
+
+/// A tree as the first pass has found it.
+#[derive(Debug)]
+struct Tree {
+    work: Work,
+    manifest: Manifest,
+}
+
+/// What is to be stored, and the outcome once it is.
+#[derive(Debug)]
+struct Plan {
+    files: Option<Tree>,
+    logs: Tree,
+    outcome: SaveOutcome,
+}
+
+/// The state of one task's saving.
+#[derive(Debug)]
+struct Saver {
+    containerizer: Containerizer,
+    spec: SaveSpec,
+    task: TaskName,
+    /// Whether the state machine was last told of an obstacle.
+    is_blocked: bool,
+}
+
+/// A process that packs a tree, and the thread that cuts its output into chunks.
+struct Packing {
+    process: TreeProcess,
+    chunks: mpsc::Receiver<(Chunk, Vec<u8>)>,
+    cutter: JoinHandle<io::Result<Packed>>,
+}
+
+impl Containerizer {
+    /// Stores a task's results. The inbox receives `Saved`, unless the saving is stopped first.
+    pub fn save_results(&self, spec: SaveSpec) {
+        let container = spec.container.clone();
+        let saver = Saver {
+            containerizer: self.clone(),
+            task: TaskName {
+                agent_id: spec.agent_id.clone(),
+                task_id: spec.task_id.clone(),
+            },
+            spec,
+            is_blocked: false,
+        };
+        // The task removes its entry, so it must not finish before that exists.
+        let mut savings = self.shared.savings.lock();
+        savings.insert(container, tokio::spawn(saver.run()).abort_handle());
+    }
+
+    /// Gives up the results of a container's task.
+    pub fn stop_saving(&self, container: &ContainerId) {
+        let saving = self.shared.savings.lock().remove(container);
+        if let Some(saving) = saving {
+            saving.abort();
+        }
+    }
+
+    /// Finds the sandbox and the user of a task without its run directory, whose files a power
+    /// failure may have truncated. This blocks.
+    fn place_of(&self, spec: &SaveSpec) -> Result<Place, Failure> {
+        let account = self.account_in(spec.container_info.as_ref(), Some(&spec.user));
+        let account = account.map_err(|error| match error {
+            Error::Account(AccountError::Unreadable(..)) => Failure::Obstacle(error.to_string()),
+            _ => Failure::Final(error.to_string()),
+        })?;
+        let root = sandbox::run_path(
+            &self.settings().work_dir,
+            &spec.agent_id,
+            &spec.framework_id,
+            &spec.executor_id,
+            spec.parent.as_ref().unwrap_or(&spec.container),
+        );
+        let root = root.map_err(|error| Failure::Final(error.to_string()))?;
+        let member = spec.parent.as_ref().map(|_| &spec.container);
+        Ok(Place {
+            has_image_user: spec.has_image_user(),
+            ..Place::new(root, member, account)
+        })
+    }
+}
+
+impl Saver {
+    async fn run(mut self) {
+        let (containerizer, container) = (self.containerizer.clone(), self.spec.container.clone());
+        let (mut plan, mut pause) = (None, PAUSE_MIN);
+        let outcome = loop {
+            let is_unreported = !self.is_blocked;
+            let attempted = {
+                let mut attempt = pin!(self.attempt(&mut plan));
+                match tokio::time::timeout(QUICK_SAVE, attempt.as_mut()).await {
+                    Ok(attempted) => attempted,
+                    Err(_) => {
+                        if is_unreported {
+                            containerizer.notify(delayed(&container, None)).await;
+                        }
+                        attempt.await
+                    }
+                }
+            };
+            let obstacle = match attempted {
+                Ok(outcome) => break outcome,
+                Err(Failure::Final(cause)) => break SaveOutcome::Failed(cause),
+                Err(Failure::Obstacle(obstacle)) => obstacle,
+            };
+            if !std::mem::replace(&mut self.is_blocked, true) {
+                let task = &self.task.task_id;
+                tracing::warn!(%task, %obstacle, "cannot store results yet; retrying");
+            }
+            containerizer
+                .notify(delayed(&container, Some(obstacle)))
+                .await;
+            tokio::time::sleep(pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        };
+        containerizer.shared.savings.lock().remove(&container);
+        containerizer
+            .notify(Input::Saved { container, outcome })
+            .await;
+    }
+
+    /// `kept` spares later attempts the first pass.
+    async fn attempt(&mut self, kept: &mut Option<Plan>) -> Result<SaveOutcome, Failure> {
+        let plan = match kept.take() {
+            Some(plan) => plan,
+            None => self.plan().await?,
+        };
+        let plan = &*kept.insert(plan);
+        let masters = Arc::clone(&self.containerizer.shared.store.masters);
+        let files = plan.files.as_ref().map(|it| &it.manifest);
+        let of_files = files.map(|it| it.chunks.as_slice()).unwrap_or_default();
+        let chunks = [of_files, &plan.logs.manifest.chunks].concat();
+        let mut missing = BTreeSet::from_iter(masters.find_missing(&self.task, &chunks).await?);
+        if let Some(files) = &plan.files {
+            self.upload(files, &mut missing).await?;
+        }
+        self.upload(&plan.logs, &mut missing).await?;
+        if !missing.is_empty() {
+            *kept = None;
+            return Err(Failure::Obstacle("they changed during the upload".into()));
+        }
+        masters
+            .commit(&self.task, files, &plan.logs.manifest)
+            .await?;
+        Ok(plan.outcome.clone())
+    }
+
+    async fn plan(&self) -> Result<Plan, Failure> {
+        let (containerizer, spec) = (self.containerizer.clone(), self.spec.clone());
+        let place = spawn_blocking(move || containerizer.place_of(&spec)).await??;
+        // The semaphore is never closed.
+        let _slot = self.containerizer.shared.store.uploads.acquire().await;
+        let (logs, _) = self.survey(&place, Action::PackLogs).await?;
+        let action = Action::PackResults(self.spec.paths.clone());
+        let (files, outcome) = match self.survey(&place, action).await {
+            Ok((tree, Packed { missing, is_empty })) => {
+                ((!is_empty).then_some(tree), SaveOutcome::Stored { missing })
+            }
+            // The logs are still worth having.
+            Err(Failure::Final(cause)) => (None, SaveOutcome::Failed(cause)),
+            Err(obstacle) => return Err(obstacle),
+        };
+        Ok(Plan {
+            files,
+            logs,
+            outcome,
+        })
+    }
+
+    async fn survey(&self, place: &Place, action: Action) -> Result<(Tree, Packed), Failure> {
+        let place = place.clone();
+        let work = Work { place, action };
+        let mut packing = Packing::start(&self.containerizer, &work).await?;
+        let mut manifest = Manifest::default();
+        while let Some((chunk, _)) = packing.chunks.recv().await {
+            if manifest.chunks.len() == MAX_CHUNKS {
+                let gigabytes = manifest.size() >> 30;
+                return Err(Failure::Final(format!("they exceed {gigabytes} GB")));
+            }
+            manifest.chunks.push(chunk);
+        }
+        Ok((Tree { work, manifest }, packing.finish().await?))
+    }
+
+    /// Sends the chunks of a tree that are among `missing`, and removes them from there.
+    async fn upload(&mut self, tree: &Tree, missing: &mut BTreeSet<Digest>) -> Result<(), Failure> {
+        if !tree
+            .manifest
+            .chunks
+            .iter()
+            .any(|it| missing.contains(&it.digest))
+        {
+            return Ok(());
+        }
+        let containerizer = self.containerizer.clone();
+        let _slot = containerizer.shared.store.uploads.acquire().await;
+        let mut packing = Packing::start(&containerizer, &tree.work).await?;
+        let mut writes = JoinSet::new();
+        while let Some((chunk, data)) = packing.chunks.recv().await {
+            if !missing.remove(&chunk.digest) {
+                continue;
+            }
+            let masters = Arc::clone(&containerizer.shared.store.masters);
+            let task = self.task.clone();
+            writes.spawn(async move { masters.write_chunk(task, chunk.digest, data.into()).await });
+            self.await_writes(&mut writes, WRITES_MAX - 1).await?;
+        }
+        self.await_writes(&mut writes, 0).await?;
+        packing.finish().await.map(drop)
+    }
+
+    /// Waits until at most so many writes are left.
+    async fn await_writes(
+        &mut self,
+        writes: &mut JoinSet<Result<(), Status>>,
+        left: usize,
+    ) -> Result<(), Failure> {
+        while writes.len() > left
+            && let Some(written) = writes.join_next().await
+        {
+            written??;
+            if std::mem::take(&mut self.is_blocked) {
+                let progress = delayed(&self.spec.container, None);
+                self.containerizer.notify(progress).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Packing {
+    async fn start(containerizer: &Containerizer, work: &Work) -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        let process = containerizer
+            .start_tree_process(work, writer.into())
+            .await?;
+        let (sender, chunks) = mpsc::channel(1);
+        let cutter = spawn_blocking(move || {
+            let mut reader = BufReader::new(reader);
+            let packed: Option<Packed> = read_line(&mut reader)?;
+            for chunk in caprock_trees::chunks(reader) {
+                if sender.blocking_send(chunk?).is_err() {
+                    break;
+                }
+            }
+            packed.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+        });
+        Ok(Self {
+            process,
+            chunks,
+            cutter,
+        })
+    }
+
+    /// Checks that the chunks were those of a whole tree.
+    async fn finish(self) -> Result<Packed, Failure> {
+        self.process.finish().await?.map_err(Failure::Final)?;
+        Ok(self.cutter.await??)
+    }
+}
+
+fn delayed(container: &ContainerId, obstacle: Option<String>) -> Input {
+    let container = container.clone();
+    Input::SavingDelayed {
+        container,
+        obstacle,
+    }
+}

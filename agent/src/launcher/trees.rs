@@ -1,0 +1,243 @@
+//! The process that unpacks trees into a sandbox, or packs its results. It follows no link. Under
+//! an agent that is root, the kernel enforces that too: the sandbox becomes its root directory,
+//! before it switches to the task's user.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use caprock_trees::Selection;
+use rustix::fs::{Mode, OFlags, openat};
+
+use crate::container::trees::{Action, Incoming, Packed, Place, Work, line_of, read_line};
+use crate::logs;
+
+/// How much of each log is stored.
+const LOG_MAX_BYTES: u64 = 10 << 20;
+const BUFFER_BYTES: usize = 64 << 10;
+
+pub(super) fn run() -> ExitCode {
+    match work() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn work() -> io::Result<()> {
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, io::stdin().lock());
+    let work: Option<Work> = read_line(&mut input)?;
+    let Work { place, action } = work.ok_or(io::ErrorKind::UnexpectedEof)?;
+    // The standard library would look for line ends in the archive.
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
+    let root = enter(&place).map_err(|error| explained("cannot enter the sandbox", &error))?;
+    match action {
+        Action::Unpack => unpack(&mut input, &root, &place.inner)?,
+        Action::PackResults(paths) => {
+            open_directory(&root, &place.inner)?;
+            let selection = Selection::paths(&root.join(&place.inner), &paths)?;
+            let missing = selection.missing().to_vec();
+            let is_empty = paths.iter().all(|path| missing.contains(path));
+            output.write_all(&line_of(&Packed { missing, is_empty })?)?;
+            caprock_trees::pack(&selection, &mut output)?;
+        }
+        Action::PackLogs => {
+            output.write_all(&line_of(&Packed::default())?)?;
+            pack_logs(&open_directory(&root, &place.inner)?, &mut output)?;
+        }
+    }
+    output.flush()
+}
+
+/// Confines this process, and returns the path that [`Place::root`] then has.
+fn enter(place: &Place) -> io::Result<PathBuf> {
+    let is_confined = match std::os::unix::fs::chroot(&place.root) {
+        Ok(()) => true,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => false,
+        Err(error) => return Err(error),
+    };
+    let root = if is_confined {
+        Path::new("/")
+    } else {
+        &place.root
+    };
+    std::env::set_current_dir(root)?;
+    if let Some(account) = &place.account
+        && !(is_confined && place.has_image_user)
+    {
+        account.switch_to()?;
+    }
+    Ok(root.to_owned())
+}
+
+fn unpack(input: &mut impl BufRead, root: &Path, inner: &Path) -> io::Result<()> {
+    let sandbox = root.join(inner);
+    let own = own_files(&sandbox)?;
+    while let Some(Incoming { path, size }) = read_line(input)? {
+        let mut tree = input.by_ref().take(size);
+        caprock_trees::unpack_at(&mut tree, root, &inner.join(&path)).map_err(|error| {
+            let name = path.to_str().filter(|it| !it.is_empty());
+            let name = name.unwrap_or("the workspace");
+            explained(&format!("Failed to unpack {name}"), &error)
+        })?;
+        // An archive ends with padding.
+        io::copy(&mut tree, &mut io::sink())?;
+    }
+    // The task would otherwise lose its output, or write to a file instead of its volume.
+    let is_kept = |name: &OsStr, inode| {
+        let found = sandbox.join(name).symlink_metadata();
+        found.is_ok_and(|it| it.ino() == inode)
+    };
+    match own.iter().find(|(name, inode)| !is_kept(name, *inode)) {
+        Some((name, _)) => Err(io::Error::other(format!(
+            "the workspace has the file '{}', which is the name of a log or of a volume: rename \
+             it, or list it in .caprockignore",
+            name.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the names and the inodes of what the agent has put into a new sandbox.
+fn own_files(sandbox: &Path) -> io::Result<Vec<(OsString, u64)>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(sandbox)? {
+        let entry = entry?;
+        files.push((entry.file_name(), entry.metadata()?.ino()));
+    }
+    Ok(files)
+}
+
+/// Opens a task's sandbox. In a pod, the other tasks can replace the directories on the way.
+fn open_directory(root: &Path, inner: &Path) -> io::Result<File> {
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let open = |parent: File, name: &OsStr| -> io::Result<File> {
+        Ok(File::from(openat(&parent, name, flags, Mode::empty())?))
+    };
+    let opened = File::open(root).and_then(|root| inner.iter().try_fold(root, open));
+    opened.map_err(|error| explained("cannot open the sandbox", &error))
+}
+
+fn pack_logs(sandbox: &File, output: impl Write) -> io::Result<()> {
+    let mut archive = tar::Builder::new(output);
+    let mut append = |name: &str, data: &[u8]| {
+        let mut header = tar::Header::new_gnu();
+        header.set_entry_type(tar::EntryType::Regular);
+        header.set_mode(0o644);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(0);
+        header.set_size(data.len() as u64);
+        archive.append_data(&mut header, name, data)
+    };
+    // The entries of a tree are sorted.
+    for name in ["stderr", "stdout"] {
+        // A task may delete its log or replace it with a link, which must not cost its results.
+        let (offset, data) = end_of_log(sandbox, name, LOG_MAX_BYTES).unwrap_or_else(|error| {
+            let notice = format!("caprock: cannot store this log: {error}\n");
+            (0, notice.into_bytes())
+        });
+        append(name, &data)?;
+        append(&format!("{name}.offset"), offset.to_string().as_bytes())?;
+    }
+    archive.finish()
+}
+
+/// Returns the end of a log across its rotated files, and where that begins in the whole log.
+fn end_of_log(sandbox: &File, name: &str, max_bytes: u64) -> io::Result<(u64, Vec<u8>)> {
+    // Opening a FIFO would otherwise block.
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let open = |name: &str| -> io::Result<File> {
+        Ok(File::from(openat(sandbox, name, flags, Mode::empty())?))
+    };
+    let end = logs::locate(open, name, u64::MAX)?.end;
+    let (mut position, mut data) = (end.saturating_sub(max_bytes), Vec::new());
+    while position < end {
+        let mut segment = logs::locate(open, name, position)?;
+        // The files before this one were deleted.
+        if segment.start > position {
+            position = segment.start;
+            data.clear();
+        }
+        segment
+            .file
+            .seek(SeekFrom::Start(position - segment.start))?;
+        let mut part = segment.file.take(end.saturating_sub(position));
+        match part.read_to_end(&mut data)? {
+            0 => break,
+            read => position += read as u64,
+        }
+    }
+    Ok((position - data.len() as u64, data))
+}
+
+fn explained(context: &str, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{context}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+    use crate::logs::{Rotation, Writer};
+
+    #[test]
+    fn end_of_a_log_spans_its_rotated_files() {
+        let sandbox = tempfile::tempdir().unwrap();
+        let mut options = File::options();
+        let file = options.append(true).create(true);
+        let file = file.open(sandbox.path().join("stdout")).unwrap();
+        let rotation = Some(Rotation {
+            max_bytes: 1024,
+            max_files: 3,
+        });
+        let mut writer = Writer::new(sandbox.path(), "stdout", file, rotation).unwrap();
+        let lines = Vec::from_iter((0..1000).map(|number| format!("{number:07}\n")));
+        let whole = lines.concat().into_bytes();
+        writer.append(&whole).unwrap();
+        let directory = File::open(sandbox.path()).unwrap();
+        let (offset, data) = end_of_log(&directory, "stdout", 1500).unwrap();
+        assert_eq!((offset, data.as_slice()), (6500, &whole[6500..]));
+        let (offset, data) = end_of_log(&directory, "stdout", 1 << 20).unwrap();
+        assert_eq!((offset, data.as_slice()), (5120, &whole[5120..]));
+    }
+
+    #[test]
+    fn workspace_must_not_replace_a_log() {
+        let (project, sandbox) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        fs::write(project.path().join("stdout"), "old").unwrap();
+        fs::write(sandbox.path().join("stdout"), "").unwrap();
+        let selection = Selection::paths(project.path(), &[".".to_owned()]).unwrap();
+        let mut tree = Vec::new();
+        caprock_trees::pack(&selection, &mut tree).unwrap();
+        let input = |path: &str| {
+            let (path, size) = (path.into(), tree.len() as u64);
+            io::Cursor::new([line_of(&Incoming { path, size }).unwrap(), tree.clone()].concat())
+        };
+        unpack(&mut input("inputs/a"), sandbox.path(), Path::new("")).unwrap();
+        assert!(sandbox.path().join("inputs/a/stdout").exists());
+        let error = unpack(&mut input(""), sandbox.path(), Path::new("")).unwrap_err();
+        assert!(error.to_string().contains("'stdout'"), "{error}");
+    }
+
+    #[test]
+    fn neither_a_log_nor_a_sandbox_is_read_through_a_link() {
+        let (sandbox, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        fs::write(other.path().join("stdout"), "private").unwrap();
+        symlink(other.path().join("stdout"), sandbox.path().join("stdout")).unwrap();
+        symlink(other.path(), sandbox.path().join("containers")).unwrap();
+        assert!(open_directory(sandbox.path(), Path::new("containers")).is_err());
+        let mut archive = Vec::new();
+        pack_logs(&File::open(sandbox.path()).unwrap(), &mut archive).unwrap();
+        let archive = String::from_utf8_lossy(&archive);
+        assert!(archive.contains("cannot store this log") && !archive.contains("private"));
+    }
+}
