@@ -116,6 +116,25 @@ fn lines_are_short() {
     assert_none(&problems, "lines too long");
 }
 
+/// Counts the pages that are written for users, without the long lists that are mostly generated.
+#[test]
+fn manual_stays_within_its_budget_of_words() {
+    const MAX_WORDS: usize = 70_000;
+    let lists = ["acls", "api", "flags", "metrics", "problems"];
+    let lists = lists.map(|name| format!("docs/reference/{name}.md"));
+    let mut pages = files();
+    pages.retain(|path| path.starts_with("docs/") && path.ends_with(".md"));
+    pages.retain(|path| !path.starts_with("docs/internals/") && !lists.contains(path));
+    pages.push("README.md".to_owned());
+    assert!(pages.len() > 30, "only {} pages were found", pages.len());
+    let words_of = |path: &String| read(path).split_whitespace().count();
+    let words: usize = pages.iter().map(words_of).sum();
+    assert!(
+        words <= MAX_WORDS,
+        "the manual has {words} words, more than {MAX_WORDS}; see the rules in CONTRIBUTING.md"
+    );
+}
+
 /// Returns the lines of a list without its comments.
 fn listed(path: &str) -> Vec<String> {
     let text = read(path);

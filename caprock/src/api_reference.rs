@@ -1,5 +1,6 @@
 //! Keeps the files current that are generated from the types of the API.
 
+mod job_fields;
 mod python_types;
 
 use std::path::Path;
@@ -25,6 +26,15 @@ fn openapi_description_is_up_to_date() {
 fn job_schema_is_up_to_date() {
     let schema = format!("{:#}\n", caprock_job_file::json_schema());
     assert_current("docs/reference/job.schema.json", &schema);
+}
+
+#[test]
+fn tables_of_job_fields_are_up_to_date() {
+    let file = "docs/reference/jobs.md";
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
+    let page = std::fs::read_to_string(path).expect("the page exists");
+    let schema = caprock_job_file::json_schema();
+    assert_current(file, &job_fields::with_tables(&page, &schema));
 }
 
 #[test]

@@ -41,7 +41,7 @@ survives the failure of a master.";
 pub enum JobCommand {
     /// Submit jobs from files, or one with flags
     Submit(Box<SubmitFlags>),
-    /// Convert Marathon app definitions to a job file
+    /// Convert Marathon apps and pods to a job file
     Convert(super::ConvertFlags),
     /// Show what a submission would change, and where the tasks would run
     ///

@@ -55,35 +55,37 @@ pub use trees::{INPUTS_DIRECTORY, Sources};
 #[serde(remote = "Self")]
 #[schemars(rename = "Job", transform = closed)]
 pub struct Spec {
-    /// Letters, digits, '-' and '_'.
+    /// Letters, digits, `-` and `_`.
     pub name: String,
-    /// A shell command, or a program and its arguments as a list.
+    /// A shell command, or a program and its arguments as a list, whose variables are not expanded.
+    /// Default: the entrypoint of the `image`.
     #[serde(default, with = "Command")]
     pub command: String,
-    /// The container image, such as debian:13.
+    /// The container image, such as `debian:13`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// The user that runs the tasks; by default the team's first. Without one, the CLI names the
-    /// local user, and other clients must name a user.
+    /// The user that runs the tasks. An update without it keeps the current one. Default: the
+    /// team's first, else the CLI's local user.
     #[serde(default, with = "Text")]
     pub user: String,
     /// CPUs per task, such as 2, 0.5 or 500m.
     #[serde(default = "default_cpus", with = "Cpus")]
     pub cpus: f64,
-    /// Memory per task, in MB or with a unit.
+    /// Memory per task, in MB or with a unit. A task that exceeds it is killed, if its agent
+    /// enforces limits.
     #[serde(default = "default_mem")]
     pub mem: Megabytes,
-    /// Disk space per task, in MB or with a unit.
+    /// Disk space per task, in MB or with a unit. Default: `0`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub disk: Megabytes,
-    /// GPUs per task.
+    /// GPUs per task. Default: `0`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
     pub gpus: u32,
-    /// The number of ports per task, available as `$PORT0`, `$PORT1`.
+    /// The number of agent ports per task, available as `$PORT0`, `$PORT1`. Default: `0`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
     pub ports: u32,
-    /// The number of tasks of a batch job, or of instances of a service. Without it, a new job has
-    /// one, and an update keeps the current number.
+    /// The number of tasks. Each has its index in `$CAPROCK_JOB_INDEX`, starting at 0. Without it,
+    /// an update keeps the current number. Default: `1`.
     #[serde(default = "count::absent", skip_serializing_if = "count::is_absent")]
     #[serde(deserialize_with = "count::present")]
     #[schemars(with = "Number::<u32>")]
@@ -91,10 +93,10 @@ pub struct Spec {
     /// Whether `count` is 1 only because the user has not written it.
     #[serde(skip)]
     pub count_omitted: Omitted,
-    /// The indexes of the tasks of a batch job, such as "1-10" or "1,3,7-20:2". It sets `count`.
+    /// The indexes of the tasks instead of `count`, such as `1-10`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub array: Option<IndexSet>,
-    /// Environment variables: text or a template.
+    /// Environment variables: text or templates.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "Pairs::<Variable>")]
     pub env: BTreeMap<String, Variable>,
@@ -106,34 +108,35 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "Pairs::<String>")]
     pub labels: BTreeMap<String, String>,
-    /// Jobs with higher priorities start first.
+    /// Jobs with higher priorities start first. Default: `0`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<i32>")]
     pub priority: i32,
-    /// The number of retries for a failed task.
+    /// The number of retries for a failed task. Default: `0`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
     pub retries: u32,
-    /// The delay before the first retry. It doubles with each failure.
+    /// The delay before a retry. It doubles each time, up to an hour (services: 5 minutes).
+    /// Default: `10s` (services: `1s`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backoff: Option<Span>,
-    /// A task that runs longer is stopped, and fails. The default is that of the team.
+    /// A task that runs longer is stopped, and fails. Default: the team's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_limit: Option<Span>,
-    /// The expected run time of a task, used to order the queue.
+    /// The expected run time of a task, used to order the queue, and for backfill if there is no
+    /// `time_limit`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<Span>,
-    /// A task is replaced after this long without contact with its agent. The default is 10
-    /// minutes, or 1 minute for a service, and never with `stop_first` or `overlap: false`.
+    /// A task is replaced after this long without contact with its agent. Default: `10m` (services:
+    /// `1m`; with `stop_first` or `overlap: false`: never).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_after: Option<Span>,
-    /// Jobs that must succeed first, and services that must be ready. `NAME:started` only has to
-    /// run, `NAME:any` only has to finish, and `NAME:failed` must not succeed.
+    /// Jobs that must succeed first, and services that must be ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(with = "List::<String>")]
     pub after: Vec<String>,
-    /// A cron expression, such as '0 3 * * *'.
+    /// A cron expression, such as `0 3 * * *`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The time zone of the schedule. The default is UTC.
+    /// The time zone of the schedule. Default: `UTC`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// With `true`, a scheduled run starts even if the previous one has not finished. With `false`,
@@ -144,34 +147,40 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(with = "Section::<Service>")]
     pub service: Option<Service>,
-    /// Arguments for the entrypoint of the image: text or templates.
+    /// Text or templates for the image's entrypoint, or for the first word of its `Cmd` if it has
+    /// no entrypoint.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<Variable>")]
     pub args: Vec<Variable>,
-    /// Additional ports, available as `$PORT_NAME`.
+    /// More ports: `{http: auto, admin: 9000}` sets `$PORT_HTTP` and `$PORT_ADMIN`. A fixed port
+    /// must be within the agent's `ports` resource.
     #[serde(default, skip_serializing_if = "is_default")]
     pub named_ports: NamedPorts,
-    /// The time between the stop signal and SIGKILL. The default is 30 seconds.
+    /// The time between the stop signal and SIGKILL. A task that is still `starting` is killed
+    /// immediately. Default: `30s`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_grace: Option<Span>,
-    /// Maximum number of tasks of an array that run concurrently; 0 for no limit.
+    /// Maximum number of tasks of a batch job that run concurrently; 0 for no limit. Default: `0`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
     pub max_running: u32,
     /// Conditions that an agent has to meet, such as `rack == r1`.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
     pub constraints: Vec<String>,
-    /// The agent attribute over whose values the tasks are distributed.
+    /// Distributes the tasks evenly over the values of this agent attribute, as far as capacity
+    /// allows.
     #[serde(default, skip_serializing_if = "is_default")]
     pub spread: Option<String>,
     /// Never runs two tasks of the job on one agent.
     #[serde(default, skip_serializing_if = "is_default")]
     pub one_per_agent: bool,
-    /// Runs one instance of a service on each suitable agent.
+    /// Runs one instance of a service on each agent that meets the constraints, including agents
+    /// that join later.
     #[serde(default, skip_serializing_if = "is_default")]
     pub every_agent: bool,
-    /// The team that owns the job. The default is the selected team.
+    /// The team that owns the job. Default: the selected team.
     #[serde(default, skip_serializing_if = "is_default")]
     pub team: Option<String>,
-    /// The role whose share and quota the tasks use; by default the team's.
+    /// The role whose share, quota and reservations the tasks use. Default: `jobs`, or the team's
+    /// first role.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: Option<String>,
     /// Environment variables, each with the name of its secret.
@@ -186,25 +195,29 @@ pub struct Spec {
     /// Persistent volumes and directories of the host.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<Volume>")]
     pub volumes: Vec<Volume>,
-    /// `host` (the default), `bridge`, or the name of a CNI network.
+    /// `host`, `bridge`, or the name of a CNI network. Default: `host`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub network: Option<String>,
     /// The ports in the container that named ports map to.
     #[serde(default, skip_serializing_if = "is_default")]
     pub container_ports: BTreeMap<String, u16>,
-    /// The signal that stops a task instead of SIGTERM, such as SIGINT.
+    /// SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH or SIGPWR. Default: `SIGTERM`,
+    /// or the image's.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_signal: Option<String>,
     /// Each task asks the registry for the image, even if its agent has stored that tag.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force_pull: bool,
-    /// The tasks run as the image's `USER`. `user` then only owns the job.
+    /// The tasks run as the image's `USER`. The submitter must be allowed to run jobs as root. Not
+    /// with `image_secret` or `sidecars`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub image_user: bool,
-    /// Restricts the tasks to reserved or to unreserved resources.
+    /// `reserved` uses only the role's reservations, and `unreserved` leaves them to other jobs.
+    /// Default: both.
     #[serde(default, skip_serializing_if = "is_default")]
     pub resource_pool: Option<Pool>,
-    /// Further variables for ports, such as {PORT: http}.
+    /// More variables for ports, for programs that no shell starts: `{PORT: http}` or
+    /// `{PORT: PORT0}`.
     #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
     pub port_variables: BTreeMap<String, String>,
     /// Containers that start before each task, in this order, and share its network and volumes.
@@ -213,13 +226,15 @@ pub struct Spec {
     /// The tasks start together or not at all, and are retried together.
     #[serde(default, skip_serializing_if = "is_default")]
     pub gang: bool,
-    /// The tasks may borrow idle resources, and be evicted for a higher priority or a guarantee.
+    /// The tasks of a batch job may borrow idle resources, and be evicted for a higher priority or
+    /// a guarantee.
     #[serde(default, skip_serializing_if = "is_default")]
     pub preemptible: bool,
-    /// The directory in which the command starts, instead of the sandbox.
+    /// The directory in which the command starts. Default: the sandbox.
     #[serde(default, skip_serializing_if = "is_default")]
     pub work_dir: Option<String>,
-    /// The file to which standard output and standard error are appended.
+    /// The file to which standard output and standard error are appended. Default: files in the
+    /// sandbox.
     #[serde(default, skip_serializing_if = "is_default")]
     pub output: Option<String>,
     /// The result of task 0 is the result of the gang, and stops the other tasks.
@@ -232,13 +247,13 @@ pub struct Spec {
     /// Runs the command as Slurm runs a batch script. `caprock job submit SCRIPT` sets it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub slurm: Option<Slurm>,
-    /// A task gets `warn_signal` this long before its time limit, so that it can save its state.
+    /// A task gets `warn_signal` this long before its time limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub warn_before: Option<Span>,
-    /// The signal for `warn_before`. The default is SIGUSR1.
+    /// The signal for `warn_before`: any of `stop_signal`. Default: `SIGUSR1`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub warn_signal: Option<String>,
-    /// Only the main program gets the stop signal, instead of all processes of a task.
+    /// Only the main program gets the stop signal, as with an `image`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_main_only: bool,
     /// A directory that is uploaded at submission, and unpacked where each task starts. In a job
@@ -279,28 +294,28 @@ pub enum Awaited {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(transform = closed)]
 pub struct Sidecar {
-    /// A letter, followed by letters, digits, '-' and '_'.
+    /// Starts with a letter. The task ID is the main task's, with `.NAME`.
     pub name: String,
-    /// A shell command, or a program and its arguments as a list.
+    /// A shell command, or a list.
     #[serde(default, skip_serializing_if = "is_default", with = "Command")]
     pub command: String,
     /// The container image.
     #[serde(default, skip_serializing_if = "is_default")]
     pub image: Option<String>,
-    /// Arguments for the entrypoint of the image: text or templates.
+    /// Arguments for the image's entrypoint.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<Variable>")]
     pub args: Vec<Variable>,
-    /// CPUs, in addition to those of the task.
+    /// CPUs, added to the job's.
     #[serde(default = "default_cpus", with = "Cpus")]
     pub cpus: f64,
-    /// Memory, in addition to that of the task.
+    /// Memory, added to the job's.
     #[serde(default = "default_mem")]
     pub mem: Megabytes,
-    /// Environment variables: text or a template.
+    /// Environment variables.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(with = "Pairs::<Variable>")]
     pub env: BTreeMap<String, Variable>,
-    /// Environment variables, each with the name of its secret.
+    /// Environment variables from secrets.
     #[serde(default, skip_serializing_if = "is_default", with = "Pairs::<String>")]
     pub secrets: BTreeMap<String, String>,
     /// Files by path.
@@ -329,17 +344,20 @@ pub struct Service {
     /// availability.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_first: bool,
-    /// How long a new instance must stay healthy to count as ready.
+    /// How long a new instance, or one that returns after being cut off, must stay healthy before
+    /// an update counts it. Default: `10s`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub min_healthy_time: Option<Span>,
-    /// An update without progress for this long is rolled back. The default is 10 minutes, or more
-    /// if the job's other times allow an instance longer.
+    /// An update is rolled back if no further instance becomes ready for this long. Default: `10m`,
+    /// or more if the job's other times need it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub progress_deadline: Option<Span>,
-    /// How long an instance keeps running after it has left service discovery.
+    /// The time between leaving service discovery and being stopped. Default: `2s` with ports, else
+    /// `0s`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_delay: Option<Span>,
-    /// An update starts this many new instances and then waits for `caprock job promote`.
+    /// An update starts this many new instances and then waits for `caprock job promote`. Default:
+    /// `0`.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
     pub canaries: u32,
     /// Promotes the canaries as soon as all of them are ready.
@@ -348,7 +366,7 @@ pub struct Service {
     /// An update keeps the number of instances, so `count` applies only to the first version.
     #[serde(default, skip_serializing_if = "is_default")]
     pub keep_count: bool,
-    /// What proxies send to the service.
+    /// The requests that a proxy sends to the service.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(with = "ShortList::<Route>")]
     pub routes: Vec<Route>,
@@ -370,23 +388,25 @@ pub struct Health {
     /// A shell command that must exit with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The time between two checks.
+    /// The time between two checks. A failed check is repeated sooner, and its first success
+    /// restores traffic.
     #[serde(default = "default_interval")]
     pub interval: Span,
     /// A check that takes longer fails.
     #[serde(default = "default_timeout")]
     pub timeout: Span,
-    /// Failures are ignored for this long after the start, or until the first success. The default
-    /// is the service's `progress_deadline` if it sets one, and otherwise 10 minutes.
+    /// Failures are ignored for this long after the start, until the first success. Default: an
+    /// explicit `progress_deadline`, else `10m`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub grace: Option<Span>,
-    /// The number of consecutive failures after which an instance is replaced.
+    /// The instance is replaced after this many intervals without a success; with 1, at the first
+    /// failure.
     #[serde(default = "default_failures", with = "Number::<u32>")]
     pub failures: u32,
-    /// The name or number of the port to check instead of the first port.
+    /// The name or number of the port to check. Default: the first.
     #[serde(default, skip_serializing_if = "is_default", with = "NameOrNumber")]
     pub port: Option<String>,
-    /// Whether an instance that fails the check is replaced. Otherwise it only gets no traffic.
+    /// With `false`, a failing instance gets no traffic but keeps running. Default: `true`.
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
     pub restart: bool,
 }

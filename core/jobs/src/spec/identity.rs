@@ -23,13 +23,13 @@ pub struct Identity {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(with = "Pairs::<String>")]
     pub audiences: BTreeMap<String, String>,
-    /// How long a token is valid. The default is 10 minutes.
+    /// How long a token is valid. Default: `10m`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Span>,
     /// Lets the tasks discover the services of all teams. Only an administrator may set it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all_teams: bool,
-    /// The signature of the tokens for `audiences`. The default is ES256. Azure needs RS256.
+    /// The signature of the tokens for `audiences`. Azure needs RS256. Default: `ES256`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub algorithm: Option<Algorithm>,
 }

@@ -30,8 +30,8 @@ pub fn json_schema() -> Value {
         if let Some(text) = field["description"].as_str() {
             of_file["description"] = text.replace('\n', " ").into();
         }
-        if let Some(default) = field.get("default").filter(|it| **it != "") {
-            of_file["default"] = default.clone();
+        if let Some(default) = default_of(field) {
+            of_file["default"] = default;
         }
         *field = of_file;
     }
@@ -46,6 +46,21 @@ pub fn json_schema() -> Value {
         "anyOf": [one, {"type": "array", "items": one}, {"type": "null"}],
         "definitions": definitions,
     })
+}
+
+/// Returns the default of a field, unless it depends on other fields. Serde reports no default that
+/// it omits from its output, so the doc comment of such a field ends with "Default: `VALUE`."
+fn default_of(field: &Value) -> Option<Value> {
+    if let Some(default) = field.get("default").filter(|it| **it != "") {
+        return Some(default.clone());
+    }
+    let text = field["description"].as_str()?.replace('\n', " ");
+    let Some((_, stated)) = text.rsplit_once(" Default: ") else {
+        return (field["type"] == "boolean").then_some(Value::Bool(false));
+    };
+    let value = stated.strip_prefix('`')?.strip_suffix("`.")?;
+    let is_constant = !value.contains('`');
+    is_constant.then(|| serde_json::from_str(value).unwrap_or_else(|_| json!(value)))
 }
 
 /// Widens the schema of a JSON value to what a file may have in its place. In YAML, a name without
@@ -154,6 +169,24 @@ mod tests {
             let described = maps.flat_map(|it| it.as_object().unwrap().keys());
             let described: BTreeSet<&str> = described.map(String::as_str).collect();
             assert_eq!(described, parsed, "{error}");
+        }
+    }
+
+    #[test]
+    fn constant_defaults_are_in_the_schema() {
+        let schema = json_schema();
+        for (definition, field, default) in [
+            ("Job", "cpus", json!(0.1)),
+            ("Job", "gang", json!(false)),
+            ("Job", "retries", json!(0)),
+            ("Job", "stop_grace", json!("30s")),
+            ("Job", "backoff", Value::Null),
+            ("Job", "overlap", Value::Null),
+            ("Health", "restart", json!(true)),
+            ("ServiceSettings", "stop_delay", Value::Null),
+        ] {
+            let described = &schema["definitions"][definition]["properties"][field];
+            assert_eq!(described["default"], default, "{definition}.{field}");
         }
     }
 
