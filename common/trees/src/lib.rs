@@ -25,10 +25,11 @@ mod root;
 mod rules;
 mod selection;
 mod unpack;
+mod workspace;
 
 pub use chunker::{Chunker, chunks, digest};
 pub use normalize::normalize;
 pub use pack::{cut, pack};
 pub use reader::{select, top_level};
 pub use selection::Selection;
-pub use unpack::{unpack, unpack_at};
+pub use unpack::{unpack, unpack_at, unpack_new};

@@ -4,8 +4,6 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::entry::{Index, Kind, invalid, quoted};
-
 /// The number of links that Linux follows in one path.
 const MAX_LINKS: usize = 40;
 
@@ -43,32 +41,4 @@ pub fn resolve(
         }
     }
     Ok(Destination::Inside(resolved))
-}
-
-/// Refuses a workspace with a link that leaves it, which would mean something else on an agent.
-pub fn check_none_leaves<T>(index: &Index<T>, remedy: &str) -> io::Result<()> {
-    let target_of = |path: &Path| match index.entries.get(path).map(|it| &it.0.kind) {
-        Some(Kind::Link { target }) => Some(target.clone()),
-        _ => None,
-    };
-    // Chains of long links could otherwise keep a master busy for hours.
-    let mut budget: usize = 200_000_000;
-    let mut lookup = |path: &Path| {
-        let left = budget.checked_sub(path.as_os_str().len() + 16);
-        budget = left.ok_or_else(|| invalid("the workspace has too many symbolic links"))?;
-        Ok(target_of(path))
-    };
-    for (path, (entry, _)) in &index.entries {
-        if let Kind::Link { target } = &entry.kind
-            && resolve(path, &mut lookup)? == Destination::Outside
-        {
-            return Err(invalid(format!(
-                "the link {} points to {}, which an agent would look up outside the workspace: \
-                 replace it with a copy or a relative link inside the workspace, or {remedy}",
-                quoted(path),
-                quoted(target)
-            )));
-        }
-    }
-    Ok(())
 }

@@ -6,8 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 
 use crate::entry::{BUFFER_BYTES, END, Index, Kind, copy, invalid, quoted};
-use crate::links;
 use crate::reader::{Item, read_items};
+use crate::workspace;
 
 /// The start of the `._NAME` files in which the tar of macOS stores extended attributes.
 const APPLE_DOUBLE: [u8; 4] = [0, 5, 0x16, 7];
@@ -18,7 +18,7 @@ const APPLE_DOUBLE: [u8; 4] = [0, 5, 0x16, 7];
 /// sorted. Hard links become copies, so the caller has to limit the output as well as the input.
 pub fn normalize(mut archive: impl Read, spool: &mut File, mut out: impl Write) -> io::Result<()> {
     let index = read(&mut archive, spool)?;
-    links::check_none_leaves(&index, "leave it out")?;
+    workspace::check(&index, "leave it out")?;
     write(&index, spool, &mut out)
 }
 

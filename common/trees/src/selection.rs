@@ -8,6 +8,7 @@ use crate::entry::{END, Entry, Index, Kind, cannot, is_root, joined, padded, rel
 use crate::links::{self, Destination};
 use crate::root::Root;
 use crate::rules::Rules;
+use crate::workspace;
 
 /// The files that [`crate::pack`] writes. Sockets, FIFOs and devices are never among them, and each
 /// hard link is a file of its own.
@@ -66,7 +67,7 @@ impl Selection {
             }
         }
         selection.ignored.sort();
-        links::check_none_leaves(&selection.index, "add it to .caprockignore")?;
+        workspace::check(&selection.index, "add it to .caprockignore")?;
         Ok(selection)
     }
 
@@ -185,6 +186,11 @@ impl Selection {
     /// Returns the arguments of [`Selection::paths`] that were not found.
     pub fn missing(&self) -> &[String] {
         &self.missing
+    }
+
+    pub fn has_directory(&self, path: &str) -> bool {
+        let found = self.index.entries.get(Path::new(path));
+        found.is_some_and(|(entry, _)| entry.kind == Kind::Directory)
     }
 
     pub fn contains(&self, path: &str) -> bool {

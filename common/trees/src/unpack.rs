@@ -24,10 +24,20 @@ pub fn unpack(tree: impl Read, directory: &Path) -> io::Result<()> {
 
 /// Unpacks a tree into the relative path `below` of `directory`, and follows no link in that path.
 pub fn unpack_at(mut tree: impl Read, directory: &Path, below: &Path) -> io::Result<()> {
-    write_all(&mut tree, directory, &relative(below)?)
+    write_all(&mut tree, directory, &relative(below)?, true)
 }
 
-fn write_all(tree: &mut dyn Read, directory: &Path, below: &Path) -> io::Result<()> {
+/// Like [`unpack_at`], but an existing file or link is an error.
+pub fn unpack_new(mut tree: impl Read, directory: &Path, below: &Path) -> io::Result<()> {
+    write_all(&mut tree, directory, &relative(below)?, false)
+}
+
+fn write_all(
+    tree: &mut dyn Read,
+    directory: &Path,
+    below: &Path,
+    may_replace: bool,
+) -> io::Result<()> {
     std::fs::create_dir_all(directory).map_err(|error| cannot("create", directory, error))?;
     let mut root = Root::open(directory)?;
     let start = root.directory(below, true);
@@ -36,6 +46,10 @@ fn write_all(tree: &mut dyn Read, directory: &Path, below: &Path) -> io::Result<
         let path = below.join(path);
         let refused = |error| refusal(&path, error);
         let (parent, name) = root.parent(&path, true).map_err(refused)?;
+        let exists = || fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+        if !may_replace && entry.kind != Kind::Directory && exists() {
+            return Err(refused(Errno::EXIST));
+        }
         match &entry.kind {
             Kind::Directory => {
                 make_directory(parent, name, entry.mode).map_err(refused)?;
@@ -103,6 +117,7 @@ fn replace<T>(
 fn refusal(path: &Path, error: Errno) -> io::Error {
     let reason = match error {
         Errno::NOTDIR | Errno::LOOP => "a file or a symbolic link is in the place of a directory",
+        Errno::EXIST => "it already exists",
         Errno::ISDIR => "a directory has that name",
         _ => return cannot("write", path, error),
     };
