@@ -10,6 +10,7 @@
 //!      ├── Operator ── call() ──────────────► POST /api/v1
 //!      ├── Scheduler ─ subscribe(), call() ─► POST /api/v1/scheduler   ◄── EventStream
 //!      ├── Agent ───── read(), exec() ──────► /agents/{agent_id}/..., proxied to the agent
+//!      ├── Uploader ── upload() ────────────► /trees and /chunks
 //!      └── Admin ───── quorum status, ... ──► gRPC caprock.admin
 //!   Executor ───────── subscribe(), call() ─► POST /api/v1/executor of the agent
 //!   sandbox::read_bytes ───────────────────► GET /files/download of the agent
@@ -21,7 +22,7 @@
 //!
 //! Reading order: [`masters`], [`http`], [`failover`], [`members`], [`stream`], [`scheduler`],
 //! [`executor`], [`operator`], [`admin`], [`agent`], [`sandbox`], [`log_batch`], [`session`],
-//! [`tls`], [`credentials`], [`epochs`], [`retry_after`], [`error`].
+//! [`upload`], [`tls`], [`credentials`], [`epochs`], [`retry_after`], [`error`].
 
 pub mod admin;
 pub mod agent;
@@ -42,6 +43,7 @@ pub mod scheduler;
 pub mod session;
 pub mod stream;
 pub mod tls;
+pub mod upload;
 
 pub use admin::Admin;
 pub use agent::Agent;

@@ -23,6 +23,7 @@ mod submit;
 pub mod task_names;
 mod timeline;
 mod wait;
+mod workspace;
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -29,6 +29,7 @@ use std::rc::Rc;
 use anyhow::{anyhow, bail};
 use caprock_jobs::spec::{Service, say_unknown};
 use caprock_jobs::{Problem, Spec};
+use caprock_model::tree::Manifest;
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 
@@ -116,8 +117,11 @@ fn parse_all(
         let values = declared.as_ref().map(|it| it.bind(settings).map(Rc::new));
         let values = values.transpose().map_err(|it| in_file(file, it.into()))?;
         let jobs = parse_jobs(&file.1, user, declared.as_ref().zip(values.as_ref()));
-        let jobs = jobs.map_err(|it| in_file(file, it))?;
+        let mut jobs = jobs.map_err(|it| in_file(file, it))?;
         doubts::check(&file.1, &jobs).map_err(|it| in_file(file, it.into()))?;
+        for job in &mut jobs {
+            resolve_workspace(job, Path::new(&file.0));
+        }
         // The jobs of a generated file repeat the mistake, so the first stands for all.
         let ports = jobs
             .iter()
@@ -137,6 +141,18 @@ fn parse_all(
     }
     parsed.warnings.extend(settings.warnings(&used));
     Ok(parsed)
+}
+
+/// Makes a directory that a file names relative to the current one. A pipe has no directory.
+fn resolve_workspace(job: &mut Spec, file: &Path) {
+    let pipes = ["/dev/stdin", "/dev/fd", "/proc"];
+    if job.workspace_tree().is_none()
+        && !pipes.iter().any(|it| file.starts_with(it))
+        && let (Some(workspace), Some(parent)) = (&mut job.workspace, file.parent())
+    {
+        let path: PathBuf = parent.join(workspace.as_str()).components().collect();
+        *workspace = path.display().to_string();
+    }
 }
 
 /// The variables of a file that declares any.
@@ -189,19 +205,25 @@ fn parse_jobs(text: &str, user: &str, variables: Variables<'_>) -> anyhow::Resul
     Ok(specs)
 }
 
-/// Checks a job that may still lack its user, which depends on the team that it goes to.
+/// Checks a job that may still lack its user, which depends on the team that it goes to, and whose
+/// workspace may still be a directory.
 ///
 /// # Errors
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
-    let checked = if spec.user.is_empty() {
-        caprock_jobs::check(&Spec {
-            user: "nobody".to_owned(),
-            ..spec.clone()
-        })
-    } else {
-        caprock_jobs::check(spec)
-    };
+    let mut complete = spec.clone();
+    if complete.user.is_empty() {
+        "nobody".clone_into(&mut complete.user);
+    }
+    if let Some(workspace) = &mut complete.workspace {
+        if workspace.is_empty() {
+            let text = "it is empty: name a directory, such as .".to_owned();
+            let field = "workspace";
+            return Err(Problem { field, text });
+        }
+        *workspace = Manifest::default().id().to_string();
+    }
+    let checked = caprock_jobs::check(&complete);
     checked.map_err(|problem| ports::add_hint(spec, problem))
 }
 
@@ -265,6 +287,26 @@ mod tests {
         let error = parse(r#"{"name": "a", "command": "x", "command": "y"}"#, "me");
         let error = error.unwrap_err().to_string();
         assert!(error.contains("twice") && !error.contains("---"), "{error}");
+    }
+
+    #[test]
+    fn workspace_is_relative_to_its_file_unless_that_is_a_pipe() {
+        let tree = Manifest::default().id().to_string();
+        for (file, written, expected) in [
+            ("jobs/a.yaml", ".", "jobs"),
+            ("jobs/a.yaml", "../src", "jobs/../src"),
+            ("jobs/a.yaml", "/src", "/src"),
+            ("jobs/a.yaml", tree.as_str(), tree.as_str()),
+            ("a.yaml", ".", "."),
+            ("standard input", ".", "."),
+            ("/dev/fd/63", ".", "."),
+        ] {
+            let text = format!("name: a\ncommand: x\nworkspace: {written}");
+            let parsed = parse_all(&[(file.to_owned(), text)], "me", &Settings::default());
+            let workspace = parsed.unwrap().specs.remove(0).workspace;
+            assert_eq!(workspace.as_deref(), Some(expected), "{file}");
+        }
+        assert!(parse("name: a\ncommand: x\nworkspace: ''", "me").is_err());
     }
 
     #[test]

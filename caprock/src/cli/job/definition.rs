@@ -53,7 +53,18 @@ pub struct FieldFlags {
     /// Container image to run it in, such as debian:13
     #[arg(long)]
     pub image: Option<String>,
-    /// Working directory of the tasks [default: the sandbox; for a script, the current directory]
+    /// Directory to upload and unpack where each task starts, without the files that .gitignore and
+    /// .caprockignore name
+    #[arg(long, value_name = "DIRECTORY")]
+    pub workspace: Option<String>,
+    /// File or directory of the sandbox to store when a task exits; repeatable
+    #[arg(long = "result", value_name = "PATH")]
+    pub results: Vec<String>,
+    /// Job that must succeed first, and whose results are unpacked into inputs/JOB; repeatable
+    #[arg(long = "input-from", value_name = "JOB")]
+    pub inputs: Vec<String>,
+    /// Working directory of the tasks: an absolute path, or a relative one in the workspace
+    /// [default: the sandbox; for a script without a workspace, the current directory]
     #[arg(long, value_name = "DIRECTORY")]
     pub chdir: Option<String>,
     /// File for the output, such as out-%j.txt; - keeps it for `caprock job logs`

@@ -2,6 +2,7 @@
 //! flags.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use caprock_jobs::Spec;
@@ -14,6 +15,27 @@ use crate::cli::job::{DefinitionFlags, FieldFlags};
 
 /// Returns the jobs that the flags describe. Their users may still be empty.
 pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
+    let specs = read_sources(flags)?;
+    for fetch in specs.iter().flat_map(|spec| &spec.fetch) {
+        ensure!(
+            !is_local(&fetch.uri),
+            "cannot fetch '{}', because an agent would look for it on its own machine: send your \
+             files with --workspace DIRECTORY, or 'workspace:' in a job file",
+            fetch.uri
+        );
+    }
+    Ok(specs)
+}
+
+/// Returns whether a URI can only mean a path of this machine. Other relative paths are below an
+/// agent's `--frameworks-home`, and no agent fetches a directory.
+fn is_local(uri: &str) -> bool {
+    let path = Path::new(uri);
+    let is_here = path.starts_with(".") || path.starts_with("..") || path.exists();
+    path.is_dir() || (path.is_relative() && is_here)
+}
+
+fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
     let user = flags.owner.all.user.as_deref().unwrap_or_default();
     let script = Script::read(&flags.files)?;
     ensure!(
@@ -120,8 +142,11 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     put(&mut spec.schedule, flags.schedule.clone().map(Some));
     put(&mut spec.time_zone, flags.time_zone.clone().map(Some));
     put(&mut spec.role, flags.role.clone().map(Some));
+    put(&mut spec.workspace, flags.workspace.clone().map(Some));
+    spec.results.extend_from_slice(&flags.results);
+    spec.inputs.extend_from_slice(&flags.inputs);
     if let Some(directory) = &flags.chdir {
-        spec.work_dir = Some(script::absolute(directory)?);
+        spec.work_dir = Some(work_dir(directory, spec)?);
     }
     if let Some(path) = &flags.output_file {
         spec.output = (path != "-").then(|| path.clone());
@@ -145,6 +170,21 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the `work_dir` for `--chdir`.
+fn work_dir(directory: &str, spec: &Spec) -> anyhow::Result<String> {
+    if spec.uses_store() {
+        return Ok(directory.to_owned());
+    }
+    let absolute = script::absolute(directory)?;
+    // As in Slurm, a script assumes a shared file system, and starts in the current directory.
+    ensure!(
+        spec.slurm.is_some() || directory.starts_with(['/', '~', '$']),
+        "--chdir {directory} names a directory of this machine, which agents may not have: send it \
+         with --workspace {directory}, or on a shared file system pass --chdir {absolute}"
+    );
+    Ok(absolute)
 }
 
 fn apply_to_service(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
@@ -222,6 +262,8 @@ fn flag_of(field: &str) -> Option<String> {
     let flag = match field {
         "constraints" => "constraint".to_owned(),
         "labels" => "label".to_owned(),
+        "results" => "result".to_owned(),
+        "inputs" => "input-from".to_owned(),
         "work_dir" => "chdir".to_owned(),
         "output" => "output-file".to_owned(),
         "secrets" => "secret-env".to_owned(),

@@ -6,7 +6,7 @@ use caprock_jobs::view::dry_run::{AgentTasks, Change, DryRun, DryRunAction};
 use caprock_model::team;
 use http::Method;
 
-use super::{Client, definition, owner};
+use super::{Client, definition, owner, workspace};
 use crate::block_on;
 use crate::cli::PlanFlags;
 use crate::output::{self, Format};
@@ -18,6 +18,8 @@ const AGENTS_SHOWN: usize = 10;
 
 pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
     let mut specs = definition::read(&flags.definition)?;
+    let directories = workspace::select(&specs)?;
+    block_on(workspace::name_all(&directories, &mut specs))??;
     let client = Client::new(&flags.query.target);
     let current = block_on(client.team())??;
     block_on(owner::complete_users(&client, &mut specs, current))??;

@@ -142,7 +142,8 @@ impl Script {
         apply_flags(&mut spec)?;
         // The current directory does not exist in a container, and its `PATH` is another.
         let is_on_host = spec.image.is_none();
-        if is_on_host && spec.output.is_none() && flags.output_file.is_none() {
+        let has_output = spec.output.is_some() || flags.output_file.is_some();
+        if is_on_host && !has_output && !spec.uses_store() {
             let is_array = spec.is_array();
             let output = if is_array {
                 DEFAULT_ARRAY_OUTPUT
@@ -199,6 +200,12 @@ impl Script {
         let own = slurm.job_name.take().unwrap_or(file);
         slurm.job_name = (flags.name.is_none() && own != spec.name).then_some(own);
         slurm.umask = Some(format!("{:04o}", submitter.umask));
+        // These flags mean that the agents do not share the current directory.
+        if flags.workspace.is_some() || !flags.results.is_empty() || !flags.inputs.is_empty() {
+            let export = r#"export SLURM_SUBMIT_DIR="$MESOS_SANDBOX"; "#;
+            spec.command.insert_str(0, export);
+            return Ok(());
+        }
         let here = Path::new(&submitter.directory);
         spec.work_dir = match &spec.work_dir {
             Some(directory) => Some(utf8(

@@ -11,7 +11,7 @@ use caprock_jobs::{JobId, Spec};
 use caprock_model::team;
 use http::Method;
 
-use super::{Client, definition, owner, plan, wait};
+use super::{Client, definition, owner, plan, wait, workspace};
 use crate::block_on;
 use crate::cli::SubmitFlags;
 use crate::output::{self, Format};
@@ -19,6 +19,7 @@ use crate::output::{self, Format};
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let waiting = flags.wait.checked()?;
     let mut specs = definition::read(&flags.definition)?;
+    let directories = workspace::select(&specs)?;
     if flags.dry_run {
         // A dry run needs no cluster, so it knows only a team that the user has selected.
         owner::fill_in_users(&mut specs, crate::teams::named());
@@ -41,6 +42,8 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.query.target);
     let current = block_on(client.team())??;
     block_on(owner::complete_users(&client, &mut specs, current))??;
+    let target = &flags.query.target;
+    block_on(workspace::upload_all(&directories, &mut specs, target))??;
     let json = serde_json::to_string(&specs)?;
     let key = flags.idempotency_key.clone();
     let path = if flags.force {

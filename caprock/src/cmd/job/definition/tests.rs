@@ -23,7 +23,8 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("health-command", "up", "--service"), ("warn-before", "10s", ""),
     ("chdir", "/srv", ""), ("output-file", "%j.out", ""), ("ends-with-rank-0", "", "--gang"),
     ("array", "3-5", ""), ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
-    ("env-file", "dotenv", ""),
+    ("env-file", "dotenv", ""), ("workspace", ".", ""), ("result", "out", ""),
+    ("input-from", "b", ""),
 ];
 
 const BATCH: &str = "name: a\ncommand: x\n";
@@ -37,6 +38,8 @@ service: {parallel: 2, keep_count: true, health: {http: /, interval: 3s}}"),
     ("schedule", "name: a\ncommand: x\nschedule: '@weekly'\ntime_zone: Asia/Tokyo"),
     ("variables", "variables: {v: 1}\nname: a\ncommand: echo ${{ var.v }}"),
     ("two", "[{name: a, command: x}, {name: c, command: x}]"),
+    ("project", "name: a\ncommand: x\nworkspace: src"),
+    ("script", "#!/bin/sh\n#SBATCH --chdir=deep\ntrue"),
     ("values", "v: 3"),
     ("dotenv", "export A='a b'\nB=$PATH\nD=file"),
     ("empty", "\n"),
@@ -164,6 +167,12 @@ fn ambiguous_flags_are_refused_with_a_remedy() {
         ("submit two --image a", "use variables"),
         ("plan batch full --count 2", "there are 2"),
         ("submit full --user ann", "remove the flag or the field"),
+        ("submit --command x --chdir .", "--workspace ."),
+        ("submit batch --chdir src", "--chdir /"),
+        ("submit --command x --fetch .", "--workspace"),
+        ("submit batch --fetch ./absent", "--workspace"),
+        ("submit batch --fetch Cargo.toml", "--workspace"),
+        ("submit batch --fetch /usr", "--workspace"),
         ("submit batch --health-tcp", "add --service"),
         ("submit batch --export NONE", "only to scripts"),
         (
@@ -197,6 +206,25 @@ fn environment_describes_a_command_but_does_not_change_a_file() {
     };
     assert_eq!(job("job --command x"), ("caprock".to_owned(), 1));
     assert_eq!(job("job batch --count 2"), ("a".to_owned(), 2));
+}
+
+#[test]
+fn workspace_of_a_file_is_relative_to_it_and_that_of_a_flag_is_not() {
+    let files = Files::new();
+    let job = |line: &str| files.jobs(line).unwrap().remove(0);
+    let beside = files.directory.path().join("src").display().to_string();
+    assert_eq!(job("submit project").workspace, Some(beside));
+    let changed = job("submit project --workspace lib --chdir deep");
+    assert_eq!(changed.workspace.as_deref(), Some("lib"));
+    assert_eq!(changed.work_dir.as_deref(), Some("deep"));
+}
+
+#[test]
+fn script_starts_in_its_workspace_and_writes_to_its_log() {
+    let jobs = Files::new().jobs("submit --workspace . --export NONE script");
+    let job = jobs.unwrap().remove(0);
+    assert_eq!((job.work_dir.as_deref(), job.output), (Some("deep"), None));
+    assert!(job.command.contains(r#"SLURM_SUBMIT_DIR="$MESOS_SANDBOX""#));
 }
 
 #[test]

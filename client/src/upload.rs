@@ -1,0 +1,291 @@
+//! Uploads a directory as the workspace of jobs, and sends only the chunks that the cluster lacks.
+//!
+//! The files are read twice, so that a large workspace needs neither memory nor a temporary copy.
+//! The first pass finds the missing chunks. The second one sends them, and its list of chunks is
+//! committed, so an edit between the two cannot give an inconsistent tree.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES, MAX_CHUNKS, Manifest, TreeId};
+pub use caprock_trees::Selection;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::failover::{Request, Retries, unless_retryable};
+use crate::http::{Http, JSON, body_of, expect_status, in_time};
+use crate::{ClientError, Failover, Masters};
+
+const CHUNKS_IN_FLIGHT: usize = 4;
+/// This lets the chunks in flight pass a link of 250 kbit/s. A master that has died is left much
+/// earlier, because [`Failover`] probes it.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often an upload starts again because a new leader lacks some of its chunks.
+const MAX_ROUNDS: u32 = 10;
+/// Above this size, the limit is checked before the files are read, which takes seconds.
+const LARGE_BYTES: u64 = 256 << 20;
+
+/// Why a workspace was not stored.
+#[derive(Debug, thiserror::Error)]
+pub enum UploadError {
+    /// A local file cannot be read.
+    #[error(transparent)]
+    Files(#[from] io::Error),
+    /// The workspace exceeds `max-workspace-size`, or the store has no space for it.
+    #[error("{0}")]
+    TooLarge(String),
+    #[error(transparent)]
+    Cluster(ClientError),
+}
+
+impl From<ClientError> for UploadError {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::Status {
+                status: 413 | 507,
+                text,
+                ..
+            } => Self::TooLarge(text),
+            other => Self::Cluster(other),
+        }
+    }
+}
+
+/// The fields of the job that will use a workspace. With the caller, they determine its owner.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Owner {
+    /// `None` is the team in which the caller acts by default.
+    pub team: Option<String>,
+    pub user: String,
+}
+
+impl Owner {
+    fn query(&self) -> String {
+        let user = format!("user={}", utf8_percent_encode(&self.user, NON_ALPHANUMERIC));
+        match &self.team {
+            Some(team) => format!(
+                "{user}&team={}",
+                utf8_percent_encode(team, NON_ALPHANUMERIC)
+            ),
+            None => user,
+        }
+    }
+}
+
+/// A directory whose chunks have been listed. Nothing has been sent.
+#[derive(Debug, Clone)]
+pub struct Workspace {
+    selection: Arc<Selection>,
+    manifest: Manifest,
+}
+
+impl Workspace {
+    /// Reads all files of a selection.
+    pub async fn read(selection: Arc<Selection>) -> io::Result<Self> {
+        let files = Arc::clone(&selection);
+        let cut = tokio::task::spawn_blocking(move || caprock_trees::cut(&files, |_, _| Ok(())));
+        let manifest = cut.await??;
+        Ok(Self {
+            selection,
+            manifest,
+        })
+    }
+
+    /// Returns the value for the field `workspace` of a job.
+    pub fn id(&self) -> TreeId {
+        self.manifest.id()
+    }
+}
+
+/// Receives the number of bytes that have been sent, and the number that is expected in all.
+pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
+
+/// A client that stores workspaces.
+#[derive(Debug, Clone)]
+pub struct Uploader {
+    failover: Failover,
+    timeout: Duration,
+}
+
+impl Uploader {
+    /// Creates a client that waits up to `timeout` for a leader in each request.
+    pub fn new(masters: Masters, timeout: Duration) -> Self {
+        let failover = Failover::new(masters, Http::default());
+        Self { failover, timeout }
+    }
+
+    /// Refuses a large selection that exceeds the cluster's limit, without reading it.
+    pub async fn check_size(
+        &self,
+        selection: &Selection,
+        owner: &Owner,
+    ) -> Result<(), UploadError> {
+        if selection.size() > LARGE_BYTES {
+            // The limit applies to the sum of the sizes, whatever the digests are.
+            let placeholder = Chunk {
+                digest: Digest([0; 32]),
+                size: MAX_CHUNK_BYTES as u32,
+            };
+            let count = (selection.size() / MAX_CHUNK_BYTES as u64).min(MAX_CHUNKS as u64);
+            let chunks = vec![placeholder; count as usize];
+            self.missing(&Manifest { chunks }, owner).boxed().await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the cluster would refuse the workspace now, and sends none of its content.
+    pub async fn check(&self, workspace: &Workspace, owner: &Owner) -> Result<(), UploadError> {
+        self.missing(&workspace.manifest, owner).boxed().await?;
+        Ok(())
+    }
+
+    /// Stores a workspace on a majority of the masters, and returns the number of bytes sent.
+    /// Afterwards [`Workspace::id`] names what was stored, even if a file has changed meanwhile.
+    ///
+    /// # Errors
+    /// After any error, another call sends only what is still missing.
+    pub fn upload<'a>(
+        &'a self,
+        workspace: &'a mut Workspace,
+        owner: &'a Owner,
+        progress: Progress<'a>,
+    ) -> BoxFuture<'a, Result<u64, UploadError>> {
+        Box::pin(async move {
+            let (mut sent, mut round) = (0, 1);
+            loop {
+                match self
+                    .upload_once(workspace, owner, &mut sent, progress)
+                    .await
+                {
+                    Err(UploadError::Cluster(ClientError::Status { status: 409, .. }))
+                        if round < MAX_ROUNDS => {}
+                    result => return result.map(|()| sent),
+                }
+                round += 1;
+            }
+        })
+    }
+
+    async fn upload_once(
+        &self,
+        workspace: &mut Workspace,
+        owner: &Owner,
+        sent: &mut u64,
+        progress: Progress<'_>,
+    ) -> Result<(), UploadError> {
+        let missing = self.missing(&workspace.manifest, owner).await?;
+        if !missing.is_empty() {
+            let chunks = BTreeSet::from_iter(workspace.manifest.chunks.iter().copied());
+            let (needed, mut known): (BTreeSet<Chunk>, _) = chunks
+                .into_iter()
+                .partition(|chunk| missing.contains(&chunk.digest));
+            let expected = *sent + needed.iter().map(|it| u64::from(it.size)).sum::<u64>();
+            progress(*sent, expected);
+
+            let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+            let selection = Arc::clone(&workspace.selection);
+            let cutting = tokio::task::spawn_blocking(move || {
+                caprock_trees::cut(&selection, |chunk, bytes| {
+                    if known.insert(chunk) {
+                        let passed = sender.blocking_send(Ok::<_, ClientError>((chunk, bytes)));
+                        passed.map_err(|_| io::Error::other("the upload has stopped"))?;
+                    }
+                    Ok(())
+                })
+            });
+            let mut sizes = futures::stream::poll_fn(move |context| receiver.poll_recv(context))
+                .map_ok(|(chunk, bytes)| self.put(chunk, bytes, owner))
+                .try_buffer_unordered(CHUNKS_IN_FLIGHT);
+            while let Some(size) = sizes.try_next().await? {
+                *sent += size;
+                progress(*sent, expected.max(*sent));
+            }
+            workspace.manifest = cutting.await.map_err(io::Error::from)??;
+        }
+        let path = format!("/trees/{}?{}", workspace.id(), owner.query());
+        self.send(Method::PUT, &path, JSON, list(&workspace.manifest))
+            .await?;
+        Ok(())
+    }
+
+    async fn missing(
+        &self,
+        manifest: &Manifest,
+        owner: &Owner,
+    ) -> Result<BTreeSet<Digest>, ClientError> {
+        #[derive(Deserialize)]
+        struct Response {
+            missing: BTreeSet<Digest>,
+        }
+        let path = format!("/trees/missing?{}", owner.query());
+        let (address, body) = self.send(Method::POST, &path, JSON, list(manifest)).await?;
+        match serde_json::from_slice::<Response>(&body) {
+            Ok(response) => Ok(response.missing),
+            Err(error) => {
+                let reason = error.to_string();
+                Err(ClientError::BadAnswer { address, reason })
+            }
+        }
+    }
+
+    /// Sends a chunk, and returns its size.
+    fn put<'a>(
+        &'a self,
+        chunk: Chunk,
+        bytes: Vec<u8>,
+        owner: &Owner,
+    ) -> BoxFuture<'a, Result<u64, ClientError>> {
+        let path = format!("/chunks/{}?{}", chunk.digest, owner.query());
+        Box::pin(async move {
+            let media_type = "application/octet-stream";
+            self.send(Method::PUT, &path, media_type, bytes.into())
+                .await?;
+            Ok(u64::from(chunk.size))
+        })
+    }
+
+    /// Sends a request that may be repeated. Returns the responding address and the body.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        media_type: &'static str,
+        body: Bytes,
+    ) -> Result<(String, Bytes), ClientError> {
+        let request = &Request {
+            method,
+            path,
+            headers: HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static(media_type))]),
+            body,
+        };
+        let retries = &Retries {
+            timeout: self.timeout,
+            ..Retries::default()
+        };
+        let attempt = |address: String| async move {
+            let whole = async {
+                let sent = self.failover.send(&address, request);
+                let (at, response) = in_time(&address, REQUEST_TIMEOUT, sent).await?;
+                retries.retry_after.note(&address, &response);
+                let expected = [StatusCode::OK, StatusCode::NO_CONTENT];
+                let response = expect_status(&at, response, &expected).await?;
+                let body = body_of(&at, response).await?;
+                Ok((at, body))
+            };
+            unless_retryable(whole.await)
+        };
+        self.failover.ask(retries, attempt).await?
+    }
+}
+
+fn list(manifest: &Manifest) -> Bytes {
+    json!({ "chunks": manifest.chunks }).to_string().into()
+}
