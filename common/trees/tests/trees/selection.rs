@@ -1,0 +1,180 @@
+//! Which files a workspace or a result has.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use caprock_trees::{Selection, pack, unpack};
+use rustix::fs::{CWD, FileType, Mode, mknodat};
+
+use super::{directory, names, packed, workspace};
+
+fn make_fifo(path: &Path) {
+    mknodat(CWD, path, FileType::Fifo, Mode::RWXU, 0).expect("a FIFO");
+}
+
+#[test]
+fn caprockignore_overrides_gitignore_at_every_level() {
+    let project = directory(&[
+        (".gitignore", "\u{feff}token\r\ndata\r\n*.log\r\n{{a}}\r\n"),
+        (".caprockignore", "!data/\n/notes\n!.git\n!deep/kept.tmp"),
+        (".env.example", ""),
+        (".git/config", ""),
+        ("data/a", ""),
+        ("deep/.git", "gitdir: elsewhere"),
+        ("deep/.gitignore", "!own.log\n*.tmp"),
+        ("deep/a.log", ""),
+        ("deep/a.tmp", ""),
+        ("deep/kept.tmp", ""),
+        ("deep/notes", ""),
+        ("deep/own.log", ""),
+        ("empty/", ""),
+        ("notes", ""),
+        ("out/model", ""),
+        ("token", ""),
+        ("{{a}}", ""),
+    ]);
+    make_fifo(&project.path().join("pipe"));
+    let selection = Selection::workspace(project.path(), &["./out/model/".to_owned()]).unwrap();
+    assert_eq!(
+        names(&packed(&selection)),
+        ".caprockignore .env.example .gitignore data data/a deep deep/.gitignore deep/kept.tmp \
+         deep/notes deep/own.log empty out"
+    );
+    let ignored = [".git", "notes", "out/model", "pipe", "token", "{{a}}"];
+    assert_eq!(selection.ignored(), ignored.map(PathBuf::from));
+}
+
+#[test]
+fn subdirectory_follows_its_repository_unless_that_ignores_it() {
+    let outer = directory(&[
+        (".gitignore", "a"),
+        ("plain/a", ""),
+        ("repository/.git/", ""),
+        ("repository/.gitignore", ".env\n/app/b\ndist\n*.js"),
+        ("repository/app/.env", ""),
+        ("repository/app/a", ""),
+        ("repository/app/b", ""),
+        ("repository/dist/a.js", ""),
+    ]);
+    let of = |path: &str| names(&workspace(&outer.path().join(path)));
+    assert_eq!(of("repository/app"), "a");
+    assert_eq!(of("repository/dist"), "a.js");
+    assert_eq!(of("plain"), "a");
+}
+
+#[test]
+fn workspace_that_would_differ_on_an_agent_is_refused() {
+    let cases: [(&[(&str, &str)], &str); 6] = [
+        (&[("a", "->/usr")], "the link 'a'"),
+        (&[("d/a", "->../../x")], "the link 'd/a'"),
+        (&[("d/up", "->.."), ("a", "->d/up/..")], "the link 'a'"),
+        (&[("stdout", "")], "'stdout'"),
+        (&[("stderr.1", "")], "'stderr.1'"),
+        (&[(".gitignore", "t\0o\0k\0")], "UTF-8"),
+    ];
+    for (files, cause) in cases {
+        let error = Selection::workspace(directory(files).path(), &[]).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+    let fine = directory(&[
+        (".gitignore", "python"),
+        ("d/a", "->../stdout.c"),
+        ("loop", "->loop"),
+        ("python", "->/usr/bin/python3"),
+        ("stdout.c", ""),
+    ]);
+    let listed = names(&workspace(fine.path()));
+    assert_eq!(listed, ".gitignore d d/a loop stdout.c");
+}
+
+#[test]
+fn result_has_nothing_from_outside_its_sandbox() {
+    let outer = directory(&[
+        ("private/key", "secret"),
+        ("sandbox/absolute", "->/usr"),
+        ("sandbox/escape", "->../private"),
+        ("sandbox/latest", "->runs/7"),
+        ("sandbox/runs/7/key", "->../../../private/key"),
+        ("sandbox/runs/7/model", "weights"),
+    ]);
+    let sandbox = outer.path().join("sandbox");
+    make_fifo(&sandbox.join("pipe"));
+    let missing = ["absolute", "escape", "escape/key", "pipe", "absent"].map(String::from);
+    let present = ["latest/model", "latest", "runs/7/model"].map(String::from);
+    let selection = Selection::paths(&sandbox, &[&missing[..], &present[..]].concat()).unwrap();
+    assert_eq!(selection.missing(), missing);
+    let tree = packed(&selection);
+    let expected = "latest latest/key latest/model runs runs/7 runs/7/model";
+    assert_eq!(names(&tree), expected);
+    assert!(!String::from_utf8_lossy(&tree).contains("secret"));
+    assert!(Selection::paths(&sandbox, &["../private".to_owned()]).is_err());
+}
+
+#[test]
+fn files_that_are_swapped_after_the_selection_are_left_out() {
+    let outer = directory(&[
+        ("private/key", "secret"),
+        ("sandbox/directory/key", ""),
+        ("sandbox/file", ""),
+        ("sandbox/pipe", ""),
+    ]);
+    let sandbox = outer.path().join("sandbox");
+    let selection = Selection::paths(&sandbox, &[".".to_owned()]).unwrap();
+    fs::remove_dir_all(sandbox.join("directory")).unwrap();
+    fs::remove_file(sandbox.join("file")).unwrap();
+    fs::remove_file(sandbox.join("pipe")).unwrap();
+    symlink("../private", sandbox.join("directory")).unwrap();
+    symlink("../private/key", sandbox.join("file")).unwrap();
+    make_fifo(&sandbox.join("pipe"));
+    assert_eq!(names(&packed(&selection)), "directory");
+}
+
+/// Changes the size of a file whenever it receives bytes.
+struct Resizing(fs::File, u64);
+
+impl Write for Resizing {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.set_len(self.1)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn only_a_file_of_a_sandbox_may_grow_while_it_is_read() {
+    for (is_workspace, size, is_accepted) in [
+        (true, 2 << 20, false),
+        (false, 2 << 20, true),
+        (false, 0, false),
+    ] {
+        let project = directory(&[]);
+        let file = fs::File::create(project.path().join("log")).unwrap();
+        file.set_len(1 << 20).unwrap();
+        let selection = if is_workspace {
+            Selection::workspace(project.path(), &[])
+        } else {
+            Selection::paths(project.path(), &["log".to_owned()])
+        };
+        match pack(&selection.unwrap(), Resizing(file, size)) {
+            Ok(()) => assert!(is_accepted),
+            Err(error) => assert!(!is_accepted && error.to_string().contains("'log' changed")),
+        }
+    }
+}
+
+#[test]
+fn result_keeps_its_permissions_and_a_log_its_end() {
+    let (sandbox, copy) = (directory(&[("stdout", "first last")]), directory(&[]));
+    let mode = fs::Permissions::from_mode(0o4460);
+    fs::set_permissions(sandbox.path().join("stdout"), mode).unwrap();
+    let mut selection = Selection::paths(sandbox.path(), &["stdout".to_owned()]).unwrap();
+    selection.keep_last(4);
+    unpack(&packed(&selection)[..], copy.path()).unwrap();
+    let copied = &super::snapshot(copy.path())[Path::new("stdout")];
+    assert_eq!(*copied, (0o100_460, b"last".to_vec()));
+}
