@@ -205,6 +205,10 @@ pub struct Job {
     pub reason: String,
     /// Whether it was cancelled because the failure that it has waited for did not happen.
     pub is_unneeded: bool,
+    /// When the last job that has read its results stopped needing them.
+    pub read_until: Option<Millis>,
+    /// Whether a user has released its workspace and deleted its results.
+    pub is_cleaned: bool,
     /// Set when the job has left the history and was reduced to its outcome.
     pub expired: Option<Totals>,
     /// The runs, ordered by index. A schedule has no runs of its own. The runs of a service beyond
@@ -256,6 +260,8 @@ impl Job {
             ended_at: None,
             reason: String::new(),
             is_unneeded: false,
+            read_until: None,
+            is_cleaned: false,
             expired: None,
             runs: Vec::new(),
             history: BTreeMap::new(),

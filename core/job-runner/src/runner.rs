@@ -10,6 +10,7 @@
 //! | `places` | the resources that an instance keeps between its tasks |
 //! | `schedules` | the next starts, and the unfinished runs of each schedule |
 //! | `history` | which finished jobs keep their details, and the usage totals |
+//! | `store` | the records of workspaces and results, and how long they stay |
 //! | [`access`], `requests`, `limits` | who may ask for a change, its effect, and how much fits |
 //! | `lifecycle` | status updates, evictions, retries and dependencies |
 //! | `recovery` | loading the records, a follower's standby, and the quarantine after a restore |
@@ -39,6 +40,7 @@ mod requests;
 mod roles;
 mod schedules;
 mod services;
+mod store;
 mod table;
 mod view;
 
@@ -75,6 +77,7 @@ pub use requests::actions::Action;
 pub(crate) use requests::names::OwnJobs;
 pub use requests::submit::{Refusal, Submission};
 pub(crate) use services::{FormerVolumes, VolumeBinding};
+pub use store::NotStored;
 pub(crate) use table::JobTable;
 pub(crate) use view::explain::Explainer;
 pub use view::published::View;
@@ -127,6 +130,7 @@ pub struct Jobs {
     schedules: schedules::Schedules,
     /// A [`View`] drops its reference, so that the next finished job does not copy it.
     history: Arc<history::History>,
+    store: store::Store,
     evictions: lifecycle::eviction::Evictions,
     pub(crate) quarantine: recovery::quarantine::Quarantine,
     pub(crate) roles: roles::Roles,
@@ -246,6 +250,7 @@ impl Jobs {
         }
         self.review_quarantine(now);
         self.start_scheduled(now);
+        self.expire_stored(now);
         let is_lost = self.hosts.next_lost.is_some_and(|at| at <= now);
         if self.hosts.are_known && (self.hosts.have_changed || is_lost) {
             self.review_agents(now);
@@ -266,6 +271,7 @@ impl Jobs {
                 .map(|at| self.clock.steady_time(at)),
             self.services.next_wakeup().map(|at| now.max(at)),
             self.hosts.next_lost,
+            self.store.next_expiry().map(|at| now.max(at)),
             self.queue.next_round(now),
             (self.hosts.are_known && self.hosts.have_changed).then_some(now),
         ];
@@ -282,6 +288,9 @@ impl Jobs {
         }
         self.sizes.end_step();
         let changes = self.changes.take(&self.jobs, &self.changed);
+        if self.mode.is_enabled() {
+            (self.store).follow_jobs(self.clock.now(), &mut self.jobs, &mut self.changed);
+        }
         self.limit_history();
         history::accounting::store_totals(&mut self.ledger, &self.jobs, &mut self.changed);
         if self.changed.contains(&Key::Common) {
@@ -329,6 +338,8 @@ impl Jobs {
                 .get(&(*subject, *id))
                 .map(Stored::encode),
             Key::Place(agent, id, index) => self.places.record(agent, (*id, *index)),
+            Key::Tree(owner, id) => self.store.tree_record(owner, *id),
+            Key::Result(id, index) => self.store.result_record((*id, *index)),
             Key::Zone(name) => self.schedules.zones.get(name).map(ZoneRules::encode),
             Key::BoundVolumes => Some(self.quarantine.bound_volumes.to_string().into_bytes()),
         };
@@ -365,8 +376,9 @@ impl Jobs {
                 quota: self.sizes.quota,
                 queued_jobs: self.limits.jobs,
             };
-            let now = self.clock.now();
-            Arc::make_mut(&mut self.history).limit(now, limits, &mut self.jobs, &mut self.changed);
+            let (now, has_results) = (self.clock.now(), |id| self.store.has_results(id));
+            let history = Arc::make_mut(&mut self.history);
+            history.limit(now, limits, has_results, &mut self.jobs, &mut self.changed);
         }
     }
 

@@ -9,6 +9,7 @@ mod resources;
 mod site;
 mod stand_in;
 mod templates;
+mod transfers;
 pub(crate) mod volumes;
 mod warning;
 
@@ -31,6 +32,7 @@ pub(crate) use resources::{demand, divisible, fixed_ports, scalars, take, withou
 pub(crate) use site::{Gang, Site};
 pub(crate) use stand_in::{add_routes, stand_in};
 use templates::Values;
+pub(crate) use transfers::are_results_optional;
 pub(crate) use warning::Warning;
 
 /// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.
@@ -139,6 +141,7 @@ pub(crate) fn live(
         healthy: None,
         check_cause: String::new(),
         failing_sidecars: [].into(),
+        saving: None,
         is_withdrawn: false,
         healthy_since: None,
         passed_checks_at: None,
@@ -204,6 +207,7 @@ pub(crate) fn info(
         discovery: (!spec.named_ports.is_empty()).then(|| discovery(spec, &ports)),
         ..TaskInfo::default()
     };
+    transfers::add(&mut info, spec, place);
     if let Some(section) = &spec.slurm {
         let attempt = ((place.job, index.0), place.number);
         let variables = slurm::variables((spec, section), attempt, resources);

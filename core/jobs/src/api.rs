@@ -43,6 +43,16 @@ pub struct Cancelled {
     pub already_finished: Option<State>,
 }
 
+/// The response to the action `clean`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Cleaned {
+    pub id: JobId,
+    /// The number of tasks whose results were deleted.
+    pub results: usize,
+    /// The size of the deleted results and workspaces, without those that other jobs share.
+    pub bytes: u64,
+}
+
 /// The response to an action on a job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Affected {

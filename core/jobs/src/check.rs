@@ -14,6 +14,7 @@ mod sidecars;
 mod sizes;
 mod slurm;
 mod templates;
+mod trees;
 mod unfilled;
 
 use std::collections::BTreeSet;
@@ -53,6 +54,7 @@ fn problem(field: &'static str, text: impl Into<String>) -> Result<(), Problem> 
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_fields(spec)?;
+    trees::check(spec)?;
     gangs::check(spec)?;
     dns_names::check(spec)
 }

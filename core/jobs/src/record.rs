@@ -10,6 +10,7 @@
 //! | 2, log revision 6 | Adds optional fields, `routes/ID` and `usage/USER` |
 //! | 2, log revision 7 | Adds optional fields, `silent/AGENT` and `totals/DAY/TEAM/USER` |
 //! | 2, log revision 8 | Adds optional fields, `held/SUBJECT/ID`, `claimed-volumes`, `zone/NAME` |
+//! | 2, log revision 12 | Adds optional fields, `tree/TREE/OWNER` and `result/ID/INDEX` |
 //!
 //! An older leader must be able to read these records during a rolling upgrade, and it ignores
 //! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
@@ -26,6 +27,7 @@ mod totals;
 pub mod trees;
 mod zone;
 
+use caprock_model::tree::TreeId;
 use caprock_registry::readiness::SILENT_PREFIX;
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +59,10 @@ pub enum Key {
     Zone(String),
     /// The resources that an instance keeps on an agent. Added in log revision 9.
     Place(String, JobId, Index),
+    /// A tree of an owner.
+    Tree(String, TreeId),
+    /// The results at an index, which is the one that the task sees.
+    Result(JobId, Index),
 }
 
 impl Key {
@@ -74,6 +80,8 @@ impl Key {
             Self::VolumeBinding(name, index) => format!("claim/{name}/{index}"),
             Self::Quarantined(subject, id) => format!("{QUARANTINE_PREFIX}{}/{id}", subject.name()),
             Self::Place(agent, id, index) => format!("place/{agent}/{id}/{index}"),
+            Self::Tree(owner, id) => trees::key(owner, *id),
+            Self::Result(id, index) => format!("result/{id}/{index}"),
             Self::Zone(name) => format!("zone/{name}"),
             Self::BoundVolumes => "claimed-volumes".to_owned(),
         }
@@ -100,6 +108,10 @@ impl Key {
             ["place", agent, id, index] => {
                 Self::Place(agent.to_owned(), id.parse().ok()?, index.parse().ok()?)
             }
+            ["tree", id, _, ..] => {
+                Self::Tree(text.splitn(3, '/').nth(2)?.to_owned(), id.parse().ok()?)
+            }
+            ["result", id, index] => Self::Result(id.parse().ok()?, index.parse().ok()?),
             ["zone", _, ..] => Self::Zone(text.split_once('/')?.1.to_owned()),
             ["claimed-volumes"] => Self::BoundVolumes,
             _ => return None,
@@ -270,6 +282,11 @@ pub struct JobRecord {
     /// Added in log revision 10.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forced: bool,
+    // The following fields were added in log revision 12.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub read_until: Option<i64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cleaned: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -262,7 +262,8 @@ pub struct Spec {
     #[schemars(transform = Since(12))]
     pub workspace: Option<String>,
     /// Files and directories of the sandbox that are stored when a batch task exits, with the end
-    /// of its logs. A task fails if one is missing. Its next attempt finds them in `inputs/NAME`.
+    /// of its logs. A task fails if one is missing, except above rank 0 of a gang. Its next attempt
+    /// finds them in `inputs/NAME`.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
     #[schemars(transform = Since(12))]
     pub results: Vec<String>,
@@ -595,9 +596,10 @@ impl Spec {
         team::qualify(&self.name, self.team())
     }
 
-    /// Returns the jobs of `after`, each with how it has to finish.
+    /// Returns the jobs of `after` and then those of `inputs`, each with how it has to finish.
     pub fn awaited(&self) -> impl Iterator<Item = (&str, Awaited)> {
-        self.after.iter().map(|text| match text.rsplit_once(':') {
+        let all = self.after.iter().chain(&self.inputs);
+        all.map(|text| match text.rsplit_once(':') {
             Some((name, "any")) => (name.trim(), Awaited::Any),
             Some((name, "ready")) => (name.trim(), Awaited::Ready),
             Some((name, "started")) => (name.trim(), Awaited::Start),
@@ -750,9 +752,11 @@ impl Spec {
             spread: other.spread.clone(),
             stop_grace: other.stop_grace,
             service: other.service.clone(),
+            sources: other.sources.clone(),
             ..self.clone()
         };
         adjusted == *other
+            && !self.reads_other_jobs_than(other)
             && health(self) == health(other)
             && self.stop_delay() == other.stop_delay()
             && self.stop_grace() == other.stop_grace()

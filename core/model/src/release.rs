@@ -8,6 +8,11 @@ pub fn is_supported(version: &str) -> bool {
     numbers(version).ge(numbers(PREVIOUS))
 }
 
+/// Returns whether an agent of this version transfers the workspaces, results and inputs of jobs.
+pub fn has_store(version: &str) -> bool {
+    numbers(version).ge([0, 9])
+}
+
 fn numbers(version: &str) -> impl Iterator<Item = u32> {
     version.split('.').take(2).map_while(|it| it.parse().ok())
 }

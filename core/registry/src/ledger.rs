@@ -13,7 +13,7 @@ use caprock_model::{AgentId, FrameworkId};
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::entry::Command;
 
-use crate::owners::{Holder, Owners, job_of_record};
+use crate::owners::{Holder, Owners, job_of_record, owner_of_tree};
 use crate::{Agent, Executor, Framework, JournalMark, Map, PackedStatus, Registry, Set, Task};
 
 /// The bytes that each record needs besides its content.
@@ -94,6 +94,9 @@ impl Ledger {
     /// Replaces the value of a job record. An empty value stands for no record.
     pub fn exchange_job_record(&mut self, key: &str, old: &[u8], new: &[u8]) {
         let (before, after) = (job_record_size(key, old), job_record_size(key, new));
+        if let Some(owner) = owner_of_tree(key) {
+            return self.owners.accounts.exchange(owner, before, after);
+        }
         let Some((id, is_main)) = job_of_record(key) else {
             return self.exchange(before, after);
         };

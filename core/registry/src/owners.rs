@@ -82,7 +82,12 @@ pub(crate) fn job_of_record(key: &str) -> Option<(u64, bool)> {
     let mut parts = key.split('/');
     let kind = parts.next()?;
     let id = parts.next()?.parse().ok()?;
-    matches!(kind, "job" | "run" | "version" | "routes").then_some((id, kind == "job"))
+    matches!(kind, "job" | "run" | "version" | "routes" | "result").then_some((id, kind == "job"))
+}
+
+/// Returns the owner in a key of the form `tree/TREE/OWNER`.
+pub(crate) fn owner_of_tree(key: &str) -> Option<&str> {
+    Some(key.strip_prefix("tree/")?.split_once('/')?.1)
 }
 
 /// The few fields of a job's main record that accounts need. `caprock-jobs` defines the format,

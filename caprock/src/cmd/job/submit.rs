@@ -69,7 +69,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
                 let name = team::qualify(&spec.name, owner::team_of(spec, current));
                 output::write_out(format!("job {id} ({name})\n").as_bytes())?;
                 // A schedule that waits for other jobs has no times yet, or still its old ones.
-                if spec.schedule.is_some() && spec.after.is_empty() {
+                if spec.schedule.is_some() && spec.awaited().next().is_none() {
                     report_next_runs(&client, *id)?;
                 }
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::Index;
 use caprock_jobs::timeline::{Agent, Cause};
-use caprock_model::job_task::JobTaskId;
+use caprock_model::job_task::{JobTaskId, Saving};
 use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_model::{DurationMs, Millis, Resource, Resources};
 use caprock_proto::mesos::v1::TaskState;
@@ -54,6 +54,8 @@ pub struct Live {
     pub check_cause: String,
     /// The sidecars whose checks fail, by name, each with its last result and the cause.
     pub failing_sidecars: BTreeMap<String, (Option<bool>, String)>,
+    /// The message of its latest status, if that says that it is [`Saving`].
+    pub saving: Option<Box<str>>,
     /// Its agent has not answered for a few seconds, so service discovery omits it.
     pub is_withdrawn: bool,
     pub healthy_since: Option<Millis>,
@@ -95,6 +97,16 @@ impl Live {
     pub fn ran_for(&self, now: Millis) -> DurationMs {
         let since = self.running_since;
         since.map_or(DurationMs::ZERO, |since| now.since(since))
+    }
+
+    /// Returns whether its command has exited, and its agent has not stored the results yet.
+    pub fn saving(&self) -> Option<Saving<'_>> {
+        Saving::parse(self.saving.as_deref()?)
+    }
+
+    /// Returns the value of `saving` after a status with this message.
+    pub(crate) fn saving_of(message: &str) -> Option<Box<str>> {
+        Saving::parse(message).map(|_| message.into())
     }
 
     /// Returns whether the task uses revocable resources.

@@ -10,7 +10,9 @@ use caprock_access::Rights;
 use caprock_allocator::Holder;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::JobKind;
-use caprock_jobs::view::dry_run::{AgentTasks, DryRun, DryRunAction, JobTasks, diff};
+use caprock_jobs::view::dry_run::{
+    AgentTasks, DryRun, DryRunAction, JobTasks, change_of_inputs, diff,
+};
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, Stock};
 use caprock_model::Millis;
@@ -92,6 +94,11 @@ impl Simulation {
                 .notes
                 .extend(warnings.iter().map(ToString::to_string));
         }
+        let replaced = specs.iter().map(|spec| {
+            let job = self.runner.jobs.updatable_named(&spec.qualified_name());
+            job.map(|job| Arc::clone(&job.spec))
+        });
+        let replaced = Vec::from_iter(replaced);
         let submission = Submission {
             specs,
             principal: rights.principal().map(str::to_owned),
@@ -99,6 +106,14 @@ impl Simulation {
         };
         let own = OwnJobs::of(rights, &self.runner.jobs);
         let ids = self.runner.submit_by(now, submission, &own, false)?;
+        for ((id, dry_run), before) in ids.iter().zip(&mut dry_runs).zip(replaced) {
+            let job = &self.runner.jobs[id];
+            let after = job.pending.as_ref().unwrap_or(&job.spec);
+            if let Some(change) = before.and_then(|it| change_of_inputs(&it, after)) {
+                dry_run.action = DryRunAction::Update;
+                dry_run.changes.push(change);
+            }
+        }
         for (id, dry_run) in ids.iter().zip(&mut dry_runs) {
             dry_run.notes.extend(self.skip_waiting(now, *id));
         }
@@ -255,9 +270,10 @@ impl Simulation {
         let job = &self.runner.jobs[&id];
         if job.phase == Phase::Blocked || job.pending.is_some() {
             let spec = job.pending.as_ref().unwrap_or(&job.spec);
-            notes.push(match spec.after.is_empty() {
+            let awaited = [&spec.after[..], &spec.inputs].concat();
+            notes.push(match awaited.is_empty() {
                 true => "it first waits for the earlier jobs of its name".to_owned(),
-                false => format!("it first waits for {}", spec.after.join(", ")),
+                false => format!("it first waits for {}", awaited.join(", ")),
             });
             self.runner.start_if_unblocked(now, id);
         }

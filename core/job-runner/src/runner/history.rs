@@ -128,10 +128,12 @@ impl History {
     }
 
     /// Reduces the jobs that exceed the budget to their outcomes, and deletes the oldest of those.
+    /// An outcome that `has_results` only leaves the budget, and is added again when they are gone.
     pub fn limit(
         &mut self,
         now: Millis,
         limits: Limits,
+        has_results: impl Fn(JobId) -> bool,
         jobs: &mut JobTable,
         changed: &mut Changed,
     ) {
@@ -145,7 +147,9 @@ impl History {
             && let Some((_, id)) = self.outcomes.first()
         {
             self.remove(&jobs[&id]);
-            delete(id, jobs, changed);
+            if !has_results(id) {
+                delete(id, jobs, changed);
+            }
         }
     }
 }

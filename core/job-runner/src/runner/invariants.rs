@@ -87,6 +87,7 @@ impl Jobs {
         self.jobs.values().for_each(|job| counted.note(job));
         let text = || format!("the queue holds {counted:?}, not {:?}", self.occupancy);
         expect(counted == self.occupancy, &text);
+        found.extend(self.store.contradictions(&self.jobs));
         if found.is_empty() { Ok(()) } else { Err(found) }
     }
 }

@@ -348,8 +348,11 @@ impl Jobs {
                 .why_instance_is_quarantined((job, index), &self.services, &self.hosts)
         };
         let ready = ready.filter(move |index| why(*index).is_none());
+        let ready = ready.filter(move |index| self.lacking_files(job, *index).is_none());
         let lack = self.sizes.lack_of_space(job);
-        let slots = match lack.stops_all() {
+        // All runs of a batch job have one definition, so they need not be examined one by one.
+        let lacks_files = !job.is_service() && self.lacking_files(job, Index::MIN).is_some();
+        let slots = match lack.stops_all() || lacks_files {
             true => 0,
             false => self.live.free_slots(job),
         };

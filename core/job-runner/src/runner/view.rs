@@ -107,6 +107,7 @@ impl Jobs {
         let job = job.ok_or_else(|| Refusal::Unknown(text.to_owned()))?;
         let explainer = Explainer::new(self).for_reader(reader);
         let excerpt = runs_max.and_then(|max| excerpt::of(job, max, &explainer));
+        let results = (self.store).shown(job, excerpt.as_ref().map(|it| it.0.as_slice()));
         let (runs, timeline) = excerpt.unwrap_or_else(|| {
             (
                 tasks(job, &explainer),
@@ -136,14 +137,18 @@ impl Jobs {
                 true => Vec::new(),
                 false => self.volumes_of_service(id),
             },
-            results: Vec::new(),
+            results,
             // The runner does not know unreachable agents, so the API adds these.
             hostnames: [].into(),
             notes: match job.expired {
-                Some(_) => vec![EXPIRED.to_owned()],
+                Some(_) => [EXPIRED.to_owned()]
+                    .into_iter()
+                    .chain(self.store.note(job))
+                    .collect(),
                 None => {
                     let notes = self.secrets.notes(job, &self.clock).into_iter();
                     let notes = notes.chain(job.note_on_earlier_limits());
+                    let notes = notes.chain(self.store.note(job));
                     notes.chain(self.note_on_kept_room(job)).collect()
                 }
             },
@@ -292,7 +297,10 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     match job.phase {
         Phase::Blocked => return blockers(),
         Phase::Active => {}
-        _ => return silent_writer_reason(job).unwrap_or_default(),
+        _ => {
+            let reason = silent_writer_reason(job).or_else(|| job.why_results_wait());
+            return reason.unwrap_or_default();
+        }
     }
     let mut parts = Vec::new();
     if job.pending.is_some() {
@@ -349,6 +357,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     } else {
         parts.extend(silent_writer_reason(job).or_else(|| silent_member_reason(job)));
     }
+    parts.extend(job.why_results_wait());
     parts.extend(eviction_reason(job, explainer));
     parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
     if parts.is_empty() && unreachable(job).is_some() {
@@ -500,11 +509,12 @@ fn history(job: &Job) -> Vec<VersionSummary> {
 /// Lists the names of the changed fields. Values are omitted, because fields such as `env` may hold
 /// secrets.
 fn changed_fields(old: &Spec, new: &Spec) -> Vec<String> {
+    let inputs = old.reads_other_jobs_than(new).then(|| "inputs".to_owned());
     let (old, new) = (serde_json::json!(old), serde_json::json!(new));
     let objects = [&old, &new].into_iter().filter_map(|spec| spec.as_object());
     let names = objects.flat_map(|fields| fields.keys());
     let changed = names.filter(|name| old.get(name.as_str()) != new.get(name.as_str()));
-    let changed: BTreeSet<&String> = changed.collect();
+    let changed: BTreeSet<&String> = changed.chain(&inputs).collect();
     changed.into_iter().cloned().collect()
 }
 

@@ -2,8 +2,8 @@
 
 use caprock_jobs::spec::{Spec, Volume};
 use caprock_leader::Stock;
+use caprock_proto::caprock::session::MissingFeature;
 use caprock_proto::caprock::session::missing_feature::Kind;
-use caprock_proto::caprock::session::{LaunchProblem, MissingFeature};
 
 /// Jobs with equal values here are kept away from the same agents.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,7 +13,11 @@ pub(crate) struct LaunchNeeds {
     docker: Option<Docker>,
     mounts: bool,
     network: Option<String>,
+    store: bool,
 }
+
+const LACKS_STORE: &str = "it runs Mesos or a release before 0.9, which does not support \
+                           'workspace', 'results' and 'inputs': upgrade it";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Docker {
@@ -38,11 +42,15 @@ impl LaunchNeeds {
             docker: spec.image_user.then_some(docker),
             mounts: spec.volumes.iter().any(is_mounted) || files.any(|path| path.starts_with('/')),
             network: spec.own_network().map(str::to_owned),
+            store: spec.uses_store(),
         }
     }
 
-    /// Returns the reported problem because of which the launch would fail on an agent.
-    pub fn problem_on<'a>(&self, agent: &'a Stock) -> Option<&'a LaunchProblem> {
+    /// Returns the problem because of which the launch would fail on an agent.
+    pub fn problem_on<'a>(&self, agent: &'a Stock) -> Option<&'a str> {
+        if self.store && agent.lacks_store {
+            return Some(LACKS_STORE);
+        }
         agent
             .launch_problems
             .iter()
@@ -52,6 +60,7 @@ impl LaunchNeeds {
                 None if it.only_images => self.image,
                 None => self.needs_runtime(),
             })
+            .map(|it| it.message.as_str())
     }
 
     /// Returns a feature that the launch needs, and that an agent is not set up for.

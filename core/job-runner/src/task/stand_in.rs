@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_jobs::spec::{Megabytes, Route, Service, Spec, Volume};
+use caprock_jobs::spec::{Megabytes, Route, Service, Sources, Spec, Volume};
 use caprock_model::Resource;
 use caprock_model::job_task::{JobTask, JobVolumeId};
 use caprock_proto::mesos::v1::TaskInfo;
@@ -27,7 +27,7 @@ pub(crate) fn add_routes(info: &mut TaskInfo, spec: &Spec) {
         .extend(added.labels);
 }
 
-/// Returns the owner, the resources, the volumes and the routes of a task as a
+/// Returns the owner, the resources, the volumes, the routes and the results of a task as a
 /// [stand-in](Spec::is_stand_in).
 pub(crate) fn stand_in(info: &TaskInfo, default_role: &str) -> Spec {
     let (facts, resources) = (
@@ -40,7 +40,13 @@ pub(crate) fn stand_in(info: &TaskInfo, default_role: &str) -> Spec {
         .filter_map(|it| it.allocation_info.as_ref());
     let role = allocations.find_map(|it| it.role.clone());
     let ports = super::port_numbers(&resources.ports()).len();
+    let saved = super::transfers::of(info).filter(|it| !it.results.is_empty());
     Spec {
+        sources: saved.as_ref().map(|it| Sources {
+            owner: it.owner.clone(),
+            inputs: Vec::new(),
+        }),
+        results: saved.map(|it| it.results).unwrap_or_default(),
         user: info.command.as_ref().map_or("", |it| it.user()).to_owned(),
         role: role.filter(|it| it != default_role),
         cpus: resources.scalar("cpus").to_f64(),

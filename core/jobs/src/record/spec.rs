@@ -196,9 +196,9 @@ pub struct SpecRecord {
     results: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     inputs: Vec<String>,
-    /// The owner of the trees, and the ID and the name of each job in `inputs`.
+    /// The owner of the trees, and the ID of each job in `inputs`.
     #[serde(default, skip_serializing_if = "is_default")]
-    sources: Option<(String, Vec<(JobId, String)>)>,
+    sources: Option<(String, Vec<JobId>)>,
 }
 
 #[derive(Debug, Serialize, Deserialize, PartialEq)]

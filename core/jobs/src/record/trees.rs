@@ -26,6 +26,15 @@ pub struct TreeRecord {
     /// When the last job stopped needing it as its workspace.
     #[serde(default, skip_serializing_if = "is_default")]
     pub released_at: Option<i64>,
+    /// Whether no master has its chunks, which happens after a restore.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lost: bool,
+}
+
+impl TreeRecord {
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::json!(self).to_string().into_bytes()
+    }
 }
 
 /// What the attempts at one index of a job have left.
@@ -43,6 +52,16 @@ pub struct ResultRecord {
 }
 
 impl ResultRecord {
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::json!(self).to_string().into_bytes()
+    }
+
+    /// Returns the files, unless they are only the checkpoint of an earlier attempt.
+    pub fn final_files(&self) -> Option<TreeId> {
+        let (id, attempt) = self.files?;
+        (attempt == self.attempt).then_some(id)
+    }
+
     /// Returns the trees that it refers to.
     pub fn trees(&self) -> impl Iterator<Item = TreeId> + use<> {
         let files = self.files.map(|(id, _)| id);

@@ -15,8 +15,8 @@ pub struct Sources {
     /// The [owner](caprock_model::account::owner) of the workspace, the inputs and the results. A
     /// service keeps it when its own owner changes.
     pub owner: String,
-    /// The job of each entry in `inputs`, with its name.
-    pub inputs: Vec<(JobId, String)>,
+    /// The job of each entry in `inputs`.
+    pub inputs: Vec<JobId>,
 }
 
 impl Spec {
@@ -37,7 +37,27 @@ impl Spec {
 
     /// Returns the jobs whose results the tasks read.
     pub fn input_jobs(&self) -> impl Iterator<Item = JobId> {
-        let inputs = self.sources.iter().flat_map(|it| &it.inputs);
-        inputs.map(|(id, _)| *id)
+        self.sources.iter().flat_map(|it| &it.inputs).copied()
+    }
+
+    /// Returns the directory in [`INPUTS_DIRECTORY`] of each input: its name or its ID as it is
+    /// written, without a team.
+    pub fn input_directories(&self) -> impl Iterator<Item = &str> {
+        let names = self.inputs.iter().map(|name| name.trim());
+        names.map(|name| name.split_once('@').map_or(name, |it| it.0))
+    }
+
+    /// Returns the paths of the results without `.` and without redundant slashes.
+    pub fn result_paths(&self) -> impl Iterator<Item = String> {
+        self.results.iter().map(|path| {
+            let parts = path.split('/').filter(|it| !matches!(*it, "" | "."));
+            Vec::from_iter(parts).join("/")
+        })
+    }
+
+    /// Returns whether the same `inputs` mean other jobs in another definition.
+    pub fn reads_other_jobs_than(&self, other: &Self) -> bool {
+        let both = self.sources.as_ref().zip(other.sources.as_ref());
+        both.is_some_and(|(own, other)| own.inputs != other.inputs)
     }
 }

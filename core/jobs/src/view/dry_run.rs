@@ -128,6 +128,14 @@ pub fn diff(old: &Spec, new: &Spec) -> Vec<Change> {
     changes
 }
 
+/// Returns the difference that [`diff`] cannot see: the same names in `inputs` mean newer jobs.
+pub fn change_of_inputs(old: &Spec, new: &Spec) -> Option<Change> {
+    (old.inputs == new.inputs && old.reads_other_jobs_than(new)).then(|| {
+        let ids = |spec: &Spec| spec.input_jobs().map(|id| format!("job {id}")).collect();
+        Change::new("inputs".to_owned(), ids(old), ids(new))
+    })
+}
+
 fn compare(field: &str, old: &Value, new: &Value, changes: &mut Vec<Change>) {
     if old == new {
         return;

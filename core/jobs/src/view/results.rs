@@ -26,10 +26,14 @@ pub struct StoredResult {
 
 /// A directory in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ResultTree")]
 pub struct StoredTree {
     pub id: TreeId,
     /// Its size in bytes, as a tar archive.
     pub size: u64,
     /// The ID of the task that has stored it.
     pub task: String,
+    /// Whether no master has its contents. Backups do not contain results.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost: bool,
 }

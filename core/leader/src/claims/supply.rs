@@ -64,6 +64,8 @@ pub struct Stock {
     /// Whether it runs Mesos, or a release before the previous one. Such an agent knows no orders
     /// that Caprock has added, such as to rename a volume or to extend a time limit.
     pub is_legacy: bool,
+    /// Whether it cannot run jobs with a workspace, results or inputs.
+    pub lacks_store: bool,
     /// The kinds of the conditions that it reports.
     pub conditions: Vec<String>,
     /// The kinds of container that it cannot start.
@@ -146,6 +148,7 @@ impl Stock {
     /// Returns whether the agent has changed in more than its use.
     fn differs_from(&self, old: &Self) -> bool {
         self.state != old.state
+            || self.lacks_store != old.lacks_store
             || self.conditions != old.conditions
             || self.launch_problems != old.launch_problems
             || self.missing_features != old.missing_features

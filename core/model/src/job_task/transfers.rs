@@ -30,6 +30,9 @@ pub struct Transfers {
     /// The paths in the sandbox that are stored when the task has exited.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub results: Vec<String>,
+    /// Whether the task succeeds although some of them are missing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub are_results_optional: bool,
 }
 
 impl Transfers {
@@ -96,6 +99,7 @@ mod tests {
             owner: "team:lab".to_owned(),
             workspace: Some(TreeId(Digest([7; 32]))),
             has_inputs: true,
+            are_results_optional: true,
             results: vec!["out/a \"b\"".to_owned()],
         };
         assert_eq!(Transfers::decode(&transfers.encode()), Some(transfers));

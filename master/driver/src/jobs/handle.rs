@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use caprock_job_runner::access::{Guarded, Judge, Rejection, Visible};
-use caprock_job_runner::{Jobs, View};
+use caprock_job_runner::{Jobs, NotStored, View};
 use caprock_jobs::JobId;
 use caprock_jobs::view::Summary;
 use caprock_master_access::{Approved, Caller, SecretName};
 use caprock_master_state::published::Published;
 use caprock_model::Millis;
 use caprock_model::team::Teams;
+use caprock_model::tree::TreeId;
 use caprock_process::clock;
 use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::ChangeTeam;
@@ -251,6 +252,45 @@ impl JobsHandle {
     /// Returns the services and the failed jobs of all teams, for the cluster's own verdict.
     pub async fn services_and_failures(&self) -> Option<Vec<Summary>> {
         self.read(Jobs::services_and_failures).await
+    }
+
+    /// Records an upload whose chunks are durable, or renews it. Like the other requests of the
+    /// store, it returns `None` if it has to be repeated at the leader.
+    pub async fn add_tree(
+        &self,
+        owner: String,
+        id: TreeId,
+        size: u64,
+    ) -> Option<Result<(), NotStored>> {
+        let add = move |jobs: &mut Jobs, now| jobs.add_tree(now, &owner, id, size);
+        self.ask(add, |_| None).await
+    }
+
+    /// Records the durable trees that a task has left, each with its size.
+    pub async fn add_result(
+        &self,
+        agent: String,
+        task: String,
+        files: Option<(TreeId, u64)>,
+        logs: (TreeId, u64),
+    ) -> Option<Result<(), NotStored>> {
+        let add = move |jobs: &mut Jobs, now| jobs.add_result(now, (&agent, &task), files, logs);
+        self.ask(add, |_| None).await
+    }
+
+    /// Returns the results that a task reads, each with its path in the sandbox.
+    pub async fn inputs_of(
+        &self,
+        agent: String,
+        task: String,
+    ) -> Option<Result<Vec<(String, TreeId)>, NotStored>> {
+        self.read(move |jobs| jobs.inputs_of(&agent, &task)).await
+    }
+
+    /// Records for each tree of an owner whether no master has it.
+    pub async fn set_trees_lost(&self, trees: Vec<(String, TreeId, bool)>) -> Option<()> {
+        self.ask(move |jobs, _| jobs.set_trees_lost(trees), |_| None)
+            .await
     }
 
     async fn read<T: Send + 'static>(

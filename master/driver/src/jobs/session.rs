@@ -11,7 +11,7 @@ use caprock_jobs::{QueueLimits, Record};
 use caprock_leader::{Caller, LeaderView, Reply, SubscribeError};
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events;
-use caprock_model::{FrameworkId, Millis};
+use caprock_model::{DurationMs, FrameworkId, Millis};
 use caprock_process::{clock, pauses, threads};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, JobRecord, Receipt, WriteJobs};
@@ -28,6 +28,8 @@ use crate::{Answer as CallAnswer, EventStream};
 
 /// The maximum number of requests in one step.
 const BATCH: usize = 512;
+/// About a thousand years.
+const RETENTION_MS_MAX: u64 = 1 << 45;
 
 const DISABLED: &str = "the job runner is disabled, so jobs can only be listed and cancelled: \
                         run `caprock settings set job-runner true`";
@@ -240,6 +242,9 @@ impl<'a> Session<'a> {
         let accounts = master.published.registry().accounts().clone();
         let config = master.published.config();
         jobs.set_state_space(accounts, config.sizes.max_state_size);
+        // The end of a retention must be a time that can be represented.
+        let retention = config.store.store_retention_ms.min(RETENTION_MS_MAX);
+        jobs.set_store_retention(DurationMs(retention.cast_signed()));
         jobs.set_queue_limits(QueueLimits {
             jobs: config.admission.max_queued_jobs,
             tasks: config.admission.max_queued_tasks,

@@ -119,7 +119,7 @@ impl JobTable {
         let has_canaries = new.service.as_ref().is_some_and(|it| it.canaries > 0);
         let fallback = job.fallback.as_ref().map(|it| &*it.spec);
         let is_like = |spec: &Spec| spec.has_same_tasks(&new);
-        let previous = if !new.after.is_empty() {
+        let previous = if new.awaited().next().is_some() {
             // The update is applied later, when either version may be the previous one.
             let held = Vec::from_iter([&*job.spec].into_iter().chain(fallback));
             let stays = has_canaries || held.iter().any(|it| is_like(it));

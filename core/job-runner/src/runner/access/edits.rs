@@ -3,7 +3,7 @@
 
 use caprock_access::Action as AclAction;
 use caprock_jobs::JobId;
-use caprock_jobs::api::{Affected, Cancelled, Precondition, Submitted};
+use caprock_jobs::api::{Affected, Cancelled, Cleaned, Precondition, Submitted};
 use caprock_jobs::queue::Rules;
 use caprock_jobs::spec::{IndexSet, Spec};
 use caprock_jobs::timeline::{Cause, EndReason};
@@ -116,6 +116,18 @@ impl Guarded<'_> {
             kept_volumes,
             already_finished,
         })
+    }
+
+    /// Deletes what a finished job has in the store.
+    pub fn clean(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        precondition: &Precondition,
+    ) -> Result<Cleaned, Rejection> {
+        let mut jobs = self.permit(Request::Cancel(id))?;
+        jobs.preconditions().check_change(id, precondition, "")?;
+        Ok(jobs.clean(now, id)?)
     }
 
     /// Applies an action.

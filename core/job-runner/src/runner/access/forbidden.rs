@@ -48,6 +48,8 @@ pub enum Forbidden {
          own job of that name first"
     )]
     Awaited(String),
+    #[error("Not authorized to read the results of job '{0}': {1}")]
+    Input(String, Denial),
     #[error(
         "Not authorized to replace job '{0}' or to use its volumes, which belong to another user: \
          use another name"

@@ -160,8 +160,9 @@ impl Judge<'_> {
             team: _,
             // `check_environment` covers this field.
             slurm: _,
-            // `check_dependencies` covers this field.
+            // `check_dependencies` covers these fields.
             after: _,
+            inputs: _,
             // These are checked below, through `role_of`, `is_stateful` and `secret_names`.
             role: _,
             secrets: _,
@@ -215,7 +216,6 @@ impl Judge<'_> {
             stop_main_only: _,
             workspace: _,
             results: _,
-            inputs: _,
             sources: _,
         } = spec;
         let (rights, team) = (self.rights, spec.team());
@@ -313,6 +313,7 @@ impl Judge<'_> {
     }
 
     /// Checks that the caller may see the jobs in `after`. Waiting would reveal their results.
+    /// For those in `inputs`, it also has to be allowed to read their sandboxes.
     fn check_dependencies(&self, jobs: &Jobs, specs: &[Spec]) -> Result<(), Forbidden> {
         let own = OwnJobs::of(self.rights, &jobs.jobs);
         let mut submitted: BTreeMap<String, usize> = BTreeMap::new();
@@ -320,7 +321,7 @@ impl Judge<'_> {
             *submitted.entry(spec.qualified_name()).or_default() += 1;
         }
         for spec in specs {
-            for (name, _) in spec.awaited() {
+            for (position, (name, _)) in spec.awaited().enumerate() {
                 let qualified = team::resolve(name, spec.team());
                 let itself = usize::from(qualified == spec.qualified_name());
                 if submitted
@@ -342,6 +343,13 @@ impl Judge<'_> {
                     .find_map(|whose| jobs.jobs.find_awaited(spec, name, whose));
                 if awaited.is_some_and(|it| !self.knows(&it.spec)) {
                     return Err(Forbidden::Awaited(name.to_owned()));
+                }
+                let input = awaited.filter(|_| position >= spec.after.len());
+                if let Some(owner) = input.map(|it| it.spec.owner())
+                    && !self.rights.allows_on(Action::AccessSandboxes, owner)
+                {
+                    let denial = self.rights.denial(Action::AccessSandboxes, owner.team);
+                    return Err(Forbidden::Input(name.to_owned(), denial));
                 }
             }
         }

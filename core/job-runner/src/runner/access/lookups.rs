@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use caprock_access::{Action, Owner, Rights};
-use caprock_jobs::JobId;
 use caprock_jobs::api::Precondition;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::usage::{Day, Ledger, Query, Report};
 use caprock_jobs::view::dry_run::DryRun;
-use caprock_jobs::view::{Detail, Filter, LogName, LogSource, NoLog, Queue, Summary};
+use caprock_jobs::view::{Detail, Filter, LogName, LogSource, NoLog, Queue, StoredResult, Summary};
+use caprock_jobs::{Index, JobId};
 use caprock_leader::LeaderView;
 use caprock_model::{Millis, account, team};
 use caprock_registry::Registry;
@@ -303,10 +303,19 @@ impl Visible<'_> {
         Ok(jobs.decide_rollback(job, version)?.spec)
     }
 
+    /// Returns what is stored for an index, or else for the first one that has anything. Reading
+    /// its trees needs the right to the job's sandboxes.
+    pub fn stored_result(&self, index: Option<Index>) -> Option<StoredResult> {
+        self.jobs.store.one(self.jobs.jobs.get(&self.id)?, index)
+    }
+
     /// Returns whether showing the job examines no agent and only a few tasks.
     pub fn is_cheap_to_show(&self) -> bool {
         const RUNS_MAX: usize = 1_000;
-        !self.jobs.queue.has_ready(self.id) && self.jobs.jobs[&self.id].runs.len() <= RUNS_MAX
+        let job = &self.jobs.jobs[&self.id];
+        // The results of an array outlast its runs.
+        let results = usize::from(!job.spec.results.is_empty()) * job.spec.count as usize;
+        !self.jobs.queue.has_ready(self.id) && job.runs.len().max(results) <= RUNS_MAX
     }
 
     /// Adds the job's place in the queue to its summary.

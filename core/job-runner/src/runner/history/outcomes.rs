@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use caprock_jobs::spec::{Service, Spec};
+use caprock_jobs::spec::{Service, Sources, Spec};
 use caprock_model::sizes::truncated;
 
 use crate::job::{Job, Outcome, Run, Totals};
@@ -33,6 +33,8 @@ impl Job {
             versions: self.versions,
             ended_at: self.ended_at,
             is_unneeded: self.is_unneeded,
+            read_until: self.read_until,
+            is_cleaned: self.is_cleaned,
             reason: shortened(&self.reason),
             expired: Some(Totals {
                 succeeded: count(Outcome::Succeeded),
@@ -47,7 +49,7 @@ impl Job {
     }
 }
 
-/// Returns the fields that identify a job, and its size.
+/// Returns the fields that identify a job, its size, and what it has in the store.
 fn outline(spec: &Spec) -> Spec {
     let labels = spec.labels.iter();
     let label_bytes: usize = labels.map(|(name, value)| name.len() + value.len()).sum();
@@ -66,6 +68,13 @@ fn outline(spec: &Spec) -> Spec {
         service: spec.service.as_ref().map(|_| Service::default()),
         schedule: spec.schedule.clone(),
         time_zone: spec.time_zone.clone(),
+        workspace: spec.workspace.clone(),
+        results: spec.results.clone(),
+        gang: spec.gang && !spec.results.is_empty(),
+        sources: spec.sources.as_ref().map(|it| Sources {
+            owner: it.owner.clone(),
+            inputs: Vec::new(),
+        }),
         ..Spec::new(&spec.name, "")
     }
 }

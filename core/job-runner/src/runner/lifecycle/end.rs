@@ -318,6 +318,8 @@ impl Jobs {
         let excused = excused.or_else(|| self.jobs[&id].end_by_time_limit(now, task, end));
         let excused = excused.or_else(|| self.jobs[&id].end_by_peer(&self.hosts, task, end));
         let end = excused.as_ref().unwrap_or(end);
+        let unsaved = (self.store).end_without_results(&self.jobs[&id], (index, task.number), end);
+        let end = unsaved.as_ref().unwrap_or(end);
         self.continue_run(now, id, index, task, end);
         let gang = &self.jobs[&id];
         if !gang.spec.gang {
@@ -420,6 +422,10 @@ impl Jobs {
             run.ended == place.number && run.live().is_none() && run.outcome.is_none()
         });
         if !(is_batch && is_waiting && end.state == TaskState::TaskFinished) {
+            return;
+        }
+        let unsaved = (self.store).end_without_results(&self.jobs[&id], (index, place.number), end);
+        if unsaved.is_some() {
             return;
         }
         self.dequeue(id, index);

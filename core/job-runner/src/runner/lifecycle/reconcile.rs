@@ -58,6 +58,7 @@ impl KnownTask {
             state: self.state,
             running_since: self.running_since,
             healthy: self.healthy,
+            saving: Live::saving_of(&self.message),
             passed_checks_at: self.passed_check_at(),
             unreachable_since: (self.state == TaskState::TaskUnreachable).then_some(running),
             killed: (self.state == TaskState::TaskKilling).then_some(Killed::Replaced),

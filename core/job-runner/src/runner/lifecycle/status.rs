@@ -76,6 +76,7 @@ impl Jobs {
             return;
         };
         live.state = state;
+        live.saving = Live::saving_of(status.message());
         live.healthy = status.healthy.or(live.healthy);
         if state == TaskState::TaskRunning {
             live.running_since.get_or_insert(now);

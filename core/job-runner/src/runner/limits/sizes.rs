@@ -122,6 +122,13 @@ impl Sizes {
         Ok(())
     }
 
+    /// Takes space for records that belong to no job's definition.
+    pub fn take_for(&mut self, owner: &str, size: usize, work: Work) -> Result<(), StateFull> {
+        sizes::admit(owner, self.accounts.share(owner, self.quota), size, work)?;
+        self.accounts.exchange(owner, 0, size);
+        Ok(())
+    }
+
     /// Returns whether the caller must take the effects before it passes another request.
     pub fn is_step_full(&self) -> bool {
         self.accepted >= STEP_BYTES

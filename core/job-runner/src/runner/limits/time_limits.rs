@@ -137,7 +137,9 @@ impl Jobs {
         let job = &self.jobs[&id];
         let deadline = |(_, index): &(JobId, Index)| {
             let run = job.runs.get(index.position())?;
-            let task = run.live().filter(|it| it.killed.is_none())?;
+            let task = run
+                .live()
+                .filter(|it| it.killed.is_none() && it.saving.is_none())?;
             let at = task.running_since.unwrap_or(now) + job.shortened_limit(task)?;
             Some((at, *index))
         };

@@ -357,7 +357,7 @@ impl<'a> Need<'a> {
     /// only if another agent has it, because waiting would otherwise never end.
     pub fn why_not_on<'h>(&self, host: Host<'h>) -> Option<&'h str> {
         if let Some(problem) = self.launch.problem_on(host.stock) {
-            return Some(&problem.message);
+            return Some(problem);
         }
         let missing = self.launch.missing_on(host.stock)?;
         let is_equipped = |other: Host<'_>| {

@@ -60,6 +60,7 @@ impl Jobs {
     pub(super) fn resume(&mut self, now: Millis, ids: impl IntoIterator<Item = JobId>) {
         self.clock.tick(now);
         self.downtime = Downtime::between(self.common.led_at, now);
+        self.store.resume(now, &self.jobs, &mut self.changed);
         for id in ids {
             self.jobs[&id].limit_backoffs(now);
             self.dependents.link(&mut self.jobs, id);
@@ -81,7 +82,11 @@ impl Jobs {
         let mut corrupt: BTreeMap<JobId, Vec<Key>> = BTreeMap::new();
         for (key, value) in sorted(records) {
             if jobs.load_record(now, &key, value).is_err()
-                && let Key::Job(id) | Key::Run(id, _) | Key::Version(id, _) | Key::Routes(id) = key
+                && let Key::Job(id)
+                | Key::Run(id, _)
+                | Key::Version(id, _)
+                | Key::Routes(id)
+                | Key::Result(id, _) = key
             {
                 corrupt.entry(id).or_default().push(key);
             }
@@ -167,6 +172,7 @@ impl Jobs {
                     .insert(*subject, *id, Stored::decode(value)?);
             }
             Key::Place(agent, id, index) => self.places.load(agent, (*id, *index), value)?,
+            Key::Tree(..) | Key::Result(..) => self.store.load(key, Some(value))?,
             Key::Zone(name) => {
                 let rules = ZoneRules::decode(name, value)?;
                 self.schedules.zones.load(name.clone(), rules);

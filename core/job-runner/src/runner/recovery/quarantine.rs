@@ -36,7 +36,7 @@ pub(crate) struct Quarantine {
     /// How many of the registry's found volumes have been given their bindings.
     pub bound_volumes: usize,
     /// Whether unknown tasks wait for an operator.
-    is_enabled: bool,
+    pub is_enabled: bool,
     /// The records that need attention in each tick: those of discarded jobs, and of schedules
     /// that have not been compared with the clock.
     due: BTreeSet<(Subject, JobId)>,

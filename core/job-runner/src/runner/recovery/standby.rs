@@ -144,6 +144,11 @@ impl Standby {
                 Ok(learnt) => jobs.queue.set_learnt(&jobs.jobs, name, learnt),
                 Err(error) => self.note_corrupt(key, &error),
             },
+            Key::Tree(..) | Key::Result(..) => {
+                if let Err(error) = jobs.store.load(&key, value) {
+                    self.note_corrupt(key, &error);
+                }
+            }
             _ => mark(&mut self.unloaded, key, exists),
         }
     }

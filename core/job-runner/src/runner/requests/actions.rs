@@ -119,6 +119,7 @@ impl Jobs {
             }
             Action::Restart => {
                 job.require_definition(&spec)?;
+                self.require_files(job, &spec)?;
                 self.sizes.take_to_change(
                     &self.jobs[&id],
                     &self.live,

@@ -51,7 +51,7 @@ impl JobTable {
         self.get(&id).map_or(1, |job| job.deployments.next_number())
     }
 
-    /// Resolves the `after` field of one job. A name means a job of the same submission, or else
+    /// Resolves `after` and `inputs` of one job. A name means a job of the same submission, or else
     /// the caller's newest job that already exists.
     fn resolve(&self, at: usize, siblings: &Siblings<'_>) -> Result<Vec<Dependency>, Refusal> {
         let Siblings { specs, ids, .. } = *siblings;
@@ -61,7 +61,9 @@ impl JobTable {
         let earlier = earlier.rev().map(|other| (ids[*other], &specs[*other]));
         let earlier = earlier.chain(self.namesakes(spec, siblings.principal, JobId::MAX));
         let mut found = predecessors(spec, earlier);
-        for (name, awaited) in spec.awaited() {
+        for (position, (name, awaited)) in spec.awaited().enumerate() {
+            let is_input = position >= spec.after.len();
+            let field = if is_input { "inputs" } else { "after" };
             let any = matches!(awaited, Awaited::Any | Awaited::Failure);
             let unless_succeeded = awaited == Awaited::Failure;
             let existing = self.find_awaited(spec, name, siblings.own);
@@ -80,7 +82,14 @@ impl JobTable {
                 }
                 (None, None) => {
                     if let Some(other) = self.find_awaited(spec, name, &OwnJobs::default()) {
-                        return Err(invalid(spec, "after", other.not_own().to_string()));
+                        return Err(invalid(spec, field, other.not_own().to_string()));
+                    }
+                    if is_input {
+                        let text = format!(
+                            "there is no job '{name}' to read from: submit it first, or in the \
+                             same command"
+                        );
+                        return Err(invalid(spec, field, text));
                     }
                     return Err(Refusal::UnknownAwaited {
                         name: spec.name.clone(),
@@ -101,8 +110,8 @@ impl JobTable {
                 _ => None,
             };
             if let Some(obstacle) = obstacle {
-                let text = format!("job '{name}' {obstacle} remove it from 'after'");
-                return Err(invalid(spec, "after", text));
+                let text = format!("job '{name}' {obstacle} remove it from '{field}'");
+                return Err(invalid(spec, field, text));
             }
             found.push(Dependency {
                 job,

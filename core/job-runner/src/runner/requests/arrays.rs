@@ -161,6 +161,7 @@ impl Jobs {
         )?;
         self.check_limits(&job.owner(), 1, job.runs.len())?;
         check_team_maximum(&job.spec, &self.teams)?;
+        self.require_files(job, &job.spec)?;
         let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
         let exclusive = schedule.filter(|it| it.spec.overlap != Some(true));
         if let Some(other) = exclusive.and_then(|it| self.schedules.runs_of(it.id).next()) {
@@ -208,7 +209,7 @@ impl Jobs {
         Arc::make_mut(&mut self.history).remove(&job);
         (job.phase, job.ended_at) = (phase, None);
         job.reason.clear();
-        job.is_unneeded = false;
+        (job.is_unneeded, job.is_cleaned) = (false, false);
         job.timeline.cancelled_by = None;
         job.is_on_hold = job.held_by.is_some();
         // The deployment that it has waited for may have failed, and been corrected since.

@@ -168,9 +168,11 @@ impl Jobs {
         self.jobs.get(&id).map(|job| &*job.spec)
     }
 
-    /// Returns whether a team has jobs or recorded usage, which a team of that name could read.
+    /// Returns whether a team has jobs, files or usage, which a team of that name could read.
     pub fn remembers_team(&self, team: &str) -> bool {
-        self.ledger.has_team(team) || self.jobs.values().any(|job| job.spec.team() == Some(team))
+        self.ledger.has_team(team)
+            || self.store.has_team(team)
+            || self.jobs.values().any(|job| job.spec.team() == Some(team))
     }
 
     /// Returns one of a team's unfinished jobs.

@@ -93,7 +93,7 @@ impl Jobs {
             return;
         }
         // The predecessors come before the jobs that the definition names.
-        let finished = job.after.len().saturating_sub(job.spec.after.len());
+        let finished = job.after.len().saturating_sub(job.spec.awaited().count());
         self.jobs[&id].after.splice(..finished, remaining);
         self.changed.insert(Key::Job(id));
         self.dependents.link(&mut self.jobs, id);

@@ -141,6 +141,7 @@ impl Jobs {
                 ..Job::new(Arc::new(spec), now)
             });
         }
+        self.resolve_sources(&mut jobs)?;
         if let Err(refusal) = self.check_can_start(&jobs, is_forced) {
             self.record_rejected_updates(&jobs, &refusal);
             return Err(refusal);
@@ -169,6 +170,7 @@ impl Jobs {
             self.services.wake_awaited(&mut self.jobs, *id);
             self.replace_waiting_runs(now, *id);
         }
+        self.take_uploads(now, &ids);
         Ok(ids)
     }
 

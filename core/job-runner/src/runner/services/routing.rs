@@ -64,7 +64,7 @@ impl Services {
             let new = submitted
                 .get(&job.spec.qualified_name())
                 .filter(|_| job.fallback.is_none());
-            new.is_some_and(|new| new.after.is_empty() && job.spec.has_same_tasks(new))
+            new.is_some_and(|new| new.awaited().next().is_none() && job.spec.has_same_tasks(new))
         };
         let services = self.all(jobs);
         let services = services.filter(|job| job.is_updatable() && !is_released(job));

@@ -83,6 +83,9 @@ const JOB: Rows = &[
     ("warn_signal", "RRRRRR", r#"{"warn_signal":"usr2"}"#),
     ("warn_signal", "EEERRR", r#"{"warn_signal":"usr2","warn_before":"1s","time_limit":"1h"}"#),
     ("stop_main_only", "EEEEEE", r#"{"stop_main_only":true}"#),
+    ("workspace", "EEEEEE", r#"{"workspace":"."}"#),
+    ("results", "EEERRR", r#"{"results":"out"}"#),
+    ("inputs", "EEEEEE", r#"{"inputs":"b"}"#),
 ];
 
 /// In the three kinds of services.

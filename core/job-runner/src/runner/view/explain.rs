@@ -137,6 +137,9 @@ impl<'a> Explainer<'a> {
             let turn = || format!("instance {index} starts when the update reaches it");
             return Some(self.jobs.why_stop_waits(job).unwrap_or_else(turn));
         }
+        if let Some(lacking) = self.jobs.lacking_files(job, *index) {
+            return Some(lacking.to_string());
+        }
         if let Some(reason) = self.jobs.quarantine.why_instance_is_quarantined(
             (job, *index),
             &self.jobs.services,

@@ -72,9 +72,9 @@ fn kinds(jobs: &Jobs) -> Vec<(Host<'_>, usize)> {
     hosts.collect()
 }
 
-/// Returns the total and the free amounts of an agent and its missing features, unless more than
-/// these can matter.
-fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<Missing<'_>>)> {
+/// Returns the total and the free amounts of an agent, its missing features and whether it lacks
+/// the store, unless more than these can matter.
+fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<Missing<'_>>, bool)> {
     let stock = host.stock;
     let is_plain = |it: &Resource| it.is_unreserved() && !it.is_indivisible() && !it.is_revocable();
     let is_ordinary = host.is_usable()
@@ -86,6 +86,6 @@ fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<Missing<'_>>)> {
         let amounts = [stock.total.counts(), stock.vacancy.unused.counts()];
         let missing = stock.missing_features.iter();
         let missing = missing.map(|it| (it.kind, it.except.as_slice()));
-        (amounts, missing.collect())
+        (amounts, missing.collect(), stock.lacks_store)
     })
 }

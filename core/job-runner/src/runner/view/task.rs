@@ -104,9 +104,12 @@ fn live_task(live: &Live, empty: &Task) -> Task {
     }
 }
 
-/// Returns why the live task is evicted, why the attempt before it did not succeed, or that it
-/// borrows.
+/// Returns that the live task saves its results, why it is evicted, why the attempt before it did
+/// not succeed, or that it borrows.
 fn last_message(run: &Run, live: &Live) -> String {
+    if let Some(saving) = live.saving() {
+        return saving.to_string();
+    }
     if let Some(eviction) = run.eviction_of(live) {
         return eviction.reason.clone();
     }

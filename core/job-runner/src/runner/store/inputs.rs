@@ -1,0 +1,146 @@
+//! What a task finds in its sandbox, and what keeps it from starting if that is not there.
+
+use caprock_jobs::spec::{INPUTS_DIRECTORY, Spec};
+use caprock_jobs::{Index, JobId};
+use caprock_model::tree::TreeId;
+
+use super::uses::workspace_of;
+use super::{NotStored, Store, indexes_of};
+use crate::job::{Job, Phase};
+use crate::runner::{JobTable, Jobs, Refusal};
+
+/// Why the tasks of a definition cannot get their files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Lacking {
+    #[error("its workspace has expired or was cleaned: submit the job again")]
+    Workspace,
+    #[error("its workspace is lost: submit the same directory again, or cancel the job")]
+    LostWorkspace,
+    #[error("its input, job {0}, has not finished")]
+    RunningInput(JobId),
+    #[error("its input, job {0}, has not succeeded: retry that job")]
+    FailedInput(JobId),
+    #[error("the results of job {0} have expired or were cleaned: submit that job again")]
+    Results(JobId),
+    #[error("the results of job {0} are lost: retry that job with --index")]
+    LostResults(JobId),
+}
+
+impl Store {
+    /// Returns why a task of this definition cannot start now. The cost does not depend on the
+    /// number of results.
+    pub(crate) fn lacking(&self, spec: &Spec, jobs: &JobTable) -> Option<Lacking> {
+        let mut inputs = spec.input_jobs();
+        (self.lacking_workspace(spec))
+            .or_else(|| inputs.find_map(|id| self.lacking_results(id, jobs)))
+    }
+
+    fn lacking_workspace(&self, spec: &Spec) -> Option<Lacking> {
+        match self.trees.get(&workspace_of(spec)?) {
+            Some(tree) => tree.lost.then_some(Lacking::LostWorkspace),
+            None => Some(Lacking::Workspace),
+        }
+    }
+
+    pub(super) fn lacking_results(&self, id: JobId, jobs: &JobTable) -> Option<Lacking> {
+        let Some(job) = jobs.get(&id) else {
+            return Some(Lacking::Results(id));
+        };
+        match job.phase {
+            Phase::Succeeded => {}
+            Phase::Failed | Phase::Cancelled => return Some(Lacking::FailedInput(id)),
+            Phase::Blocked | Phase::Active | Phase::Cancelling => {
+                return Some(Lacking::RunningInput(id));
+            }
+        }
+        let is_complete = match job.spec.gang {
+            true => (self.results.get(&(id, Index::MIN))).is_some_and(|it| it.files.is_some()),
+            false => self.final_files.get(&id) == Some(&(job.spec.count as usize)),
+        };
+        if !is_complete {
+            return Some(Lacking::Results(id));
+        }
+        let suspects = self.suspects.range(indexes_of(id));
+        let mut suspects = suspects.filter_map(|key| self.results.get(key));
+        let is_lost = suspects.any(|it| it.final_files().is_some() && self.has_lost_files(it));
+        is_lost.then_some(Lacking::LostResults(id))
+    }
+
+    /// Returns the results of a job that has succeeded, each with its place in a sandbox.
+    fn unpacked<'a>(
+        &'a self,
+        job: &'a Job,
+        directory: &'a str,
+    ) -> impl Iterator<Item = (String, TreeId)> {
+        let newest = self.results_of(job.id).map(|(_, it)| it.attempt).max();
+        // A rank that has stored nothing in the gang's last attempt has only a checkpoint.
+        let results = self.results_of(job.id);
+        let results = results.filter(move |(_, it)| !job.spec.gang || Some(it.attempt) == newest);
+        results.filter_map(move |(index, result)| {
+            let path = match job.spec.has_task_directories() {
+                true => format!("{INPUTS_DIRECTORY}/{directory}/{index}"),
+                false => format!("{INPUTS_DIRECTORY}/{directory}"),
+            };
+            Some((path, result.final_files()?))
+        })
+    }
+}
+
+impl Jobs {
+    /// Returns the trees that the agent unpacks for a task besides its workspace, each with its
+    /// path in the sandbox.
+    ///
+    /// # Errors
+    /// See [`NotStored`].
+    pub fn inputs_of(&self, agent: &str, task: &str) -> Result<Vec<(String, TreeId)>, NotStored> {
+        self.require_store()?;
+        let (job, place) = self.job_of_task(task)?;
+        let live = self.current_attempt(job, &place, (agent, task))?;
+        let spec = match live.filter(|_| job.is_service()) {
+            Some(live) => job.history.get(&live.version).map(|it| &it.spec),
+            None => Some(&job.spec),
+        };
+        let Some(spec) = spec.filter(|it| !it.is_stand_in()) else {
+            let text = format!("the definition of task {task} is no longer known");
+            return Err(NotStored::Missing(text));
+        };
+        let mut inputs = Vec::new();
+        for (id, directory) in spec.input_jobs().zip(spec.input_directories()) {
+            if let Some(lacking) = self.store.lacking_results(id, &self.jobs) {
+                return Err(NotStored::Missing(lacking.to_string()));
+            }
+            inputs.extend(self.store.unpacked(&self.jobs[&id], directory));
+        }
+        let own = (job.id, Index(spec.task_index(place.index)));
+        let own = self.store.results.get(&own);
+        let own = own.filter(|it| !self.store.has_lost_files(it));
+        if let Some((id, _)) = own.and_then(|it| it.files) {
+            // A job that continues an earlier one of its name has got further than that one.
+            let path = format!("{INPUTS_DIRECTORY}/{}", spec.name);
+            inputs.retain(|(other, _)| *other != path);
+            inputs.push((path, id));
+        }
+        Ok(inputs)
+    }
+
+    /// Returns why the next task of a run waits for its files. A dry run assumes that it gets them.
+    pub(crate) fn lacking_files(&self, job: &Job, index: Index) -> Option<Lacking> {
+        let spec = job.target(index).0;
+        if spec.sources.is_none() || self.is_dry_run {
+            return None;
+        }
+        self.store.lacking(spec, &self.jobs)
+    }
+
+    /// Rejects a request that would start tasks which cannot get their files. They can wait for an
+    /// input that has not succeeded yet.
+    pub(crate) fn require_files(&self, job: &Job, spec: &Spec) -> Result<(), Refusal> {
+        let inputs = spec.input_jobs();
+        let inputs = inputs.filter_map(|id| self.store.lacking_results(id, &self.jobs));
+        let mut all = self.store.lacking_workspace(spec).into_iter().chain(inputs);
+        match all.find(|it| !matches!(it, Lacking::RunningInput(_) | Lacking::FailedInput(_))) {
+            Some(lacking) => Err(job.conflict(&format!("cannot start tasks, because {lacking}"))),
+            None => Ok(()),
+        }
+    }
+}

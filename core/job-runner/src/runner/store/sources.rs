@@ -1,0 +1,119 @@
+//! Finds what the `workspace` and the `inputs` of a submitted job refer to.
+
+use std::sync::Arc;
+
+use caprock_jobs::JobId;
+use caprock_jobs::spec::{Sources, Spec};
+use caprock_model::Millis;
+
+use super::inputs::Lacking;
+use super::uses::workspace_of;
+use crate::job::Job;
+use crate::runner::requests::submit::invalid;
+use crate::runner::{Jobs, Refusal};
+
+impl Jobs {
+    /// Sets the `sources` of the jobs of a submission, whose dependencies are resolved.
+    pub(crate) fn resolve_sources(&self, jobs: &mut [Job]) -> Result<(), Refusal> {
+        for job in jobs.iter_mut() {
+            let sources = job.spec.uses_store().then(|| self.sources_of(job));
+            Arc::make_mut(&mut job.spec).sources = sources;
+        }
+        if jobs.iter().all(|job| job.spec.sources.is_none()) {
+            return Ok(());
+        }
+        let mut submitted = Vec::from_iter(jobs.iter());
+        submitted.sort_by_key(|job| job.id);
+        for job in jobs.iter() {
+            self.check_workspace(&job.spec)?;
+            for (id, name) in job.spec.input_jobs().zip(&job.spec.inputs) {
+                let sibling = submitted.binary_search_by_key(&id, |it| it.id).ok();
+                let input = sibling.map_or_else(|| &self.jobs[&id], |at| submitted[at]);
+                if let Some(text) = self.obstacle_to_input(&job.spec, input, name) {
+                    return Err(invalid(&job.spec, "inputs", text));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that accepted jobs use their workspaces, which then no longer stay as mere uploads.
+    pub(crate) fn take_uploads(&mut self, now: Millis, ids: &[JobId]) {
+        for id in ids {
+            let job = &self.jobs[id];
+            if let Some(key) = workspace_of(job.pending.as_ref().unwrap_or(&job.spec)) {
+                (self.store).follow_job(now, *id, &mut self.jobs, &mut self.changed);
+                (self.store).edit_tree(&key, &mut self.changed, |it| it.uploaded_at = None);
+            }
+        }
+    }
+
+    /// The files belong to the job's owner. An update that names the same files as a kept version
+    /// may leave them with their earlier owner, so that an administrator can edit a service.
+    fn sources_of(&self, job: &Job) -> Sources {
+        // The inputs are the last dependencies.
+        let inputs = job.after.iter().rev().take(job.spec.inputs.len()).rev();
+        let own = Sources {
+            owner: job.owner().into_owned(),
+            inputs: inputs.map(|it| it.job).collect(),
+        };
+        let (workspace, owner) = (job.spec.workspace_tree(), Some(own.owner.as_str()));
+        let mut known = own.inputs.iter().filter_map(|id| self.jobs.get(id));
+        if workspace.is_none_or(|id| self.store.has_tree(&own.owner, id))
+            && known.all(|it| owner_of(&it.spec) == owner)
+        {
+            return own;
+        }
+        let kept = self.jobs.get(&job.id).into_iter().flat_map(Job::kept_specs);
+        let same = kept.filter(|it| it.workspace == job.spec.workspace);
+        let mut earlier = same.filter_map(|it| it.sources.as_ref());
+        let earlier = earlier.find(|it| it.inputs == own.inputs).cloned();
+        earlier.unwrap_or(own)
+    }
+
+    fn check_workspace(&self, spec: &Spec) -> Result<(), Refusal> {
+        let Some(name) = &spec.workspace else {
+            return Ok(());
+        };
+        let text = match workspace_of(spec) {
+            Some((owner, id)) if self.is_dry_run || self.store.has_tree(&owner, id) => {
+                return Ok(());
+            }
+            Some(_) => format!(
+                "the owner of this job has not uploaded {name}, or it has expired: name the \
+                 directory instead, or send it to POST /trees with the job's team and user"
+            ),
+            None => format!(
+                "the masters cannot read the directory '{name}': submit the job with the CLI or \
+                 with Python, or send a tar archive to POST /trees and write the name that it \
+                 returns"
+            ),
+        };
+        Err(invalid(spec, "workspace", text))
+    }
+
+    fn obstacle_to_input(&self, spec: &Spec, input: &Job, name: &str) -> Option<String> {
+        if input.spec.results.is_empty() {
+            return Some(format!(
+                "job '{name}' has no 'results': add them to that job, or only wait for it with \
+                 'after'"
+            ));
+        }
+        if owner_of(&input.spec) != owner_of(spec) {
+            return Some(format!(
+                "the results of job '{name}' belong to another team or user: run both jobs in one \
+                 team, or copy the files with 'caprock job cp'"
+            ));
+        }
+        // A job of the same submission is not in the table yet.
+        self.jobs.get(&input.id)?;
+        match self.store.lacking_results(input.id, &self.jobs)? {
+            Lacking::RunningInput(_) => None,
+            lacking => Some(lacking.to_string()),
+        }
+    }
+}
+
+fn owner_of(spec: &Spec) -> Option<&str> {
+    spec.sources.as_ref().map(|it| it.owner.as_str())
+}
