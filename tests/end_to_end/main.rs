@@ -109,6 +109,7 @@ mod stacks;
 mod stand_in;
 mod state_size;
 mod task_tokens;
+mod task_trees;
 mod team_commands;
 mod teams;
 mod terminal;

@@ -122,13 +122,12 @@ pub struct Containers {
     #[arg(long, default_value = "15secs", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub container_disk_watch_interval: DurationMs,
-    /// Maximum size of the cache for URIs with `cache: true`; 0 disables it
+    /// Maximum size of the cache for workspaces, inputs and URIs; 0 disables it
     #[arg(long, default_value = "2GB", value_name = "SIZE")]
     #[arg(value_parser = parse_limit::<{ 1 << 20 }>)]
     #[arg(help_heading = "Containers")]
     pub fetcher_cache_size: u64,
-    /// Directory of the cache for URIs with `cache: true`. Default: fetcher-cache in the work
-    /// directory
+    /// Directory of that cache. Default: fetcher-cache in the work directory
     #[arg(long, value_name = "DIR", help_heading = "Containers")]
     pub fetcher_cache_dir: Option<PathBuf>,
 

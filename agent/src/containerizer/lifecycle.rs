@@ -256,6 +256,8 @@ impl Containerizer {
             ),
         ];
         let counts = self.shared.counts.values().into_iter();
-        counts.chain([age_limit]).chain(of_images)
+        let downloaded = self.shared.store.downloads.downloaded_bytes();
+        let downloaded = ("containerizer/store/downloaded_bytes", downloaded as f64);
+        counts.chain([age_limit, downloaded]).chain(of_images)
     }
 }

@@ -119,6 +119,19 @@ fn link_at_the_target_is_followed_with_the_users_rights() {
 }
 
 #[test]
+fn download_of_a_job_replaces_a_link_of_its_workspace() {
+    let (sandbox, source) = sandbox_and_source();
+    let file = source.path().join("a");
+    fs::write(&file, "x").unwrap();
+    symlink(source.path().join("b"), sandbox.path().join("a")).unwrap();
+    let mut wanted = item(file.display().to_string());
+    wanted.is_of_job = true;
+    fetch_into(sandbox.path(), &[wanted]).unwrap();
+    assert_eq!(fs::read(sandbox.path().join("a")).unwrap(), b"x");
+    assert!(!source.path().join("b").exists());
+}
+
+#[test]
 fn whitespace_around_a_uri_is_trimmed() {
     let (sandbox, source) = sandbox_and_source();
     fs::write(source.path().join("a"), "x").unwrap();

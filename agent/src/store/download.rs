@@ -63,6 +63,7 @@ pub struct Downloads {
     locks: Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>,
     /// What was added to the cache since it was last trimmed.
     added_bytes: AtomicUsize,
+    downloaded_bytes: AtomicUsize,
 }
 
 impl Downloads {
@@ -78,7 +79,13 @@ impl Downloads {
             slots: Semaphore::new(DOWNLOADS_MAX),
             locks: Mutex::default(),
             added_bytes: AtomicUsize::new(0),
+            downloaded_bytes: AtomicUsize::new(0),
         }
+    }
+
+    /// Returns the size of all chunks that were downloaded since the agent started.
+    pub fn downloaded_bytes(&self) -> usize {
+        self.downloaded_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the inputs of a task, each with its directory in the sandbox.
@@ -193,7 +200,11 @@ impl Downloads {
             let read = read.await;
             drop(slot);
             match read {
-                Ok(data) => return Ok(data),
+                Ok(data) => {
+                    self.downloaded_bytes
+                        .fetch_add(data.len(), Ordering::Relaxed);
+                    return Ok(data);
+                }
                 Err(status) => tokio::time::sleep(stall.pause_after(&status)?).await,
             }
         }
