@@ -2,11 +2,10 @@
 //! an agent that is root, the kernel enforces that too: the sandbox becomes its root directory,
 //! before it switches to the task's user.
 
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, File};
+use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -78,11 +77,10 @@ fn enter(place: &Place) -> io::Result<PathBuf> {
 }
 
 fn unpack(input: &mut impl BufRead, root: &Path, inner: &Path) -> io::Result<()> {
-    let sandbox = root.join(inner);
-    let own = own_files(&sandbox)?;
     while let Some(Incoming { path, size }) = read_line(input)? {
         let mut tree = input.by_ref().take(size);
-        caprock_trees::unpack_at(&mut tree, root, &inner.join(&path)).map_err(|error| {
+        // Nothing is replaced, or the task could lose its log or the link to a volume.
+        caprock_trees::unpack_new(&mut tree, root, &inner.join(&path)).map_err(|error| {
             let name = path.to_str().filter(|it| !it.is_empty());
             let name = name.unwrap_or("the workspace");
             explained(&format!("Failed to unpack {name}"), &error)
@@ -90,29 +88,7 @@ fn unpack(input: &mut impl BufRead, root: &Path, inner: &Path) -> io::Result<()>
         // An archive ends with padding.
         io::copy(&mut tree, &mut io::sink())?;
     }
-    // The task would otherwise lose its output, or write to a file instead of its volume.
-    let is_kept = |name: &OsStr, inode| {
-        let found = sandbox.join(name).symlink_metadata();
-        found.is_ok_and(|it| it.ino() == inode)
-    };
-    match own.iter().find(|(name, inode)| !is_kept(name, *inode)) {
-        Some((name, _)) => Err(io::Error::other(format!(
-            "the workspace has the file '{}', which is the name of a log or of a volume: rename \
-             it, or list it in .caprockignore",
-            name.display()
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns the names and the inodes of what the agent has put into a new sandbox.
-fn own_files(sandbox: &Path) -> io::Result<Vec<(OsString, u64)>> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(sandbox)? {
-        let entry = entry?;
-        files.push((entry.file_name(), entry.metadata()?.ino()));
-    }
-    Ok(files)
+    Ok(())
 }
 
 /// Opens a task's sandbox. In a pod, the other tasks can replace the directories on the way.
@@ -184,6 +160,7 @@ fn explained(context: &str, error: &io::Error) -> io::Error {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::symlink;
 
     use super::*;
@@ -225,7 +202,7 @@ mod tests {
         unpack(&mut input("inputs/a"), sandbox.path(), Path::new("")).unwrap();
         assert!(sandbox.path().join("inputs/a/stdout").exists());
         let error = unpack(&mut input(""), sandbox.path(), Path::new("")).unwrap_err();
-        assert!(error.to_string().contains("'stdout'"), "{error}");
+        assert!(error.to_string().contains("stdout"), "{error}");
     }
 
     #[test]
