@@ -6,6 +6,7 @@ mod large_queues;
 mod logs;
 mod reasons;
 mod scripts;
+mod workspaces;
 
 use std::collections::BTreeMap;
 use std::path::Path;
