@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../../docs/reference/job.schema.json
 name: db
 command: exec python3 guestbook.py db
-fetch: http://127.0.0.1:8000/guestbook.py
+workspace: app
 named_ports: {http: auto}
 secrets: {DB_PASSWORD: db-password}
 volumes:

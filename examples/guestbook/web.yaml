@@ -1,14 +1,14 @@
 # yaml-language-server: $schema=../../docs/reference/job.schema.json
 name: migrate
 command: exec python3 guestbook.py migrate
-fetch: http://127.0.0.1:8000/guestbook.py
+workspace: app
 secrets: {DB_PASSWORD: db-password}
 retries: 5
 backoff: 1s
 ---
 name: web
 command: exec python3 guestbook.py web
-fetch: http://127.0.0.1:8000/guestbook.py
+workspace: app
 after: migrate
 count: 3
 named_ports: {http: auto}

@@ -8,7 +8,7 @@ mem: 256MB
 ports: 1
 retries: 2
 lost_after: 30s
-fetch: {uri: "http://127.0.0.1:8000/pi", executable: true}
+workspace: build
 command: |
   set -e
   host=${CAPROCK_GANG_HOSTS%%,*} port=${CAPROCK_GANG_PORTS%%,*}

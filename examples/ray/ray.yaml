@@ -1,4 +1,5 @@
 name: ray
+workspace: .
 gang: true
 ends_with_rank_0: true
 count: 2

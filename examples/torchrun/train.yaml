@@ -11,7 +11,7 @@ env:
   ADDRESS: {template: "{{ address }}"}
   MASTER_ADDR: {template: "{{ gang.hosts.0 }}"}
   MASTER_PORT: {template: "{{ gang.ports.0 }}"}
-fetch: http://127.0.0.1:8000/train.py
+workspace: .
 command: |
   # By default, Gloo listens on the address of the host name, which is 127.0.1.1 on Debian and Ubuntu.
   export GLOO_SOCKET_IFNAME="$(ip -o address show to "$ADDRESS" | awk '{ print $2; exit }')"

@@ -88,6 +88,7 @@ mod port_forward;
 mod power_failure;
 mod preemption;
 mod program;
+mod project;
 mod quorum_faults;
 mod quota;
 mod readiness;

@@ -20,8 +20,9 @@ fn mpi_program_runs_as_a_gang_on_three_agents() -> Result<()> {
         };
         let mut desk = Desk::new()?;
         let (_cluster, export) = desk.cluster(dev).await?;
-        let mut terminal = desk.terminal(&repository("examples/mpi"))?;
+        let mut terminal = desk.terminal(&repository("examples"))?;
         terminal.run(&format!("{export} TMPDIR=$HOME")).await?;
+        terminal.run("cp -r mpi ~ && cd ~/mpi").await?;
         let mut output = String::new();
         for command in commands.lines() {
             output = terminal.run(command).await?;
@@ -33,7 +34,7 @@ fn mpi_program_runs_as_a_gang_on_three_agents() -> Result<()> {
         // On separate machines, a rank could not enter the sandbox of task 0.
         let program = r#"#!/bin/sh\n[ . -ef "$MESOS_SANDBOX" ] && echo own sandbox\n"#;
         terminal
-            .run(&format!("printf '{program}' > $build/pi"))
+            .run(&format!("printf '{program}' > build/pi"))
             .await?;
         for command in commands.lines().filter(|it| it.starts_with("caprock")) {
             output = terminal.run(command).await?;

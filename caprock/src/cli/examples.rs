@@ -36,6 +36,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     ]),
     ("job submit", &[
         ("Queue 50 tasks", "--command date --count 50"),
+        ("Run a project, and keep its result", "--workspace . --result model --command ./train"),
         ("Deploy a service, and wait until it is ready", "--wait web.yaml"),
     ]),
     ("job plan", &[("Show what a new version would change", "web.yaml --var tag=1.4")]),
