@@ -53,6 +53,7 @@ mod stacks;
 mod standby;
 mod starts;
 mod stops;
+mod store;
 mod task_values;
 mod teams;
 mod time_zones;

@@ -14,20 +14,20 @@ use super::world::World;
 use crate::quarantine;
 use crate::runner::{Jobs, RestoreError, Standby};
 
-struct Follower {
-    registry: Registry,
+pub(super) struct Follower {
+    pub registry: Registry,
     standby: Standby,
 }
 
 impl Follower {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let (mut registry, standby) = (Registry::new(Limits::default()), Standby::default());
         registry.apply(1, &first_entry()).unwrap();
         Self { registry, standby }
     }
 
     /// Applies the leader's latest writes, and checks the result of an election.
-    fn follow(&mut self, world: &World) -> Result<Jobs, RestoreError> {
+    pub fn follow(&mut self, world: &World) -> Result<Jobs, RestoreError> {
         let keys = self.registry.job_records().map(|(key, _)| key);
         let keys = keys.chain(world.records.keys().map(String::as_str));
         let records = keys.filter_map(|key| {

@@ -52,6 +52,7 @@ pub struct Host {
     pub state: AgentState,
     pub is_drain_postponed: bool,
     pub is_legacy: bool,
+    pub lacks_store: bool,
     pub conditions: Vec<String>,
     pub launch_problems: Vec<LaunchProblem>,
     pub missing_features: Vec<MissingFeature>,
@@ -308,6 +309,7 @@ impl World {
             maintenance: host.maintenance,
             is_drain_postponed: host.is_drain_postponed,
             is_legacy: host.is_legacy,
+            lacks_store: host.lacks_store,
             conditions: host.conditions.clone(),
             launch_problems: host.launch_problems.clone(),
             missing_features: host.missing_features.clone(),
@@ -471,6 +473,15 @@ impl World {
         let mut task = self.tasks.remove(id).unwrap();
         change(Arc::make_mut(&mut task.info));
         self.tasks.insert(task.info.task_id.value.clone(), task);
+    }
+
+    /// Repeats the state of a task with a message.
+    pub fn report(&mut self, id: &str, message: &str) {
+        let task = self.tasks.get_mut(id).unwrap();
+        message.clone_into(&mut task.message);
+        let status = status(id, &task.agent, task.state, None, message);
+        self.jobs.update(self.now, &status);
+        self.apply_effects();
     }
 
     /// Makes a task fail.
