@@ -9,7 +9,8 @@ use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_pki::authority::NAMES_MAX;
 use caprock_pki::names::{host_of, names_of, normalized};
-use caprock_tls::Role;
+use caprock_tls::{Peer, Role};
+use tonic::Status;
 
 use super::Pki;
 
@@ -83,6 +84,28 @@ pub(crate) async fn member_hosts(store: &RegistryStore) -> BTreeSet<String> {
         hosts.extend(resolved.iter().map(|it| it.ip().to_canonical().to_string()));
     }
     hosts
+}
+
+/// Checks that the peer of a call for masters is a member. If TLS is not required, a member can be
+/// identified only by its address.
+///
+/// # Errors
+/// Fails if the peer has neither a certificate nor the address of a member.
+pub async fn check_member(
+    store: &RegistryStore,
+    config: &MasterConfig,
+    peer: Option<&Peer>,
+) -> Result<(), Status> {
+    let peer = peer.ok_or_else(|| Status::internal("the request has no peer"))?;
+    let from = peer.address.ip().to_canonical().to_string();
+    // Members on one machine connect from any of its addresses.
+    let is_known = peer.identity().is_some()
+        || member_hosts(store).await.contains(&from)
+        || (peer.is_local && config.listen.ip().is_loopback());
+    let unknown = || format!("no member has the address {from}: enable TLS on the masters");
+    is_known
+        .then_some(())
+        .ok_or_else(|| Status::permission_denied(unknown()))
 }
 
 /// Normalizes an extra name, which can also be a wildcard such as `*.example.com`.

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 
 use super::{SecretStore, cipher, identity};
 use crate::keyring::{KeyError, Wanted};
-use crate::pki::names::member_hosts;
+use crate::pki::names::check_member;
 
 /// Serves `caprock.secrets.Secrets`.
 #[derive(Debug, Clone)]
@@ -66,19 +66,8 @@ fn granted(registry: &Registry, request: &ResolveRequest) -> Option<BTreeSet<Str
 }
 
 impl SecretService {
-    /// Checks that the peer is a member. If TLS is not required, a member can be identified only by
-    /// its address.
     async fn check_member(&self, peer: Option<&Peer>) -> Result<(), Status> {
-        let peer = peer.ok_or_else(|| Status::internal("the request has no peer"))?;
-        let from = peer.address.ip().to_canonical().to_string();
-        // Members on one machine connect from any of its addresses.
-        let is_known = peer.identity().is_some()
-            || member_hosts(&self.0.store).await.contains(&from)
-            || (peer.is_local && self.0.config.listen.ip().is_loopback());
-        let unknown = || format!("no member has the address {from}: enable TLS on the masters");
-        is_known
-            .then_some(())
-            .ok_or_else(|| Status::permission_denied(unknown()))
+        check_member(&self.0.store, &self.0.config, peer).await
     }
 }
 
