@@ -8,7 +8,7 @@ use caprock_master_api::batch::{self, CALL_BYTES_MAX};
 use caprock_master_api::headers::{self, CLIENT, DELAY_MS, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::caprock::gateway::{CallResponse, ForwardedCall};
-use caprock_tls::client::{Error, HttpClient};
+use caprock_tls::client::{Error, HttpClient, StreamedBody};
 use caprock_tls::{Connector, Peer};
 use http::header::{self, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -148,6 +148,22 @@ impl Forwarder {
                 tracing::debug!(address = to, %error, "cannot connect to the leader");
                 Attempt::NotProcessed
             }
+            Err(error) => Attempt::Broken(describe(&error)),
+        }
+    }
+
+    /// Sends a request once, with its body as it arrives. A body that breaks off fails it.
+    pub async fn stream(&self, to: &str, parts: &Parts, body: StreamedBody) -> Attempt {
+        if !open_files::has_room_for(Rank::Client) {
+            return Attempt::NotProcessed;
+        }
+        let (mut request, path) = (Request::new(body), path_of(parts));
+        *request.method_mut() = parts.method.clone();
+        *request.uri_mut() = format!("http://{to}{path}").parse().unwrap_or_default();
+        *request.headers_mut() = self.headers(parts);
+        match self.client.stream(request).await {
+            Ok(response) => Attempt::Responded(response.map(Either::Left)),
+            Err(error) if error.is_connect() => Attempt::NotProcessed,
             Err(error) => Attempt::Broken(describe(&error)),
         }
     }

@@ -54,6 +54,7 @@ use caprock_proto::MediaType;
 use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_tls::Connector;
+use caprock_tls::client::StreamedBody;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -65,7 +66,7 @@ pub use small_call::SmallCall;
 pub use standalone::{GatewayConfig, run};
 
 use batch::Batchable;
-use forward::{ForwardError, Forwarder, RetryPolicy};
+use forward::{Attempt, ForwardError, Forwarder, Responded, RetryPolicy};
 use in_flight::InFlight;
 use outage::Delayed;
 use session_table::GatewaySessions;
@@ -147,6 +148,26 @@ impl Gateway {
         match forward::send_with_retries(forwarder, leader, retry, &parts, body).await {
             Ok(answer) => self.pass_on(answer),
             Err(error) => unavailable(&error),
+        }
+    }
+
+    /// Forwards a request whose body is too large to keep, so that only its client can repeat it.
+    pub async fn forward_stream(&self, mut parts: Parts, body: StreamedBody) -> Reply {
+        earlier_requests(&parts).await;
+        remove_internal_headers(&mut parts.headers);
+        let Some(leader) = self.leader.by(Instant::now() + self.settings.hold).await else {
+            return unavailable(&ForwardError::NoLeader);
+        };
+        let attempt = tokio::select! {
+            attempt = self.forwarder.stream(&leader, &parts, body) => attempt,
+            () = self.leader.other_than(&leader) => {
+                Attempt::Broken(format!("{leader} is no longer the leader"))
+            }
+        };
+        match attempt {
+            Attempt::Responded(response) => self.pass_on(Responded { leader, response }),
+            Attempt::NotProcessed => unavailable(&ForwardError::NoLeader),
+            Attempt::Broken(error) => unavailable(&ForwardError::Broken(error)),
         }
     }
 

@@ -13,9 +13,9 @@ use anyhow::{Context, bail};
 use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::server::{self, AnyBody, any_body};
-use caprock_http::{Reply, body, reply};
-use caprock_master_api::headers;
+use caprock_http::{Reply, reply};
 use caprock_master_api::route::{self, Endpoint};
+use caprock_master_api::{headers, uploads};
 use caprock_pki::directory::directory_in;
 use caprock_pki::keeper::Start;
 use caprock_pki::names::names_of;
@@ -24,6 +24,7 @@ use caprock_process::invalid_setting::InvalidSetting;
 use caprock_process::open_files::{self, Rank};
 use caprock_process::own_address::Own;
 use caprock_process::supervise;
+use caprock_tls::client::StreamedBody;
 use caprock_tls::{IpNet, Mode, Role, Tls};
 use futures::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode};
@@ -132,7 +133,10 @@ impl Service {
         if endpoint == Ok(Endpoint::AgentProxy) {
             return relay::through_master(&self.relay, &self.gateway, &parts, body).await;
         }
-        let body = match body::read(&parts.headers, body, &self.gateway.settings.limits).await {
+        if uploads::is_archive(&parts) {
+            return Box::pin(self.gateway.forward_stream(parts, StreamedBody::new(body))).await;
+        }
+        let body = match uploads::read_body(&parts, body, &self.gateway.settings.limits).await {
             Ok(body) => body,
             Err(refused) => return *refused,
         };

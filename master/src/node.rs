@@ -296,6 +296,7 @@ fn routes(master: &Master) -> Routes {
     );
     let routes = certificates.add_to(master.store.routes());
     let routes = secrets::grpc::add_to(&master.secrets, routes);
+    let routes = caprock_master_store::grpc::add_to(&master.trees, routes);
     let routes = master.agent_service.add_to(routes);
     let routes = master.access_service.add_to(routes);
     let routes = master.admin.add_to(routes);

@@ -16,7 +16,7 @@ use crate::limits::{Limits, Memory};
 use crate::{Reply, accept, reply};
 
 /// How long a client may pause in the middle of a body.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The part of a body that has arrived. Its memory stays reserved until it is dropped.
 struct Buffer {
@@ -98,6 +98,30 @@ where
         }
         buffer.memory.grow(tree.bytes)?;
     }
+    Ok(Bytes::from_owner(buffer))
+}
+
+/// Reads a body of up to `limit` bytes that is not text, and so may start with any bytes.
+///
+/// # Errors
+/// Returns the error response.
+pub async fn read_binary<B>(body: B, limit: usize, limits: &Limits) -> Result<Bytes, Box<Reply>>
+where
+    B: http_body::Body<Data = Bytes>,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    let mut limits = limits.clone();
+    limits.max_request_body = limit;
+    let buffer = collect(body, &limits, IDLE_TIMEOUT)
+        .await
+        .map_err(|refused| {
+            if refused.status() != StatusCode::PAYLOAD_TOO_LARGE {
+                return refused;
+            }
+            let text =
+                format!("Request body is larger than {limit} bytes, or --max-request-memory");
+            Box::new(reply::text(StatusCode::PAYLOAD_TOO_LARGE, text))
+        })?;
     Ok(Bytes::from_owner(buffer))
 }
 

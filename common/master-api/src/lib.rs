@@ -10,6 +10,7 @@ mod reference;
 pub mod responses;
 pub mod route;
 pub mod table;
+pub mod uploads;
 
 use caprock_http::problem::{self, ErrorCode};
 use caprock_http::{Reply, reply};

@@ -174,6 +174,8 @@ const CLUSTER: &[Role] = &Role::ALL;
 const MASTERS: &[Role] = &[Role::Master];
 const FORWARDERS: &[Role] = &[Role::Master, Role::Gateway];
 const AGENTS: &[Role] = &[Role::Agent];
+const AGENTS_OR_MASTERS: &[Role] = &[Role::Agent, Role::Master];
+const OF_AGENT: Acl = PerObject(&[RegisterAgents]);
 const OPERATORS: &[Role] = &[Role::Operator, Role::Master];
 
 /// gRPC methods. Those that an operator may call also accept a password instead of a certificate.
@@ -206,6 +208,16 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.secrets.Secrets/HoldKey", MASTERS, Public, Open),
     grpc("/caprock.secrets.Secrets/FetchKey", MASTERS, Public, Open),
     grpc("/caprock.secrets.Secrets/SubmitFlags", MASTERS, Public, Open),
+
+    grpc("/caprock.store.Store/ListInputs", AGENTS_OR_MASTERS, Public, OF_AGENT),
+    grpc("/caprock.store.Store/ReadChunk", AGENTS_OR_MASTERS, Public, OF_AGENT),
+    grpc("/caprock.store.Store/FindMissing", AGENTS_OR_MASTERS, Public, OF_AGENT),
+    grpc("/caprock.store.Store/WriteChunk", AGENTS_OR_MASTERS, Public, OF_AGENT),
+    grpc("/caprock.store.Store/CommitResult", AGENTS_OR_MASTERS, Public, OF_AGENT),
+    grpc("/caprock.store.Replicas/FetchChunk", MASTERS, Public, Open),
+    grpc("/caprock.store.Replicas/PushChunk", MASTERS, Public, Open),
+    grpc("/caprock.store.Replicas/HoldTree", MASTERS, Public, Open),
+    grpc("/caprock.store.Replicas/Report", MASTERS, Public, Open),
 
     grpc("/caprock.admin.Admin/QuorumStatus", CLUSTER, Public, Open),
     grpc("/caprock.admin.Admin/WatchLeader", CLUSTER, Public, Open),

@@ -49,6 +49,7 @@ pub struct MissingChunks {
 
 /// A tree that a majority of the masters holds.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "UploadedTree")]
 pub struct StoredTree {
     /// The value for the field `workspace` of a job, such as `sha256:9f86…`.
     pub workspace: String,

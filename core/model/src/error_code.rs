@@ -27,6 +27,7 @@ pub enum ErrorCode {
     NoLeader,
     TlsRequired,
     ServiceNotFound,
+    StoreFull,
 }
 
 impl ErrorCode {
@@ -56,6 +57,7 @@ impl ErrorCode {
             429 => Self::TooManyRequests,
             502 | 504 => Self::AgentUnreachable,
             503 => Self::Unavailable,
+            507 => Self::StoreFull,
             500.. => Self::Internal,
             _ => Self::InvalidRequest,
         }

@@ -1,7 +1,7 @@
 //! The routes that Caprock adds to those of Mesos, including the routes of the web console.
 //!
 //! Reading order: [`api`] (how a route is declared); [`routes`] (the table of all routes, and how
-//! one is served); then the handlers: [`jobs`], `secrets`, `services`, [`teams`],
+//! one is served); then the handlers: [`jobs`], [`uploads`], `secrets`, `services`, [`teams`],
 //! [`revoked_users`], [`cluster`], [`events`], [`audit`] and [`console`]. [`agent_proxy`] passes
 //! requests on to agents.
 
@@ -18,3 +18,4 @@ pub mod routes;
 mod secrets;
 mod services;
 pub mod teams;
+pub mod uploads;

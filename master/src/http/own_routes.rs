@@ -3,21 +3,24 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use caprock_http::server::Pipeline;
-use caprock_http::{Reply, body, cutoff};
+use caprock_http::{Reply, cutoff};
 use caprock_master_access::leadership::{Decision, Proof};
 use caprock_master_access::revocation::Grant;
 use caprock_master_api::headers::FORWARDED_BY;
-use caprock_master_api::no_leader;
+use caprock_master_api::{no_leader, uploads};
 use caprock_master_driver::answer::mark_state;
 use caprock_master_driver::jobs::LastKnown;
 use caprock_master_keys::bearer::{self, TokenAccess};
 use caprock_master_keys::secrets::identity;
 use caprock_master_own_api::api::{self, Answer, Confirmation, Declaration};
 use caprock_master_own_api::routes::{self, Accepted, Found};
+use caprock_master_own_api::uploads::Unread;
 use caprock_master_state::machine::Leading;
 use caprock_master_state::published::{Standing, WITNESS_AGE_MIN_MS};
 use caprock_master_state::requests::RequestBody;
+use caprock_tls::client::StreamedBody;
 use futures::FutureExt;
 use http::StatusCode;
 use http::request::Parts;
@@ -124,8 +127,12 @@ impl Server {
             match self.confirm_leadership(&parts, proof).await {
                 Decision::Handle | Decision::HandleAsFollower => {}
                 Decision::Reply(answer) => return Ok(*answer),
+                Decision::Forward if uploads::is_archive(&parts) => {
+                    let body = StreamedBody::new(body);
+                    return Ok(self.gateway.forward_stream(parts, body).boxed().await);
+                }
                 Decision::Forward => {
-                    let bytes = body::read(&parts.headers, body, limits).await?;
+                    let bytes = uploads::read_body(&parts, body, limits).await?;
                     let answer = tokio::select! {
                         biased;
                         answer = self.gateway.forward(parts.clone(), bytes).boxed() => answer,
@@ -154,7 +161,12 @@ impl Server {
         }
         caller.check_rule(row.rule, row.path)?;
         // The body is read before admission, so that a slow sender holds no slot.
-        let body = body::read(&parts.headers, body, limits).await?;
+        let body = if uploads::is_archive(&parts) {
+            parts.extensions.insert(Unread::new(body));
+            Bytes::new()
+        } else {
+            uploads::read_body(&parts, body, limits).await?
+        };
         api::refuse_conditions(route, &parts)?;
         let (age_ms, applied) = (self.published.age_ms(), self.published.registry().applied());
         if is_last_known {

@@ -39,6 +39,7 @@ pub(super) fn start(master: &Arc<Master>, raft_threads: Option<Handle>) -> JoinS
         environments_in_use(master),
     );
     caprock_master_joining::start(&mut chores, &master.joining);
+    caprock_master_store::start(&mut chores, &master.trees);
     caprock_master_backups::start(&mut chores, &master.backup_task);
     chores
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use anyhow::Context;
 use arc_swap::ArcSwap;
 use caprock_gateway::Gateway;
 use caprock_gateway::relay::Relay;
@@ -99,6 +100,7 @@ pub(super) struct Master {
     pub secrets: Arc<SecretStore>,
     pub server: Arc<Server>,
     pub takeover: Arc<Takeover>,
+    pub trees: Arc<caprock_master_store::Store>,
 }
 
 pub(super) async fn assemble(
@@ -156,6 +158,9 @@ pub(super) async fn assemble(
     // These parts are used by others.
     let access = part! { Access: config, tls, published, authenticator, acls };
     published.settings.follow(&access, Access::apply);
+    let trees = caprock_master_store::Store::open(store.clone(), access.clone(), jobs.clone());
+    let unusable = || format!("cannot use --store-dir {}", config.store_dir().display());
+    let trees = Arc::new(trees.with_context(unusable)?);
     let session_log = part! { SessionLog: store, published, tls, in_flight = Tally::default() };
     let agent_proxy = part! {
         AgentProxy: config, published, session_log,
@@ -212,7 +217,7 @@ pub(super) async fn assemble(
     let timeline = part! { Timeline: member, store, published };
     let own_routes = part! {
         OwnRoutes: admission, console, discovery, driver, job_context, jobs, metrics, migration,
-        published, secrets, timeline, team_changes = Arc::default(),
+        published, secrets, timeline, trees, team_changes = Arc::default(),
         proxy_routes = Arc::default(), open_keys = Tally::default()
     };
     let server = part! {
@@ -231,7 +236,7 @@ pub(super) async fn assemble(
     let master = part! {
         Master: config, member, store, tls, driver, gateway, access, admin, agent_service,
         answers, backup_task, checker, discovery, freshness, health_sources, job_runner,
-        leader_health, mesos_host, pki, secrets, server, takeover, access_service, joining
+        leader_health, mesos_host, pki, secrets, server, takeover, access_service, joining, trees
     };
     super::live::follow_settings(&master);
     Ok(Parts {

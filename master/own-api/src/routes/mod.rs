@@ -14,6 +14,7 @@ pub mod openapi;
 mod router;
 mod serve;
 mod teams;
+mod uploads;
 
 use std::sync::{Arc, LazyLock};
 
@@ -25,6 +26,7 @@ use caprock_master_driver::jobs::JobsHandle;
 use caprock_master_keys::secrets::SecretStore;
 use caprock_master_monitoring::metrics::MetricSources;
 use caprock_master_state::published::Published;
+use caprock_master_store::Store;
 
 use crate::api::{self, FromRef};
 use crate::cluster::migration::Migration;
@@ -42,6 +44,7 @@ pub type Route = api::Route<OwnRoutes>;
 static ALL: LazyLock<Vec<Route>> = LazyLock::new(|| {
     let groups = [
         jobs::routes(),
+        uploads::routes(),
         teams::routes(),
         cluster::routes(),
         console::routes(),
@@ -85,7 +88,8 @@ parts! {
     published: Arc<Published>,
     secrets: Arc<SecretStore>,
     team_changes: Arc<TeamChanges>,
-    timeline: Arc<Timeline>
+    timeline: Arc<Timeline>,
+    trees: Arc<Store>
 }
 
 #[cfg(test)]

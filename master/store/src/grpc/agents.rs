@@ -1,0 +1,239 @@
+//! Serves `caprock.store.Store`. An agent reads only the trees that its own unfinished tasks
+//! receive, and writes only for the owners of such tasks.
+//!
+//! A follower serves chunks itself. It checks every other call, and repeats it at the leader under
+//! its own certificate.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use caprock_master_access::{check_agent, check_registration};
+use caprock_master_state::machine::Leading;
+use caprock_model::AgentId;
+use caprock_model::account::Work;
+use caprock_model::job_task::Transfers;
+use caprock_model::secrets::HasSecrets;
+use caprock_model::tree::{Chunk, Manifest, TreeId};
+use caprock_proto::caprock::store::store_client::StoreClient;
+use caprock_proto::caprock::store::{
+    ChunkData, CommitResultRequest, CommitResultResponse, FindMissingRequest, FindMissingResponse,
+    Input, ListInputsRequest, ListInputsResponse, ReadChunkRequest, TaskName, WriteChunkRequest,
+    WriteChunkResponse, store_server,
+};
+use caprock_registry::Registry;
+use caprock_tls::{Identity, Peer, Role};
+use parking_lot::Mutex;
+use tonic::metadata::MetadataValue;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+use super::digest;
+use crate::commit::HOLD_TIMEOUT;
+use crate::peers::{CHUNK_TIMEOUT, within};
+use crate::{Store, StoreError};
+
+/// Marks a call that a follower has passed on, so that it is not passed on again.
+const PASSED_ON: &str = "caprock-passed-on";
+/// The number of tasks whose inputs a master remembers.
+const REMEMBERED_TASKS_MAX: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Service {
+    store: Arc<Store>,
+    /// The inputs that the leader has last named, by task ID.
+    inputs: Mutex<BTreeMap<String, BTreeSet<TreeId>>>,
+}
+
+/// Returns what a task of a job transfers, while it is unfinished and on that agent.
+fn transfers_of(registry: &Registry, name: &TaskName) -> Option<Transfers> {
+    let agent = registry.agent(&AgentId::from(name.agent_id.as_str()))?;
+    let mut tasks = registry.job_tasks_on(agent);
+    let (framework, id) = tasks.find(|(_, id)| id.as_str() == name.task_id)?;
+    let task = registry.task(framework, id).filter(|it| !it.has_ended())?;
+    let references = task.info.without_resources().secret_names();
+    references.iter().find_map(|it| Transfers::named(it))
+}
+
+fn passed_on<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    (request.metadata_mut()).insert(PASSED_ON, MetadataValue::from_static("1"));
+    request
+}
+
+impl Service {
+    pub fn new(store: Arc<Store>) -> Self {
+        let inputs = Mutex::default();
+        Self { store, inputs }
+    }
+
+    /// Checks that the caller may speak for the agent of a task.
+    fn admit<T>(&self, request: &Request<T>, task: Option<&TaskName>) -> Result<TaskName, Status> {
+        let task = task.cloned().unwrap_or_default();
+        let (access, peer) = (&self.store.access, request.extensions().get::<Peer>());
+        if peer.and_then(Peer::identity).map(Identity::role) != Some(Role::Master) {
+            check_registration(access, peer)?;
+            check_agent(access, peer, &task.agent_id)?;
+        }
+        Ok(task)
+    }
+
+    /// Returns what a task may transfer. An agent gives up a result that is refused for good, so
+    /// only a current registry can say that the task is over.
+    async fn transfers(&self, task: &TaskName) -> Result<Transfers, Status> {
+        if let Some(transfers) = transfers_of(&self.store.published.registry_to_keep(), task) {
+            return Ok(transfers);
+        }
+        let registry = Box::pin(self.store.current_registry()).await?;
+        transfers_of(&registry, task).ok_or_else(|| {
+            // The tasks of an unreachable agent return with it.
+            let agent = registry.agent(&AgentId::from(task.agent_id.as_str()));
+            if !agent.is_some_and(|it| it.is_reachable()) {
+                return Status::permission_denied("the agent is unknown or unreachable");
+            }
+            Status::failed_precondition("the masters no longer list the task as running here")
+        })
+    }
+
+    /// Returns the leader, or `None` if this master is the leader.
+    fn leader<T>(&self, request: &Request<T>) -> Result<Option<StoreClient<Channel>>, StoreError> {
+        if self.store.raft.leads() {
+            return Ok(None);
+        }
+        let leader = self.store.peers.leader();
+        let leader = leader.filter(|_| !request.metadata().contains_key(PASSED_ON));
+        leader.map(Some).ok_or_else(StoreError::not_leader)
+    }
+
+    async fn inputs_of(
+        &self,
+        task: TaskName,
+        leader: Option<StoreClient<Channel>>,
+    ) -> Result<Vec<Input>, Status> {
+        let inputs = if let Some(mut leader) = leader {
+            let request = passed_on(ListInputsRequest {
+                task: Some(task.clone()),
+            });
+            (within(CHUNK_TIMEOUT, leader.list_inputs(request)).await?).inputs
+        } else {
+            let listed = (self.store.jobs).inputs_of(task.agent_id.clone(), task.task_id.clone());
+            let listed = Box::pin(listed).await.ok_or_else(StoreError::not_leader)?;
+            let input = |(path, tree): (String, TreeId)| Input {
+                path,
+                tree: Bytes::copy_from_slice(tree.0.as_bytes()),
+            };
+            Vec::from_iter(listed.map_err(StoreError::from)?.into_iter().map(input))
+        };
+        let trees = inputs.iter().map(|input| digest(&input.tree).map(TreeId));
+        let trees = trees.collect::<Result<BTreeSet<_>, _>>()?;
+        let mut remembered = self.inputs.lock();
+        if remembered.len() >= REMEMBERED_TASKS_MAX {
+            remembered.pop_first();
+        }
+        remembered.insert(task.task_id, trees);
+        Ok(inputs)
+    }
+
+    fn is_known_input(&self, task: &TaskName, tree: TreeId) -> bool {
+        let remembered = self.inputs.lock();
+        (remembered.get(&task.task_id)).is_some_and(|trees| trees.contains(&tree))
+    }
+}
+
+#[tonic::async_trait]
+impl store_server::Store for Service {
+    async fn list_inputs(
+        &self,
+        request: Request<ListInputsRequest>,
+    ) -> Result<Response<ListInputsResponse>, Status> {
+        let task = self.admit(&request, request.get_ref().task.as_ref())?;
+        self.transfers(&task).await?;
+        let inputs = self.inputs_of(task, self.leader(&request)?).await?;
+        Ok(Response::new(ListInputsResponse { inputs }))
+    }
+
+    async fn read_chunk(
+        &self,
+        request: Request<ReadChunkRequest>,
+    ) -> Result<Response<ChunkData>, Status> {
+        let message = request.get_ref();
+        let task = self.admit(&request, message.task.as_ref())?;
+        let transfers = self.transfers(&task).await?;
+        let (tree, wanted) = (TreeId(digest(&message.tree)?), digest(&message.digest)?);
+        if transfers.workspace != Some(tree) && !self.is_known_input(&task, tree) {
+            let inputs = self.inputs_of(task, self.leader(&request)?).await?;
+            if !inputs.iter().any(|input| input.tree == message.tree) {
+                let text = format!("the tree {tree} is not an input of the task");
+                return Err(Status::permission_denied(text));
+            }
+        }
+        let owner = &transfers.owner;
+        if wanted != tree.0 {
+            let manifest = self.store.manifest(owner, tree).await?;
+            if !manifest.chunks.iter().any(|chunk| chunk.digest == wanted) {
+                let text = format!("the tree {tree} has no chunk {wanted}");
+                return Err(Status::invalid_argument(text));
+            }
+        }
+        let data = self.store.read_chunk(owner, wanted).await?;
+        Ok(Response::new(ChunkData { data }))
+    }
+
+    async fn find_missing(
+        &self,
+        request: Request<FindMissingRequest>,
+    ) -> Result<Response<FindMissingResponse>, Status> {
+        let task = self.admit(&request, request.get_ref().task.as_ref())?;
+        let transfers = self.transfers(&task).await?;
+        if let Some(mut leader) = self.leader(&request)? {
+            let call = leader.find_missing(passed_on(request.into_inner()));
+            return within(CHUNK_TIMEOUT, call).await.map(Response::new);
+        }
+        let mut chunks = Vec::new();
+        for chunk in &request.get_ref().chunks {
+            let (digest, size) = (digest(&chunk.digest)?, chunk.size);
+            chunks.push(Chunk { digest, size });
+        }
+        let missing = (self.store).find_missing(&transfers.owner, &chunks, Work::Accepted);
+        let missing = missing.await?;
+        let digests = missing
+            .iter()
+            .map(|it| Bytes::copy_from_slice(&it.digest.0));
+        let digests = digests.collect();
+        Ok(Response::new(FindMissingResponse { digests }))
+    }
+
+    async fn write_chunk(
+        &self,
+        request: Request<WriteChunkRequest>,
+    ) -> Result<Response<WriteChunkResponse>, Status> {
+        let task = self.admit(&request, request.get_ref().task.as_ref())?;
+        let transfers = self.transfers(&task).await?;
+        if let Some(mut leader) = self.leader(&request)? {
+            let call = leader.write_chunk(passed_on(request.into_inner()));
+            return within(2 * CHUNK_TIMEOUT, call).await.map(Response::new);
+        }
+        let chunk = request.into_inner();
+        let (owner, digest) = (&transfers.owner, digest(&chunk.digest)?);
+        Box::pin((self.store).write_chunk(owner, digest, chunk.data, Work::Accepted)).await?;
+        Ok(Response::new(WriteChunkResponse {}))
+    }
+
+    async fn commit_result(
+        &self,
+        request: Request<CommitResultRequest>,
+    ) -> Result<Response<CommitResultResponse>, Status> {
+        let task = self.admit(&request, request.get_ref().task.as_ref())?;
+        let transfers = self.transfers(&task).await?;
+        if let Some(mut leader) = self.leader(&request)? {
+            let call = leader.commit_result(passed_on(request.into_inner()));
+            return within(HOLD_TIMEOUT, call).await.map(Response::new);
+        }
+        let result = request.into_inner();
+        let decode = |bytes: &[u8]| Manifest::decode(bytes).map_err(StoreError::from);
+        let files = result.files_manifest.as_deref().map(decode).transpose()?;
+        let logs = decode(&result.logs_manifest)?;
+        Box::pin((self.store).commit_result((&transfers.owner, task), files, logs)).await?;
+        Ok(Response::new(CommitResultResponse {}))
+    }
+}

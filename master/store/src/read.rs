@@ -1,0 +1,119 @@
+//! Reads chunks and trees on any master. What it lacks or finds damaged comes from the others.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use caprock_model::tree::{Digest, Manifest, TreeId};
+use caprock_store_core::Key;
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use tokio::runtime::Handle;
+
+use crate::{Store, StoreError};
+
+impl Store {
+    /// Returns a verified chunk. The caller has checked that its client may read it.
+    ///
+    /// # Errors
+    /// Fails if no master that answers has it.
+    pub async fn read_chunk(&self, owner: &str, digest: Digest) -> Result<Bytes, StoreError> {
+        let _slot = self.reads.enter(owner).await;
+        Box::pin(self.read(&Key::new(owner, digest))).await
+    }
+
+    /// Returns the manifest of a tree.
+    ///
+    /// # Errors
+    /// Fails if no master that answers has it.
+    pub async fn manifest(&self, owner: &str, id: TreeId) -> Result<Arc<Manifest>, StoreError> {
+        let known = self.shelf.ledger().manifest(&Key::of_tree(owner, id));
+        if let Some(manifest) = known {
+            return Ok(manifest);
+        }
+        let encoded = self.read_chunk(owner, id.0).await?;
+        Ok(Arc::new(Manifest::decode(&encoded)?))
+    }
+
+    /// Returns the tar stream of a tree, one chunk at a time.
+    pub fn read_tree(
+        self: &Arc<Self>,
+        owner: &str,
+        id: TreeId,
+    ) -> BoxStream<'static, Result<Bytes, StoreError>> {
+        let state = (Arc::clone(self), owner.to_owned(), None::<Arc<Manifest>>, 0);
+        let chunks = stream::try_unfold(state, move |(this, owner, known, index)| async move {
+            let manifest = match known {
+                Some(manifest) => manifest,
+                None => this.manifest(&owner, id).await?,
+            };
+            let Some(chunk) = manifest.chunks.as_slice().get::<usize>(index).copied() else {
+                return Ok::<_, StoreError>(None);
+            };
+            let data = this.read_chunk(&owner, chunk.digest).await?;
+            Ok(Some((data, (this, owner, Some(manifest), index + 1))))
+        });
+        chunks.boxed()
+    }
+
+    /// Returns the tar stream of a tree for a blocking thread. Call this from asynchronous code.
+    pub fn blocking_reader(
+        self: &Arc<Self>,
+        owner: &str,
+        id: TreeId,
+    ) -> impl Read + Send + 'static + use<> {
+        let chunks = self.read_tree(owner, id).map_err(io::Error::other);
+        Blocking::new(chunks.boxed())
+    }
+
+    pub(crate) async fn read(&self, key: &Key) -> Result<Bytes, StoreError> {
+        let own = self.shelf.get(key).await;
+        if let Ok(Some(data)) = own {
+            return Ok(data);
+        }
+        // The chores store the chunk if this master needs it.
+        match self.peers.fetch(key, None).await {
+            Err(error) => Err(own.err().unwrap_or(error)),
+            fetched => fetched,
+        }
+    }
+
+    /// Fetches and stores a chunk, unless this master has it by now.
+    pub(crate) async fn obtain(&self, key: &Key, source: Option<u64>) -> Result<(), StoreError> {
+        if self.shelf.ledger().stored_size(key).is_some() {
+            return Ok(());
+        }
+        let data = Box::pin(self.peers.fetch(key, source)).await?;
+        self.shelf.put(key, data).await
+    }
+}
+
+/// Reads a stream on a blocking thread.
+pub(crate) struct Blocking {
+    runtime: Handle,
+    rest: stream::Fuse<BoxStream<'static, io::Result<Bytes>>>,
+    piece: Bytes,
+}
+
+impl Blocking {
+    pub fn new(pieces: BoxStream<'static, io::Result<Bytes>>) -> Self {
+        Self {
+            runtime: Handle::current(),
+            rest: pieces.fuse(),
+            piece: Bytes::new(),
+        }
+    }
+}
+
+impl Read for Blocking {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() {
+            let Some(piece) = self.runtime.block_on(self.rest.next()) else {
+                return Ok(0);
+            };
+            self.piece = piece?;
+        }
+        let length = buffer.len().min(self.piece.len());
+        self.piece.copy_to_slice(&mut buffer[..length]);
+        Ok(length)
+    }
+}

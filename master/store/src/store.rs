@@ -1,0 +1,196 @@
+//! The parts of a master's store, its view of the registry, and its reports.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use caprock_master_access::Access;
+use caprock_master_driver::jobs::JobsHandle;
+use caprock_master_state::config::StoreSize;
+use caprock_master_state::machine::RegistryStore;
+use caprock_master_state::published::Published;
+use caprock_proto::caprock::store::MemberReport;
+use caprock_registry::{Feature, Limits, Registry};
+use caprock_store_core::{changes, disk};
+use parking_lot::Mutex;
+
+use crate::StoreError;
+use crate::peers::{Peers, name_of};
+use crate::shelf::Shelf;
+use crate::slots::Slots;
+
+/// The maximum number of incomplete trees that a report names.
+const LISTED_TREES_MAX: usize = 10_000;
+
+/// One master's store of workspaces and results.
+#[derive(Debug)]
+pub struct Store {
+    pub(crate) raft: RegistryStore,
+    pub(crate) published: Arc<Published>,
+    pub(crate) access: Arc<Access>,
+    pub(crate) jobs: JobsHandle,
+    pub(crate) shelf: Arc<Shelf>,
+    pub(crate) peers: Peers,
+    pub(crate) writes: Slots,
+    pub(crate) reads: Slots,
+    pub(crate) commits: Slots,
+    pub(crate) archives: Slots,
+    /// The registry whose records the ledger has. It is `None` until the files have been listed.
+    followed: Arc<tokio::sync::Mutex<Option<Arc<Registry>>>>,
+    last_report: Mutex<MemberReport>,
+}
+
+/// The state of the store, as one master last saw it.
+#[derive(Clone, Debug)]
+pub struct Report {
+    pub limit: u64,
+    /// What counts towards the limit.
+    pub used: u64,
+    pub own: MemberReport,
+    /// The last report of each other member that has ever answered.
+    pub members: BTreeMap<u64, MemberReport>,
+}
+
+impl Store {
+    /// Opens the directory. Its files are listed later, so that a large store delays no election.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be created.
+    pub fn open(raft: RegistryStore, access: Arc<Access>, jobs: JobsHandle) -> io::Result<Self> {
+        let shelf = Shelf::open(access.config.store_dir())?;
+        let disk = shelf.files.disk()?;
+        Ok(Self {
+            peers: Peers::new(raft.clone(), access.tls.clone()),
+            published: Arc::clone(&access.published),
+            raft,
+            access,
+            jobs,
+            shelf: Arc::new(shelf),
+            writes: Slots::new(8, 6),
+            reads: Slots::new(16, 12),
+            commits: Slots::new(64, 48),
+            archives: Slots::new(16, 2),
+            followed: Arc::default(),
+            last_report: Mutex::new(MemberReport {
+                disk_bytes: disk.total_bytes,
+                writable_bytes: disk.writable(),
+                ..MemberReport::default()
+            }),
+        })
+    }
+
+    /// Returns the state of the store without waiting. Its reports are a few seconds old.
+    pub fn report(&self) -> Report {
+        let (limit, used) = (self.limit(), self.shelf.ledger().used());
+        let peers = self.peers.all().into_iter();
+        let members = peers.filter_map(|it| Some((it.id, it.report?))).collect();
+        let own = self.last_report.lock().clone();
+        Report {
+            limit,
+            used,
+            own,
+            members,
+        }
+    }
+
+    /// Returns a fresh report of each member that answers, including this one.
+    pub async fn ask_members(&self) -> BTreeMap<u64, MemberReport> {
+        let (own, mut reports) = tokio::join!(self.own_report(), Box::pin(self.peers.poll()));
+        match own {
+            Ok(own) => drop(reports.insert(self.raft.id(), own)),
+            Err(error) => tracing::debug!(%error, "cannot report on this master's store"),
+        }
+        reports
+    }
+
+    pub(crate) async fn own_report(&self) -> Result<MemberReport, StoreError> {
+        let applied_index = self.refresh().await?.applied();
+        let report = self.shelf.on_disk(move |shelf| {
+            let disk = shelf.files.disk()?;
+            let ledger = shelf.ledger();
+            let incomplete = ledger.incomplete_trees();
+            Ok(MemberReport {
+                disk_bytes: disk.total_bytes,
+                writable_bytes: disk.writable(),
+                stored_bytes: ledger.stored_bytes(),
+                incomplete: (incomplete.iter().take(LISTED_TREES_MAX).map(name_of)).collect(),
+                incomplete_trees: incomplete.len() as u64,
+                missing_chunks: ledger.missing().len() as u64,
+                damaged_chunks: shelf.damaged(),
+                applied_index,
+            })
+        });
+        let report = report.await?;
+        self.last_report.lock().clone_from(&report);
+        Ok(report)
+    }
+
+    /// Returns the limit of the cluster.
+    pub(crate) fn limit(&self) -> u64 {
+        if let StoreSize::Bytes(bytes) = self.published.config().store.max_store_size {
+            return bytes;
+        }
+        let own = self.last_report.lock().disk_bytes;
+        let reports = self.peers.all().into_iter().filter_map(|it| it.report);
+        disk::default_limit(reports.map(|it| it.disk_bytes).chain([own]))
+    }
+
+    /// Checks that the cluster can record trees.
+    ///
+    /// # Errors
+    /// Fails during an upgrade, and without a job runner.
+    pub fn check_enabled(&self) -> Result<(), StoreError> {
+        if !self.published.config().job_runner {
+            let text = "the cluster stores no files, because its setting job-runner is false";
+            return Err(StoreError::Disabled(text.into()));
+        }
+        let (revision, needed) = (self.published.registry().revision(), Feature::Store);
+        if needed.is_in(revision) {
+            return Ok(());
+        }
+        // The leader raises the revision soon after all masters support it.
+        if needed.is_in(self.raft.common_revision()) {
+            return Err(StoreError::not_leader());
+        }
+        Err(StoreError::Disabled(format!(
+            "workspaces and results need log revision {}, and the cluster is pinned to {revision} \
+             or still being upgraded: upgrade all masters, and remove --pin-revision from them",
+            needed.revision()
+        )))
+    }
+
+    /// Returns a registry that has all entries that were committed before this call, and brings the
+    /// ledger up to date with it.
+    pub(crate) async fn current_registry(&self) -> Result<Arc<Registry>, StoreError> {
+        if self.raft.ensure_current().await.is_err() {
+            return Err(StoreError::not_leader());
+        }
+        self.refresh().await
+    }
+
+    /// Brings the ledger up to date with the published registry, and returns that registry.
+    pub(crate) async fn refresh(&self) -> Result<Arc<Registry>, StoreError> {
+        let mut followed = Arc::clone(&self.followed).lock_owned().await;
+        let registry = self.published.registry_to_keep();
+        if (*followed)
+            .as_ref()
+            .is_some_and(|it| Arc::ptr_eq(it, &registry))
+        {
+            return Ok(registry);
+        }
+        let refreshed = self.shelf.on_disk(move |shelf| {
+            let earlier = if let Some(earlier) = Option::clone(&followed) {
+                earlier
+            } else {
+                shelf.adopt()?;
+                Arc::new(Registry::new(Limits::default()))
+            };
+            for (tree, is_recorded) in changes(&earlier, &registry) {
+                shelf.ledger().set_recorded(&tree, is_recorded);
+            }
+            *followed = Some(Arc::clone(&registry));
+            Ok(registry)
+        });
+        refreshed.await
+    }
+}
