@@ -3,7 +3,7 @@
 //!
 //! | Record | Stays |
 //! |---|---|
-//! | tree | while a result or an unfinished job refers to it, and until both its timers have ended |
+//! | tree | while a result or an unfinished job refers to it, or one of its timers runs |
 //! | result | while its job or a reader of it is unfinished, and then for the retention |
 //!
 //! The timers of a tree are a day after an upload that no job has used, and the retention after a
