@@ -20,6 +20,7 @@ from caprock.steps import (
     Steps,
     Turn,
     Wait,
+    Work,
 )
 
 
@@ -73,6 +74,8 @@ class Network:
             return lambda: None
         if isinstance(step, Emit):
             return self.history.append(step.event["type"])
+        if isinstance(step, Work):
+            return step.action()
         return self._wait(Wait([], step.seconds) if isinstance(step, Pause) else step)
 
     def _send(self, request: Request) -> Pending:

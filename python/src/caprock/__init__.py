@@ -8,6 +8,7 @@
     scheduler, executor, operator, job_requests: the contents of calls
     results       the result of a job or a deployment in its status
     waiting       many waits on few connections
+    uploads       the workspaces of a submission         workspace, ignore_rules, copying: files
 
 The core consists of generators that ask for one step of I/O after another (steps); each shell
 carries the steps out in its own way.
@@ -18,6 +19,7 @@ from .errors import (
     BadAddress,
     BadAnswer,
     CaprockError,
+    IncompleteCopy,
     JobFailed,
     NotAnExecutor,
     Refused,
@@ -42,6 +44,7 @@ __all__ = [
     "CaprockError",
     "EventStream",
     "Executor",
+    "IncompleteCopy",
     "Instance",
     "Job",
     "JobFailed",

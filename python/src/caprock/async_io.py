@@ -1,14 +1,17 @@
 """The HTTP steps of the asyncio clients. Each runs in a task, so that several can race."""
 
 import asyncio
+import contextlib
+import tempfile
 from collections.abc import AsyncIterator, Coroutine
 from dataclasses import replace
-from typing import Any
+from pathlib import Path
+from typing import IO, Any
 
 import httpx
 
 from . import connections, transport
-from .steps import Lost, Open, Pending, Read, Send, Step, Wait
+from .steps import FileBody, Lost, Open, Pending, Read, Send, Step, Wait
 
 # httpx can miss a cancellation that arrives while it connects, so `close` repeats it.
 CANCEL_SECONDS = 0.1
@@ -30,7 +33,7 @@ class AsyncIo:
         else:
             assert isinstance(step, (Send, Open)), step
             request = transport.request(self._client, step.request, self._tls)
-            self._start(pending, self._send(request, isinstance(step, Open), pending))
+            self._start(pending, self._send(request, step, pending))
         return pending
 
     async def close(self) -> None:
@@ -55,11 +58,13 @@ class AsyncIo:
         task.add_done_callback(finish)
         pending.close = task.cancel
 
-    async def _send(self, request: httpx.Request, is_stream: bool, pending: Pending) -> None:
+    async def _send(self, request: httpx.Request, step: Send | Open, pending: Pending) -> None:
         response = await self._client.send(request, stream=True)
         try:
             head = transport.head(response)
-            if is_stream and head.status == 200:
+            if (directory := step.request.download_to) and head.status == 200:
+                pending.finish(replace(head, stream=await _download(response, directory)))
+            elif isinstance(step, Open) and head.status == 200:
                 pending.finish(replace(head, stream=response.aiter_raw()))
                 # The stream stays open until this task is cancelled.
                 await asyncio.Event().wait()
@@ -67,6 +72,15 @@ class AsyncIo:
                 pending.finish(replace(head, body=await response.aread()))
         finally:
             await response.aclose()
+
+
+async def _download(response: httpx.Response, directory: Path) -> IO[bytes]:
+    with contextlib.ExitStack() as on_failure:
+        file = on_failure.enter_context(tempfile.TemporaryFile(dir=directory))
+        async for piece in response.aiter_raw(FileBody.PIECE_BYTES):
+            await asyncio.to_thread(file.write, piece)
+        on_failure.pop_all()
+    return file
 
 
 async def _read(pieces: AsyncIterator[bytes], pending: Pending) -> None:

@@ -13,7 +13,7 @@ from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
-from .steps import LANES, Emit, Message, Pause, Step, Steps, Turn
+from .steps import LANES, Emit, Message, Pause, Step, Steps, Turn, Work
 from .subscription import Subscription
 from .threaded_io import ThreadedIo
 from .transport import File, Tls
@@ -59,6 +59,8 @@ class _Caller(_Closing):
     def _carry_out(self, step: Step) -> Any:
         if isinstance(step, Pause):
             return time.sleep(step.seconds)
+        if isinstance(step, Work):
+            return step.action()
         if isinstance(step, Turn):
             self._lanes[step.lane].acquire()
             return self._lanes[step.lane].release

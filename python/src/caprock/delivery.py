@@ -7,11 +7,12 @@ import math
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Protocol
 
 from .errors import CaprockError, Refused, Unreachable
 from .masters import DISCOVER, redirect_target
-from .steps import Answer, Lost, Message, Open, Pause, Pending, Request, Send, Steps, Wait
+from .steps import Answer, FileBody, Lost, Message, Open, Pause, Pending, Request, Send, Steps, Wait
 
 # A master redirects only to the leader, but the leader may change meanwhile.
 REDIRECTS_MAX = 5
@@ -53,6 +54,8 @@ class Call:
     is_held: bool = False
     # Returns the headers that differ between attempts.
     attempt_headers: Callable[[], Mapping[str, str]] = dict
+    upload: FileBody | None = None
+    download_to: Path | None = None
 
     def request(self, endpoint: Endpoint) -> Request:
         headers = {"Content-Type": "application/json", "Accept": "application/json", **DISCOVER}
@@ -60,7 +63,10 @@ class Call:
         if endpoint.stream_id:
             headers["Mesos-Stream-Id"] = endpoint.stream_id
         body = json.dumps({**self.ids, **self.message}).encode() if self.body is None else self.body
-        return Request(self.method, endpoint.url + self.path, headers, body)
+        url = endpoint.url + self.path
+        return Request(
+            self.method, url, headers, body, upload=self.upload, download_to=self.download_to
+        )
 
 
 @dataclass(frozen=True)

@@ -48,6 +48,14 @@ class Refused(CaprockError):
         self.code = code
 
 
+class IncompleteCopy(CaprockError):
+    """Some files were not copied, and `problems` says why. The others are in the destination."""
+
+    def __init__(self, problems: list[str]) -> None:
+        super().__init__("the copy is incomplete: " + "; ".join(problems))
+        self.problems = problems
+
+
 class SubscriptionEnded(CaprockError):
     """The event stream has ended permanently, and no more calls can be made."""
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Literal, NotRequired, TypedDict, cast
 from urllib.parse import quote, urlencode
 
+from . import copying, uploads
 from .delivery import PROBLEM, Call, Clock, authorization, deliver, new_key
 from .errors import BadAnswer, CaprockError, JobFailed, Refused, Unreachable, WaitTimeout
 from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
@@ -26,7 +27,7 @@ from .results import (
     standing,
 )
 from .routing import AnyMaster
-from .steps import Answer, Lane, Message, Pause, Steps, Turn
+from .steps import Answer, FileBody, Lane, Message, Pause, Steps, Turn, Work
 from .waiting import Waits
 
 log = logging.getLogger("caprock")
@@ -64,6 +65,8 @@ class LogPiece(TypedDict):
     more: bool
     complete: bool
     task: NotRequired[str]
+    # The output before `offset` was lost with its sandbox, and only the end was saved.
+    saved_end: NotRequired[bool]
     # Without a leader, the age of the state in which the task was looked up.
     state_age_ms: NotRequired[int]
 
@@ -315,6 +318,7 @@ class JobRequests:
             log.warning(
                 "no leader is available; using the last known state, from %d s ago", age_ms // 1000
             )
+        _warn_of_saved_end(piece)
         # A newer job may take the name, and a newer attempt the index.
         if piece["more"] and not isinstance(job, int):
             path = _path("jobs", job) + ("" if age_ms is None else "?local")
@@ -331,10 +335,24 @@ class JobRequests:
                 offset = int(answer.headers["caprock-offset"]) + length
             else:
                 piece = _decode(answer)
+                _warn_of_saved_end(piece)
                 more, has_more, offset = piece["text"], piece["more"], piece["next_offset"]
             # This grows the text in place, whereas a join would need its memory twice.
             text += more
         return text
+
+    def copy(self, job: JobRef, path: str, destination: Path, index: int | None) -> Steps[Path]:
+        # The archive waits beside its files, because a temporary directory may be small.
+        directory = destination if destination.is_dir() else destination.parent
+        if not directory.is_dir():
+            raise CaprockError(f"cannot copy to {destination}: there is no directory {directory}")
+        route = f"{_path('jobs', job)}/files?{_query(path=path, index=index, team=self._team)}"
+        headers = {"Accept": f"application/x-tar, {PROBLEM}"}
+        answer = yield from self._deliver("GET", route, headers=headers, download_to=directory)
+        top = None if "caprock-indexed" in answer.headers else copying.top_name(path)
+        with answer.stream as file:
+            written: Path = yield Work(lambda: copying.unpack(file, top, destination))
+        return written
 
     def set_secret(self, name: str, value: str | bytes) -> Steps[None]:
         body = value.encode() if isinstance(value, str) else value
@@ -389,7 +407,13 @@ class JobRequests:
             is_lasting = job.get("service") not in (None, False) or job.get("schedule")
             user = (yield from self._present_user(job.get("name", ""))) if is_lasting else None
             complete.append({**job, "user": user or local_user()})
+        complete = yield from uploads.upload_all(complete, self._team, self._post)
         return json.dumps(complete).encode()
+
+    def _post(self, path: str, body: bytes | FileBody) -> Steps[Any]:
+        if isinstance(body, bytes):
+            return _decode((yield from self._deliver("POST", path, body)))
+        return _decode((yield from self._deliver("POST", path, upload=body)))
 
     def _present_user(self, name: str) -> Steps[str | None]:
         """Returns the user of a service or a schedule of the default team, if it is visible."""
@@ -467,6 +491,8 @@ class JobRequests:
         lane: Lane | None = "call",
         patience: float | None = None,
         is_held: bool = False,
+        upload: FileBody | None = None,
+        download_to: Path | None = None,
     ) -> Steps[Answer]:
         """Without a `lane`, the caller limits how many such requests are in flight."""
         headers = {
@@ -480,7 +506,16 @@ class JobRequests:
             headers = {**headers, "Authorization": f"Bearer {self._token_file.read_text()}"}
         is_read = method == "GET"
         call = Call(
-            path, {}, headers=headers, method=method, body=body, is_read=is_read, is_held=is_held
+            path,
+            {},
+            headers=headers,
+            method=method,
+            body=body,
+            is_read=is_read,
+            # A transfer takes long, and starting it again at another master is expensive.
+            is_held=is_held or upload is not None or download_to is not None,
+            upload=upload,
+            download_to=download_to,
         )
         patience = self._patience_seconds if patience is None else patience
         called_at = self._clock()
@@ -494,6 +529,12 @@ class JobRequests:
                 end_turn()
         self._answered_at = self._clock()
         return answer
+
+
+def _warn_of_saved_end(piece: LogPiece) -> None:
+    if piece.get("saved_end"):
+        text = "the sandbox of %s is unavailable; only the end of its log was saved, from byte %d"
+        log.warning(text, piece["task"], piece["offset"])
 
 
 def _update_except_tasks(status: dict[str, object], excerpt: Mapping[str, object]) -> None:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 
 from . import blocking, nonblocking, settings
 from .job_requests import Indexes, JobRef, JobRequests, LogPiece, Revision, Stream
@@ -87,6 +88,9 @@ class Jobs(_Blocking):
     ) -> list[int]:
         """Submits all jobs or none, and returns their IDs. A known service is updated.
 
+        A directory in `workspace` is uploaded first, without what `.gitignore` and
+        `.caprockignore` name.
+
         If any process repeats the call with the same `idempotency_key`, it gets the same IDs.
         `force` works like `caprock job submit --force`.
         """
@@ -109,7 +113,7 @@ class Jobs(_Blocking):
         )
 
     def plan(self, *jobs: Job) -> list[Plan]:
-        """Returns what `submit` would change."""
+        """Returns what `submit` would change. It uploads workspaces, to learn their names."""
         return self._caller.run(self._requests.plan(jobs))
 
     def summaries(
@@ -177,6 +181,18 @@ class Jobs(_Blocking):
                 job, offset=offset, index=index, stream=stream, sidecar=sidecar, task=task
             )
         )
+
+    def copy(self, job: JobRef, path: str, destination: File, *, index: int | None = None) -> Path:
+        """Copies a file or a directory like `caprock job cp`, and returns its local path.
+
+        Raises `IncompleteCopy` after copying what is available. A link that leaves the
+        destination is not copied.
+        """
+        return self._caller.run(self._requests.copy(job, path, Path(destination), index))
+
+    def clean(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        """Deletes the stored results and the workspace of a finished job."""
+        return self._caller.run(self._requests.act(job, "clean", None, if_revision))
 
     def cancel(
         self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
@@ -329,6 +345,14 @@ class AsyncJobs(_Async):
                 job, offset=offset, index=index, stream=stream, sidecar=sidecar, task=task
             )
         )
+
+    async def copy(
+        self, job: JobRef, path: str, destination: File, *, index: int | None = None
+    ) -> Path:
+        return await self._caller.run(self._requests.copy(job, path, Path(destination), index))
+
+    async def clean(self, job: JobRef, *, if_revision: Revision = None) -> int:
+        return await self._caller.run(self._requests.act(job, "clean", None, if_revision))
 
     async def cancel(
         self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None

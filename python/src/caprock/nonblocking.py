@@ -13,7 +13,7 @@ from .executor import ExecutorCalls, ExecutorSession
 from .masters import Addresses
 from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
-from .steps import LANES, Emit, Message, Pause, Step, Steps, Turn
+from .steps import LANES, Emit, Message, Pause, Step, Steps, Turn, Work
 from .subscription import Subscription
 from .transport import File, Tls
 
@@ -58,6 +58,8 @@ class _Caller(_Closing):
     async def _carry_out(self, step: Step) -> Any:
         if isinstance(step, Pause):
             return await asyncio.sleep(step.seconds)
+        if isinstance(step, Work):
+            return await asyncio.to_thread(step.action)
         if isinstance(step, Turn):
             await self._lanes[step.lane].acquire()
             return self._lanes[step.lane].release

@@ -1,10 +1,12 @@
 """The I/O steps that the core requests from a shell, and their results."""
 
 import contextlib
+import os
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from pathlib import Path
+from typing import IO, Any, Literal
 
 # Messages have the form of Mesos' JSON.
 Message = dict[str, Any]
@@ -17,6 +19,26 @@ LANES: Mapping[Lane, int] = {"call": 32, "wait": 8}
 HELD_MAX = 16
 
 
+class FileBody:
+    """A request body that stays on the disk. Several attempts may read it concurrently."""
+
+    PIECE_BYTES = 1 << 20
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self._lock = threading.Lock()
+        self.size = file.seek(0, os.SEEK_END)
+        self.was_read = False
+
+    def __iter__(self) -> Iterator[bytes]:
+        for offset in range(0, self.size, self.PIECE_BYTES):
+            with self._lock:
+                self.was_read = True
+                self._file.seek(offset)
+                piece = self._file.read(self.PIECE_BYTES)
+            yield piece
+
+
 @dataclass(frozen=True)
 class Request:
     method: str
@@ -27,6 +49,10 @@ class Request:
     is_probe: bool = False
     # The master holds the body of this probe until it has news, so the timeout is that of a stream.
     is_held: bool = False
+    # A tar that is sent instead of `body`.
+    upload: FileBody | None = None
+    # A successful response is written to a temporary file in this directory, instead of memory.
+    download_to: Path | None = None
 
 
 class Pending:
@@ -117,6 +143,13 @@ class Pause:
 
 
 @dataclass(frozen=True)
+class Work:
+    """Runs file operations, which must not block an event loop. The result is theirs."""
+
+    action: Callable[[], object]
+
+
+@dataclass(frozen=True)
 class Turn:
     """Waits until a lane has capacity. The result is a function that ends the turn."""
 
@@ -130,7 +163,7 @@ class Answer:
     body: bytes = b""
     # The local and the remote end of the connection, each as IP:PORT.
     ends: tuple[str, str] | None = None
-    # The body after Open, for Read.
+    # The body after Open, for Read, or the file of a download, which the receiver closes.
     stream: Any = None
 
 
@@ -142,5 +175,5 @@ class Lost:
     sent: bool  # False means that no server can have received the request
 
 
-type Step = Send | Open | Read | Wait | Emit | Pause | Turn
+type Step = Send | Open | Read | Wait | Emit | Pause | Turn | Work
 type Steps[T] = Generator[Step, Any, T]

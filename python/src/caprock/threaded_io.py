@@ -2,9 +2,11 @@
 
 import contextlib
 import socket
+import tempfile
 import threading
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 
 import httpx
 
@@ -29,6 +31,8 @@ class ThreadedIo:
             return _start(step.stream.read)
         assert isinstance(step, (Send, Open)), step
         request = transport.request(self._client, step.request, self._tls)
+        if directory := step.request.download_to:
+            return _start(lambda: self._download(request, directory))
         if isinstance(step, Send):
             # An abandoned request cannot be interrupted, and ends with its timeout.
             return _start(lambda: self._send(request, None))
@@ -60,6 +64,17 @@ class ThreadedIo:
             stream.attach(response)
             self._streams.add(stream)
         return replace(head, stream=stream)
+
+    def _download(self, request: httpx.Request, directory: Path) -> Answer:
+        with contextlib.closing(self._client.send(request, stream=True)) as response:
+            head = transport.head(response)
+            if head.status != 200:
+                return replace(head, body=response.read())
+            with contextlib.ExitStack() as on_failure:
+                file = on_failure.enter_context(tempfile.TemporaryFile(dir=directory))
+                file.writelines(response.iter_raw())
+                on_failure.pop_all()
+            return replace(head, stream=file)
 
     def _close_stream(self, stream: _Stream) -> None:
         with self._lock:

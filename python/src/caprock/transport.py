@@ -1,9 +1,10 @@
 """The httpx configuration that both shells share."""
 
+import asyncio
 import functools
 import os
 import ssl
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 import httpx
 
@@ -11,7 +12,7 @@ from . import bearer, connections
 from .errors import CaprockError
 from .masters import Addresses, Masters, split_ip
 from .routing import RACE_SECONDS
-from .steps import HELD_MAX, LANES, Answer, Lost, Request
+from .steps import HELD_MAX, LANES, Answer, FileBody, Lost, Request
 
 CONNECT_SECONDS = 2
 # Masters hold a call for at most 5 seconds while there is no leader.
@@ -19,6 +20,8 @@ ANSWER_SECONDS = 15
 # Masters send a heartbeat every 15 seconds. After three missed heartbeats the connection counts as
 # dead, even if probes have found no better master.
 SILENCE_SECONDS = 50
+# A master is silent while it replicates a large upload, or tries the dead agents of a download.
+TRANSFER_SECONDS = 300
 NO_CONNECTION = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 # Attempts that wait for a silent master must not keep others from getting a connection.
 LIMITS = httpx.Limits(max_connections=256, max_keepalive_connections=sum(LANES.values()) + HELD_MAX)
@@ -103,7 +106,25 @@ def request(
     current_token = bearer.token if tls is None else tls.token
     if "Authorization" not in headers and is_for_master and (token := current_token()):
         headers["Authorization"] = f"Bearer {token}"
+    patient = httpx.Timeout(SILENCE_SECONDS, connect=CONNECT_SECONDS, read=TRANSFER_SECONDS)
+    if wanted.upload is not None:
+        headers |= {"Content-Type": "application/x-tar", "Content-Length": str(wanted.upload.size)}
+        is_blocking = isinstance(client, httpx.Client)
+        content = wanted.upload if is_blocking else _AsyncBody(wanted.upload)
+        return build(headers=headers, content=content, timeout=patient)
+    if wanted.download_to is not None:
+        return build(headers=headers, timeout=patient)
     return build(headers=headers, content=wanted.body)
+
+
+class _AsyncBody:
+    def __init__(self, body: FileBody) -> None:
+        self._body = body
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        pieces = iter(self._body)
+        while piece := await asyncio.to_thread(next, pieces, b""):
+            yield piece
 
 
 def head(response: httpx.Response) -> Answer:

@@ -1,0 +1,112 @@
+"""The selection of a workspace's files and the unpacking of a copy, without a cluster."""
+
+import io
+import os
+import subprocess
+import tarfile
+from pathlib import Path
+
+import pytest
+from projects import tricky_project, write
+
+from caprock import BadAnswer, CaprockError, IncompleteCopy, copying, workspace
+from caprock.workspace import Workspace
+
+
+def selected(directory: Path, *excluded: str) -> set[str]:
+    entries = Workspace.select(directory, frozenset(excluded)).entries
+    return {name for name, entry in entries.items() if not entry.isdir()}
+
+
+def test_selection_is_that_of_git(tmp_path: Path) -> None:
+    project = tricky_project(tmp_path)
+    (project / ".caprockignore").unlink()
+    command = ["git", "ls-files", "-z", "--others", "--exclude-per-directory=.gitignore"]
+    listed = os.fsdecode(subprocess.check_output(command, cwd=project))
+    assert selected(project) == set(listed.split("\0")[:-1])
+
+
+def test_caprockignore_includes_a_directory_but_not_what_is_ignored_in_it(tmp_path: Path) -> None:
+    names = selected(tricky_project(tmp_path), "model")
+    assert {"data/rows", "keep.log"} <= names
+    assert not {"data/debug.log", "notes.md", "model/old"} & names
+
+
+def test_unusable_workspace_is_refused(tmp_path: Path) -> None:
+    write(tmp_path, {".gitignore": "*"})
+    with pytest.raises(CaprockError, match=r"all files .* are ignored"):
+        selected(tmp_path)
+    (tmp_path / ".gitignore").write_text("secret", encoding="utf-16")
+    with pytest.raises(CaprockError, match="is not UTF-8"):
+        selected(tmp_path)
+    write(tmp_path, {".gitignore": "", "inputs/train/old": ""})
+    files = Workspace.select(tmp_path, frozenset())
+    files.check_inputs({"name": "other", "results": ["out"]})
+    with pytest.raises(CaprockError, match="contains 'inputs/train'"):
+        files.check_inputs({"name": "train", "results": ["out"]})
+    (tmp_path / "up").symlink_to("../elsewhere")
+    with pytest.raises(CaprockError, match="outside the workspace"):
+        selected(tmp_path)
+
+
+def test_scripts_are_executable_on_a_system_without_modes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(workspace, "HAS_MODES", False)
+    write(tmp_path, {"bin/run": "#!/bin/sh\n", "data": "1"})
+    packed = io.BytesIO()
+    Workspace.select(tmp_path, frozenset()).pack(packed)
+    with tarfile.open(fileobj=io.BytesIO(packed.getvalue())) as tar:
+        modes = {it.name: it.mode for it in tar}
+        script = tar.extractfile("bin/run")
+        assert script is not None and script.read() == b"#!/bin/sh\n"
+    assert modes == {"bin": 0o755, "bin/run": 0o755, "data": 0o644}
+
+
+def archive(*names: str) -> bytes:
+    """Names are `DIRECTORY/`, `LINK>TARGET`, or files with the content `text`."""
+    data = b""
+    for name in names:
+        path, _, target = name.partition(">")
+        entry, content = tarfile.TarInfo(path), b""
+        if target:
+            entry.type, entry.linkname = tarfile.SYMTYPE, target
+        elif name.endswith("/"):
+            entry.type = tarfile.DIRTYPE
+        else:
+            entry.size, entry.mode, content = 4, 0o755, b"text".ljust(512, b"\0")
+        data += entry.tobuf(tarfile.GNU_FORMAT) + content
+    return data + copying.END
+
+
+def test_existing_directory_receives_the_copy_and_a_new_name_becomes_it(tmp_path: Path) -> None:
+    def copy(data: bytes, top: str | None, name: str) -> Path:
+        return copying.unpack(io.BytesIO(data), top, tmp_path / name).relative_to(tmp_path)
+
+    assert copy(archive("out/", "out/run"), "out", "new") == Path("new")
+    assert copy(archive("out/", "out/run"), "out", "new") == Path("new/out")
+    assert copy(archive("run"), "run", "file") == Path("file")
+    assert copy(archive("3/run"), None, "all") == Path("all")
+    assert copy(archive(), None, "empty") == Path("empty")
+    for path in ["new/run", "new/out/run", "file", "all/3/run"]:
+        assert (tmp_path / path).read_text() == "text"
+        assert os.access(tmp_path / path, os.X_OK)
+
+
+def test_nothing_is_written_outside_the_destination(tmp_path: Path) -> None:
+    (tmp_path / "outside").mkdir()
+    escapes = archive("door>../outside", "door/a", "../outside/b", "fine")
+    with pytest.raises(IncompleteCopy, match="outside"):
+        copying.unpack(io.BytesIO(escapes), None, tmp_path / "to")
+    assert (tmp_path / "to/fine").exists()
+    with pytest.raises(BadAnswer):
+        copying.unpack(io.BytesIO(archive("out>outside", "out/c")), "out", tmp_path / "new")
+    assert not list((tmp_path / "outside").iterdir())
+
+
+def test_archive_that_was_cut_short_is_incomplete(tmp_path: Path) -> None:
+    whole = archive("0/loss", "1/loss")
+    for length in [*range(0, len(whole), 256), 514]:
+        with pytest.raises(IncompleteCopy, match="ended early"):
+            copying.unpack(io.BytesIO(whole[:length]), None, tmp_path / str(length))
+        assert all(it.read_text() == "text" for it in tmp_path.glob(f"{length}/*/loss"))

@@ -1,0 +1,86 @@
+"""Workspaces and results against real clusters."""
+
+import asyncio
+import os
+import random
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from cluster import Cluster
+from projects import tricky_project, write
+
+from caprock import AsyncJobs, IncompleteCopy, Job, Jobs, Refused
+from caprock.steps import FileBody
+
+
+def test_directory_has_the_same_name_as_with_the_cli(cluster: Cluster, tmp_path: Path) -> None:
+    project = tricky_project(tmp_path)
+    flags = ["--name", "of-cli", "--command", "mkdir model", "--result", "model"]
+    command = [os.environ["CAPROCK"], "job", "submit", "--masters", cluster.masters[0], *flags]
+    subprocess.run([*command, "--workspace", project], check=True)
+    with Jobs(cluster.masters) as jobs:
+        job: Job = {"name": "of-python", "command": "mkdir model", "results": ["model"]}
+        jobs.submit({**job, "workspace": str(project)})
+        names = [jobs.wait(it, 60)["spec"]["workspace"] for it in ("of-cli", "of-python")]
+    assert names[0] == names[1]
+
+
+def test_project_runs_and_its_results_are_copied(cluster: Cluster, tmp_path: Path) -> None:
+    script = "#!/bin/sh\nmkdir out && cp run out/ && echo $CAPROCK_JOB_INDEX > out/loss\n"
+    write(tmp_path, {"project/run": script + "test $CAPROCK_JOB_INDEX = 2 || touch log\n"})
+    (tmp_path / "project/run").chmod(0o755)
+    sweep: Job = {"name": "sweep", "command": "./run", "array": "1-2", "results": ["out"]}
+    sweep["workspace"] = str(tmp_path / "project")
+
+    async def run() -> None:
+        async with AsyncJobs(cluster.masters) as jobs:
+            await jobs.deploy(sweep, timeout_seconds=60)
+            assert await jobs.copy("sweep", "out", tmp_path / "all") == tmp_path / "all"
+
+    asyncio.run(run())
+    assert [(tmp_path / f"all/{it}/out/loss").read_text() for it in (1, 2)] == ["1\n", "2\n"]
+    assert os.access(tmp_path / "all/1/out/run", os.X_OK)
+    with Jobs(cluster.masters) as jobs:
+        assert jobs.copy("sweep", "out/loss", tmp_path, index=2).read_text() == "2\n"
+        with pytest.raises(IncompleteCopy, match="task 2: there is no 'log'"):
+            jobs.copy("sweep", "log", tmp_path / "logs")
+        assert (tmp_path / "logs/1/log").exists()
+        with pytest.raises(Refused, match="there is no 'typo'"):
+            jobs.copy("sweep", "typo", tmp_path)
+        assert len(jobs.status("sweep")["results"]) == 2
+        jobs.clean("sweep")
+        assert "results" not in jobs.status("sweep")
+
+
+def test_large_workspace_is_refused_before_the_upload(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr("caprock.workspace.Workspace.pack")
+    with (tmp_path / "checkpoint.pt").open("wb") as sparse:
+        sparse.truncate(2 << 30)
+    with Jobs(cluster.masters) as jobs, pytest.raises(Refused, match=r"checkpoint\.pt \(2048"):
+        jobs.submit({"name": "large", "command": "true", "workspace": str(tmp_path)})
+
+
+def test_upload_survives_the_loss_of_the_leader(
+    quorum: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = random.Random(1).randbytes(8 << 20)
+    (tmp_path / "data").write_bytes(data)
+    masters, read = quorum.leader_first(), FileBody.__iter__
+    victims = masters[:1]
+
+    def interrupted(body: FileBody) -> Iterator[bytes]:
+        for number, piece in enumerate(read(body)):
+            if number == 4 and victims:
+                quorum.kill(victims.pop())
+            yield piece
+
+    monkeypatch.setattr(FileBody, "__iter__", interrupted)
+    with Jobs(masters) as jobs:
+        job: Job = {"name": "keep", "command": "mv data out", "results": ["out"]}
+        jobs.deploy({**job, "workspace": str(tmp_path)}, timeout_seconds=60)
+        assert not victims
+        assert jobs.copy("keep", "out", tmp_path).read_bytes() == data
