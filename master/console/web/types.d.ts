@@ -357,7 +357,15 @@ interface JobVersion {
   changes: string[];
   failure?: string;
 }
+interface StoredResult {
+  index: number;
+  files?: { size: number };
+  logs: { task: string };
+  saved_at: number;
+  expires_at?: number;
+}
 interface JobDetail extends Job {
+  results?: StoredResult[];
   may_change?: boolean;
   revision?: string;
   notes?: string[];
@@ -393,6 +401,8 @@ interface JobDetail extends Job {
     time_zone?: string;
     every_agent?: boolean;
     output?: string;
+    workspace?: string;
+    results?: string[];
     sidecars?: { name: string; cpus: number; mem: number }[];
     service?: {
       stop_first?: boolean;

@@ -11,10 +11,36 @@ const TAIL_BYTES = 64 * 1024;
 /** The browser searches a log, so all of this is transferred for each search. */
 const SEARCHED_BYTES = 8 * MIB;
 /** A download passes through the memory of the page, because a link cannot carry the session. */
-const DOWNLOAD_BYTES_MAX = 256 * MIB;
-const DOWNLOAD_TIMEOUT_MS = 600_000;
+export const DOWNLOAD_BYTES_MAX = 256 * MIB;
+export const DOWNLOAD_TIMEOUT_MS = 600_000;
 
-/** @typedef {{agentId: string, path: string, isRotated?: boolean}} Source */
+/**
+ * `saved` is the route of a log whose end is in the store, where it outlives the sandbox.
+ * @typedef {{agentId: string, path: string, isRotated?: boolean, saved?: string}} Source
+ */
+
+/**
+ * Returns the route of a log's saved end, if a task has stored one. It is longer than what a page
+ * shows or searches.
+ * @param {JobDetail | undefined} job
+ * @param {string} task
+ * @param {string} stream
+ */
+export const savedLog = (job, task, stream) =>
+  job?.results?.some(({ logs }) => logs.task === task)
+    ? withQuery(`jobs/${job.id}/logs`, { task, stream })
+    : undefined;
+
+/** @param {string} route @param {number} offset @param {AbortSignal} [signal] */
+async function readSaved(route, offset, signal) {
+  const headers = { Accept: "application/vnd.caprock.saved-log" };
+  const response = await request(`${route}&offset=${offset}`, { headers, signal });
+  return {
+    start: Number(response.headers.get("Caprock-Offset")),
+    size: Number(response.headers.get("Caprock-Log-Size")),
+    data: new Uint8Array(await response.arrayBuffer()),
+  };
+}
 
 /**
  * Locates a log of a job's task.
@@ -41,7 +67,8 @@ const rangeOf = (response) =>
  * @param {number} offset
  * @param {AbortSignal} [signal]
  */
-export async function readPiece({ agentId, path, isRotated }, offset, signal) {
+export async function readPiece({ agentId, path, isRotated, saved }, offset, signal) {
+  if (saved) return readSaved(saved, offset, signal);
   const query = { path, rotated: isRotated ? "true" : undefined };
   const response = await request(onAgent(agentId, withQuery("files/download", query)), {
     headers: { Range: `bytes=${offset}-${offset + PIECE_BYTES - 1}` },
@@ -129,6 +156,20 @@ async function readRotated({ agentId, path }, size) {
   return { parts, missing };
 }
 
+/** @param {string} route @param {number} size */
+async function readSavedEnd(route, size) {
+  /** @type {BlobPart[]} */
+  const parts = [];
+  let [offset, missing] = [0, 0];
+  while (offset < size) {
+    const { start, data } = await readSaved(route, offset);
+    parts.push(data);
+    missing += start - offset;
+    offset = data.length > 0 ? start + data.length : size;
+  }
+  return { parts, missing, isSavedEnd: true };
+}
+
 /** @param {Source} source @param {number} size */
 async function readFile({ agentId, path }, size) {
   if (size > DOWNLOAD_BYTES_MAX) {
@@ -140,22 +181,31 @@ async function readFile({ agentId, path }, size) {
   return { parts: [await response.blob()], missing: 0 };
 }
 
+/** Saves data with the browser's download function. @param {BlobPart[]} parts @param {string} [name] */
+export function save(parts, name) {
+  // Use a generic type, because otherwise an HTML file could be opened with the console's origin.
+  const blob = new Blob(parts, { type: "application/octet-stream" });
+  const link = document.createElement("a");
+  Object.assign(link, { href: URL.createObjectURL(blob), download: name });
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}
+
 /**
- * Saves a file with the browser's download function.
+ * Saves a file of a sandbox, or else the saved end of a log.
  * @param {Source} source
  * @returns {Promise<string | undefined>} a warning if the download is incomplete
  */
 export async function download(source) {
   const size = await sizeOf(source);
   const read = source.isRotated && size > 0 ? readRotated : readFile;
-  const { parts, missing } = await read(source, size);
-  // Use a generic type, because otherwise an HTML file could be opened with the console's origin.
-  const blob = new Blob(parts, { type: "application/octet-stream" });
-  const link = document.createElement("a");
-  Object.assign(link, { href: URL.createObjectURL(blob), download: source.path.split("/").at(-1) });
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+  const { parts, missing, isSavedEnd } = await read(source, size).then(
+    (whole) => ({ ...whole, isSavedEnd: false }),
+    (error) => (source.saved ? readSavedEnd(source.saved, size) : Promise.reject(error)),
+  );
+  save(parts, source.path.split("/").at(-1));
   if (missing === 0) return undefined;
+  if (isSavedEnd) return "The sandbox is unavailable, so this is only the saved end of the log.";
   const cause =
     missing > size - DOWNLOAD_BYTES_MAX
       ? "which the agent has deleted."

@@ -42,6 +42,7 @@ import { actionsOf, retryTask } from "./job/actions.js";
 import { addresses, instancesOf, portLinks } from "./job/endpoints.js";
 import { jobLogsTab } from "./job/logs.js";
 import { expectedStart, obstacleOf } from "./job/queue.js";
+import { resultsTab } from "./job/results.js";
 import { definitionOf } from "./job/review.js";
 import { routesCard } from "./job/routes.js";
 import { recentStops, timelineTab } from "./job/timeline.js";
@@ -282,12 +283,14 @@ function details(job, source) {
             ),
         ],
         ["Image", spec.image && code(spec.image)],
+        ["Workspace", spec.workspace && code(clipped(spec.workspace))],
         ["Command", spec.command && code(clipped(spec.command))],
       ]),
     ),
     tabs({
       Summary: () => summaryTab(job, source, instances),
       Logs: job.kind !== "scheduled" && (() => jobLogsTab(job)),
+      Results: job.kind === "batch" && Boolean(spec.results) && (() => resultsTab(job)),
       Timeline: job.kind !== "scheduled" && (() => timelineTab(job)),
       Versions: job.kind === "service" && (() => versionsTab(job)),
       Volumes: job.volumes ? () => volumes(job) : false,
@@ -307,7 +310,7 @@ export function jobPage({ path: [, id], query: { tab } }) {
   // An ID is valid in all teams. A name means the job of the selected one.
   const team = /^\d+$/.test(id) ? undefined : selectedTeam();
   // In the log, the search is for lines and not for tasks.
-  const page = tab === "logs" ? {} : listQuery();
+  const page = tab === "logs" || tab === "results" ? {} : listQuery();
   /** @type {LiveJob} */
   const source = liveJson("console/jobs", { ...page, id, team });
   return {

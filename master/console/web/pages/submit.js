@@ -254,6 +254,15 @@ async function openFile({ currentTarget }, draft) {
 
 /** @typedef {JobDetail["spec"] & Owned & {user?: string}} Definition */
 
+/** A page cannot read the user's directories. @param {Definition} job */
+function checkWorkspace({ name, workspace }) {
+  if (workspace === undefined || workspace.startsWith("sha256:")) return;
+  throw new Error(
+    `The console cannot upload the directory '${workspace}' of the job ${name}. Submit it with ` +
+      "caprock job submit or from Python, or copy the workspace sha256:… of an earlier job.",
+  );
+}
+
 /**
  * An update keeps the user of its service or schedule, because another user would replace the
  * instances and be unable to read their data.
@@ -281,6 +290,7 @@ function fileForm(definition, draft, target, choices, edited) {
   const user = defaultUser(target);
   const read = async (/** @type {Record<string, string>} */ { text }) => {
     const { jobs, warnings } = await parse(text);
+    jobs.forEach(checkWorkspace);
     for (const job of jobs) job.user ||= (await presentUser(job, target)) ?? user;
     return { jobs, warnings, edited };
   };

@@ -10,7 +10,7 @@ import { h } from "../../lib/dom.js";
 import { live, liveJson } from "../../lib/live.js";
 import { MergedLog } from "../../lib/merged-log.js";
 import { currentRoute, hrefWith } from "../../lib/router.js";
-import { followLog, logSource } from "../../lib/sandbox.js";
+import { followLog, logSource, savedLog } from "../../lib/sandbox.js";
 import { instanceName } from "../../lib/task-names.js";
 import { teamOf } from "../../lib/teams.js";
 
@@ -55,7 +55,10 @@ function streamsOf(job, runs, { stream, sidecar, previous }) {
       const style = { color: COLOURS[run.index % COLOURS.length], classes: [] };
       return names.map((name) => ({
         task: instanceName(job.name, run.index),
-        source: logSource(job.framework_id, { id, agent, has_sidecars }, name, sidecar),
+        source: {
+          ...logSource(job.framework_id, { id, agent, has_sidecars }, name, sidecar),
+          saved: ended_at && !sidecar ? savedLog(job, id, name) : undefined,
+        },
         prefix: { text: `${label}${names.length > 1 ? ` ${name}` : ""} │ `, style },
         hasStarted: Boolean(started_at),
         hasEnded: Boolean(ended_at),

@@ -6,11 +6,12 @@ import { following, screenText } from "../../components/output.js";
 import { searchField } from "../../components/table.js";
 import { messageOf, now } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { live } from "../../lib/live.js";
+import { live, liveJson } from "../../lib/live.js";
 import { currentRoute, hrefWith } from "../../lib/router.js";
-import { download, followLog, sizeOf } from "../../lib/sandbox.js";
+import { download, followLog, savedLog, sizeOf } from "../../lib/sandbox.js";
 
 const INTERVAL_MS = 1000;
+const JOB_OPTIONS = { name: "job of the log", intervalMs: 30_000, isOptional: true };
 const STARTUP_MS = 30_000;
 const REMEDY = "Download the log, or use caprock task logs.";
 
@@ -26,11 +27,14 @@ export const downloadButton = (source) =>
     "small",
   );
 
-/** @param {TaskDetail} task @param {string} stream */
+/** @typedef {TaskDetail & {jobDetail?: JobDetail}} TaskWithJob */
+
+/** @param {TaskWithJob} task @param {string} stream */
 const sourceOf = (task, stream) => ({
   agentId: task.agent_id,
   path: `${task.sandbox}/${stream}`,
   isRotated: true,
+  saved: savedLog(task.jobDetail, task.id, stream),
 });
 
 /**
@@ -51,8 +55,17 @@ async function tellingStream(task, signal) {
   return streams[first === 0 && second > 0 ? 1 : 0];
 }
 
-/** @param {TaskDetail} task */
-export function logsTab(task) {
+/** Adds the job of a finished task, which says whether its logs are stored. @param {TaskDetail} task */
+function withJob(task) {
+  if (!task.job || !task.ended_ms) return task;
+  /** @type {import("../../lib/live.js").Live<{job: JobDetail}>} */
+  const { data } = liveJson("console/jobs", { id: task.job.id, limit: 1 }, JOB_OPTIONS);
+  return { ...task, jobDetail: data?.job };
+}
+
+/** @param {TaskDetail} shown */
+export function logsTab(shown) {
+  const task = withJob(shown);
   const { stream } = currentRoute().query;
   if (stream) return logOf(task, stream === "stderr" ? "stderr" : "stdout");
   /** @type {import("../../lib/live.js").Live<string>} */
@@ -66,7 +79,7 @@ function logOf(task, stream) {
   const source = sourceOf(task, stream);
   /** @type {import("../../lib/live.js").Live<import("../../lib/sandbox.js").Log>} */
   const log = live(
-    `log ${source.path} ${q}`,
+    `log ${source.saved ?? source.path} ${q}`,
     "",
     (signal, previous) => followLog(source, signal, previous, q),
     { intervalMs: INTERVAL_MS, isOptional: true, isResumable: true },
