@@ -162,6 +162,14 @@ impl Operation<'_> {
         self.returns_as::<String>(TEXT)
     }
 
+    /// Adds a form of the response that is not text.
+    pub fn returns_binary(self, media_type: &str) -> Self {
+        let this = self.status(StatusCode::OK);
+        this.fields["responses"]["200"]["content"][media_type]["schema"] =
+            json!({"type": "string", "format": "binary"});
+        this
+    }
+
     /// Adds a form of the response with the status 200.
     pub fn returns_as<T: JsonSchema>(self, media_type: &str) -> Self {
         let schema = self.components.of_response::<T>();

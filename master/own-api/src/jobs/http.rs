@@ -1,12 +1,14 @@
 //! The JSON API behind `caprock job`.
 //!
 //! This file passes the work of a request to the runner. The handlers are in `read`, `logs`,
-//! `submit`, `change` and `tasks`, and the bodies are types of `caprock_jobs`.
+//! `files`, `submit`, `change` and `tasks`, and the bodies are types of `caprock_jobs`.
 
 mod change;
+mod files;
 mod logs;
 mod oversized;
 mod read;
+mod stored;
 mod submit;
 mod tasks;
 

@@ -55,6 +55,9 @@ pub(super) fn routes() -> Vec<Route> {
         leader(GET, "/jobs/{job}/logs", Query, PerObject(&[ViewTasks, AccessSandboxes]),
             "Read the output of one of a job's tasks")
             .named("readJobLog").without_slot().or_last_known().to(Request::read_log),
+        leader(GET, "/jobs/{job}/files", Query, PerObject(&[ViewTasks, AccessSandboxes]),
+            "Download files of a job's tasks as a tar")
+            .named("readJobFiles").without_slot().or_last_known().to(Request::read_files),
         change(DELETE, "/jobs/{job}", RUN, "Cancel a job")
             .named("cancelJob").slot(Kind::Urgent).to(Request::cancel),
         change(POST, "/jobs/{job}/cancel", RUN, "Cancel some tasks of a batch job")

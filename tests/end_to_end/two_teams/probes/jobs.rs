@@ -21,7 +21,7 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         for (place, job) in team.jobs.iter().enumerate() {
             let is_run = place == team.jobs.len() - 1;
             let applies = match suffix {
-                "/scale" | "/restart" | "/logs" => job.name == SERVICE,
+                "/scale" | "/restart" | "/logs" | "/files" => job.name == SERVICE,
                 "/run" | "/pause" | "/resume" => job.name == SCHEDULE && !is_run,
                 other => other.is_empty(),
             };
@@ -43,8 +43,9 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         }
         "POST /jobs" | "POST /job-plan" => submissions(path, aim),
         "GET /jobs/{job}" => on_jobs("", "", &|request, _| Probe::show(request)),
-        "GET /jobs/{job}/logs" => {
-            let mut probes = on_jobs("/logs", "", &|it, applies| Probe::act(it).applies(applies));
+        "GET /jobs/{job}/logs" | "GET /jobs/{job}/files" => {
+            let suffix = path.trim_start_matches("/jobs/{job}");
+            let mut probes = on_jobs(suffix, "", &|it, applies| Probe::act(it).applies(applies));
             // A schedule has no task, and so no log.
             probes.retain(|it| matches!(it.owner, super::Owner::Succeeds));
             probes
