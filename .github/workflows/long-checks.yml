@@ -30,17 +30,17 @@ jobs:
           - script/chaos/broken-promises
           - script/chaos/fuzz 300
           - script/rolling-upgrade
-          - script/suites/older-release f00affba
+          - script/suites/older-release f00affba # 0.7.0
           - script/suites/cgroup2
-          - script/test-systemd b59d11f5
+          - script/test-systemd b59d11f5 # 0.6.0
           - DEBIAN_SUITE=trixie script/suites/cgroup2
-          - DEBIAN_SUITE=trixie script/test-systemd f00affba
+          - DEBIAN_SUITE=trixie script/test-systemd f00affba # 0.7.0
           - script/suites/power-failure
           - script/suites/spark
           - script/suites/matrix
           - script/suites/frameworks
           - script/suites/site
-          - script/suites/site --upgrade af0a75d3
+          - script/suites/site --upgrade af0a75d3 # 0.8.0
           - script/suites/examples
           - script/suites/packages cargo
     steps:

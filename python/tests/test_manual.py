@@ -10,7 +10,7 @@ from pathlib import Path
 from cluster import Cluster
 
 DOCS = Path(__file__).parents[2] / "docs"
-MANUAL = "".join((DOCS / part / "python.md").read_text() for part in ("guides", "mesos"))
+MANUAL = "".join((DOCS / page).read_text() for page in ("guides/python.md", "mesos/libraries.md"))
 
 
 def program(beginning: str, **replacements: str) -> list[str]:

@@ -57,7 +57,7 @@ pub use trees::{INPUTS_DIRECTORY, Sources};
 pub struct Spec {
     /// Letters, digits, `-` and `_`.
     pub name: String,
-    /// A shell command, or a program and its arguments as a list, whose variables are not expanded.
+    /// A shell command, or a list of a program and its arguments, which are passed unchanged.
     /// Default: the entrypoint of the `image`.
     #[serde(default, with = "Command")]
     pub command: String,

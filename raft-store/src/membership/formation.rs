@@ -325,7 +325,7 @@ async fn act_on(node: &Node, answer: &pb::JoinResponse, log: &Throttle) -> anyho
                     member = node.id(),
                     address = node.options.address,
                     cluster_id = answer.cluster_id,
-                    "this member is not in the cluster; add it with `caprock quorum add`"
+                    "this member is not in the cluster; see docs/operating/members.md"
                 );
             }
             Ok(false)

@@ -320,30 +320,23 @@ pub fn find(key: &str) -> Option<&'static Known> {
     })
 }
 
-/// Renders the table for the manual. Options that are rejected for one reason share a row.
+/// Renders the table for the manual. Rejected options are only listed.
 pub fn table() -> String {
-    let mut table = String::from("| Parameter | Example | Notes |\n|---|---|---|\n");
+    let mut table = String::from("| Parameter | Example and notes |\n|---|---|\n");
+    let (mut only_off, mut refused) = (Vec::new(), Vec::new());
     for option in OPTIONS {
-        let shares_row = |other: &&Known| match option.handling {
-            Refused(_) => other.handling == option.handling,
-            _ => other.name == option.name,
-        };
-        let row = Vec::from_iter(OPTIONS.iter().filter(shares_row));
-        if row[0].name != option.name {
-            continue;
-        }
-        let names = row
-            .iter()
-            .flat_map(|it| std::iter::once(&it.name).chain(it.aliases));
-        let names: Vec<String> = names.map(|name| format!("`{name}`")).collect();
-        let (what, text) = match option.handling {
+        match option.handling {
             Supported(example, text) | Network(example, text) | Volume(example, text) => {
-                (format!("`{example}`"), text)
+                let names = std::iter::once(&option.name).chain(option.aliases);
+                let names = Vec::from_iter(names.map(|name| format!("`{name}`"))).join(", ");
+                let gap = if text.is_empty() { "" } else { ": " };
+                table += &format!("| {names} | `{example}`{gap}{text} |\n");
             }
-            OnlyOff(text) => ("rejected unless `false`".into(), text),
-            Refused(text) => ("rejected".into(), text),
-        };
-        table += &format!("| {} | {what} | {text} |\n", names.join(", "));
+            // The error of such a task has the reason.
+            OnlyOff(_) => only_off.push(format!("`{}`", option.name)),
+            Refused(_) => refused.push(format!("`{}`", option.name)),
+        }
     }
-    table.replace("|  |", "| |")
+    let (only_off, refused) = (only_off.join(", "), refused.join(", "));
+    format!("{table}\nAccepted only as `false`: {only_off}.\n\nRejected: {refused}.\n")
 }
