@@ -109,6 +109,7 @@ mod site;
 mod stacks;
 mod stand_in;
 mod state_size;
+mod store;
 mod task_tokens;
 mod task_trees;
 mod team_commands;

@@ -99,6 +99,10 @@ fn route(row: &Row, sandbox: &str) -> Sample {
             path = "/secrets/owner/x".to_owned();
             "value".to_owned()
         }
+        "/trees" | "/trees/missing" | "/trees/{id}" | "/chunks/{digest}" => {
+            path = format!("{}?user={OWNER}", path.replace(['{', '}'], ""));
+            String::new()
+        }
         "/weights" => json!([{"role": "r", "weight": 1}]).to_string(),
         "/quota" => {
             path.push_str("/r");
@@ -121,7 +125,7 @@ fn route(row: &Row, sandbox: &str) -> Sample {
     let body = if method == Method::GET { "" } else { &body };
     Sample {
         method,
-        is_owned: ["/jobs", "/job-plan", "/secrets/"]
+        is_owned: ["/jobs", "/job-plan", "/secrets/", "/trees", "/chunks/"]
             .iter()
             .any(|it| pattern.starts_with(it)),
         is_destructive: matches!(pattern, "/api/v1/scheduler" | "/teardown"),

@@ -1,5 +1,6 @@
 //! Rows for jobs, secrets and the teams themselves.
 
+use caprock_model::tree::{Chunk, Digest, Manifest};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -67,6 +68,24 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         | "POST /jobs/{job}/run"
         | "POST /jobs/{job}/pause"
         | "POST /jobs/{job}/resume" => on_jobs(path.trim_start_matches("/jobs/{job}"), "", &change),
+        "POST /trees" | "POST /trees/missing" | "PUT /chunks/{digest}" | "PUT /trees/{id}" => {
+            let empty_tar = "\0".repeat(1024);
+            let (digest, size) = (Digest::of(empty_tar.as_bytes()), 1024);
+            let chunks = vec![Chunk { digest, size }];
+            let list = json!({ "chunks": chunks }).to_string();
+            let (path, body, stage) = match path {
+                "/trees" => (path.to_owned(), empty_tar, Stage::Use),
+                "/trees/missing" => (path.to_owned(), list, Stage::Use),
+                "/chunks/{digest}" => (format!("/chunks/{digest}"), empty_tar, Stage::Use),
+                _ => (
+                    format!("/trees/{}", Manifest { chunks }.id()),
+                    list,
+                    Stage::Change,
+                ),
+            };
+            let path = format!("{path}?team={}&user={USER}", team.name);
+            vec![Probe::act(request(path, &body)).at(stage)]
+        }
         "PUT /secrets/{name}" => {
             let names = ["key", "new"].into_iter().flat_map(|name| aim.names(name));
             let set = |(name, query)| request(format!("/secrets/{name}{query}"), "changed");
