@@ -1,9 +1,9 @@
-// Takes the picture of the overview that the README shows: a cluster with two teams and a
+// Takes the picture of the overview that the manual shows: a cluster with two teams and a
 // few jobs. The argument is the file to write.
 
 import assert from "node:assert/strict";
 import { launch, open } from "./browser.js";
-import { Cluster, eventually, USER } from "./cluster.js";
+import { Cluster, USER } from "./cluster.js";
 import { logIn, see } from "./steps.js";
 
 const [FILE] = process.argv.slice(2);
@@ -22,7 +22,6 @@ const JOBS = [
   { team: "shop", name: "backup", command: "true", schedule: "0 3 * * *" },
   { team: "research", name: "simulate", command: SLEEP, count: 3, cpus: 1, mem: 512 },
   { team: "research", name: "prepare", command: "true" },
-  { team: "research", name: "report", command: "exit 3" },
 ];
 
 /** @param {Cluster} cluster */
@@ -35,7 +34,6 @@ async function fill(cluster) {
     await cluster.run("job submit job.json");
   }
   await cluster.run("job wait storefront@shop checkout@shop prepare@research");
-  await eventually(async () => assert.match(await cluster.run("job list --all"), /failed/));
 }
 
 assert(FILE, "name the file to write");
