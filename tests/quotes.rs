@@ -101,13 +101,12 @@ fn outdated_message_is_detected() {
 }
 
 /// The README's figures: the words around each, and its row and column in performance.md.
-const FIGURES: [(&str, &str, usize); 6] = [
-    ("launches {} tasks per second", "launches, 64 tasks", 1),
-    ("Mesos launches {}.", "launches, 64 tasks", 2),
-    ("runs {} tasks per second", "a job of 100", 1),
-    ("tuned Nomad runs {}.", "a job of 100", 3),
-    ("leader needs {} MB", "memory of the idle leader", 1),
-    ("etcd needs {},", "memory of the idle leader", 4),
+const FIGURES: [(&str, &str, usize); 5] = [
+    ("starts after [{} ms]", "power-off to the first job", 1),
+    ("job starts in {} ms,", "second submission", 1),
+    ("Ray needs {} ms.", "second submission", 2),
+    ("runs {} short commands per second", "2,000 `true`", 1),
+    ("replicates nothing, runs {}.", "2,000 `true`", 2),
 ];
 
 #[test]
@@ -124,7 +123,16 @@ fn readme_figures_are_the_measured_ones() {
         assert!(readme.contains(&claim), "the README lacks '{claim}'");
         readme = readme.replace(&claim, "");
     }
-    for unit in [" ms ", " ms,", " ms.", " MB", " per second", " times as "] {
+    let units = [
+        " ms",
+        " MB",
+        " seconds",
+        " a second,",
+        " a second.",
+        " per second",
+        " times as ",
+    ];
+    for unit in units {
         assert!(!readme.contains(unit), "FIGURES lacks a figure in '{unit}'");
     }
 }

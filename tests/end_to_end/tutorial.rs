@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 
 use crate::own_machines::on_own_machines;
-use crate::terminal::{Desk, blocks};
+use crate::terminal::{Desk, blocks, repository};
 
 /// Stands for the reader's user name in the tutorial.
 const USER: &str = "ann";
@@ -103,8 +103,15 @@ fn readme_commands_succeed() -> Result<()> {
         let mut desk = Desk::new()?;
         let home = desk.home.path().to_owned();
         let blocks = blocks("README.md")?;
-        let job = blocks.iter().find(|(language, _)| language == "yaml");
-        std::fs::write(home.join("web.yaml"), &job.context("no job file")?.1)?;
+        let project = home.join("examples/project");
+        std::fs::create_dir_all(&project)?;
+        for name in ["pipeline.yaml", "prepare.py", "train.py"] {
+            let original = repository("examples/project").join(name);
+            std::fs::copy(original, project.join(name))?;
+        }
+        let shown = blocks.iter().find(|(language, _)| language == "yaml");
+        let file = std::fs::read_to_string(project.join("pipeline.yaml"))?;
+        ensure!(file.ends_with(&shown.context("no job file")?.1), "{file}");
         let is_dev = |line: &&str| line.starts_with("caprock dev");
         let mut blocks = blocks.iter().map(|(_, text)| text);
         let dev = blocks.find_map(|text| text.lines().find(is_dev));
@@ -122,6 +129,8 @@ fn readme_commands_succeed() -> Result<()> {
                 terminal.run(command).await?;
             }
         }
+        let model = std::fs::read_to_string(project.join("model/line.txt"))?;
+        assert_eq!(model, "y = 3.00x + 2.00\n");
         Ok(())
     })
 }
