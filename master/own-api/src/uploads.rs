@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -109,6 +110,7 @@ pub struct Unread {
     body: Arc<Mutex<RequestBody>>,
     /// The declared length, or 0.
     length: u64,
+    has_begun: Arc<AtomicBool>,
 }
 
 impl Unread {
@@ -116,10 +118,12 @@ impl Unread {
         Self {
             length: body.size_hint().lower(),
             body: Arc::new(Mutex::new(body)),
+            has_begun: Arc::default(),
         }
     }
 
     async fn next(&self) -> Option<io::Result<Bytes>> {
+        self.has_begun.store(true, Ordering::Relaxed);
         let mut body = self.body.lock().await;
         let Ok(frame) = pauses::timeout(IDLE_TIMEOUT, body.frame()).await else {
             return Some(Err(io::ErrorKind::TimedOut.into()));
@@ -201,7 +205,7 @@ impl Upload {
             }
             Err(refused) => refused,
         };
-        if !waits {
+        if !waits || unread.has_begun.load(Ordering::Relaxed) {
             unread.drain().await;
         }
         Err(refused)
