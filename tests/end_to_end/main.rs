@@ -49,6 +49,7 @@ mod identities;
 mod input;
 mod java;
 mod job_containers;
+mod job_copies;
 mod job_features;
 mod job_services;
 mod job_templates;
