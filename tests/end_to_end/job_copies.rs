@@ -75,6 +75,17 @@ async fn tasks_of_a_dead_machine_are_named_unless_their_results_are_stored() -> 
 }
 
 #[tokio::test]
+async fn gang_is_copied_although_only_its_first_task_has_results() -> Result<()> {
+    let cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[]).await?;
+    let command = "test $CAPROCK_JOB_INDEX != 0 || echo 7 > model";
+    let submit = format!("{SUBMIT} --name g --gang --count 2 --result model --command '{command}'");
+    cluster.output(&submit).await?;
+    let script = "caprock job cp g model to && ls to && cat to/0/model";
+    assert_eq!(cluster.output(script).await?, "0\n7\n");
+    Ok(())
+}
+
+#[tokio::test]
 async fn saved_end_of_a_long_log_is_announced() -> Result<()> {
     let mut cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[]).await?;
     let submit = format!("{SUBMIT} --name long --result out --command 'seq 2000000; touch out'");

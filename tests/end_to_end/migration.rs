@@ -430,6 +430,8 @@ async fn mesos_agents_authenticate_obey_drains_and_stay_when_tls_is_required() -
     }
     let log = operate(&cluster, &["task", "logs", "task"]).await;
     assert!(log.contains("task is up"), "{log}");
+    let copied = operate(&cluster, &["task", "cp", "task", "stdout", "-"]).await;
+    assert!(copied.contains("task is up"), "{copied}");
     operate(&cluster, &["agent", "reactivate", "right"]).await;
     operate(&cluster, &["run", "--name=secure", "--command=true"]).await;
     operate(&cluster, &["agent", "gone", "right", "--yes"]).await;

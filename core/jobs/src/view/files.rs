@@ -28,7 +28,7 @@ pub enum Place {
 }
 
 /// Returns the places that may have a path, for each selected index, in the order in which to try
-/// them. The path is relative to the sandbox, and `.` means the results of a task that has any.
+/// them. The path is relative to the sandbox, and `.` means the results of a job that has any.
 ///
 /// # Errors
 /// The job has no such task, or has forgotten its tasks.
@@ -52,6 +52,12 @@ pub fn places(
         return Err(NoLog::Index(detail.summary.id, index.unwrap_or_default()));
     }
     let coverage = Coverage::of(path, &detail.spec.results);
+    // Only the first task of a gang has to leave results.
+    if detail.spec.gang && index.is_none() && coverage != Coverage::Nothing {
+        tasks.retain(|own, (_, stored)| {
+            *own == Index::MIN || stored.is_none_or(|it| it.files.is_some())
+        });
+    }
     let of_task = |(run, stored): (Option<&Task>, Option<&StoredResult>)| {
         let stored = stored.filter(|_| coverage != Coverage::Nothing);
         let store = stored.and_then(|stored| {
@@ -65,7 +71,7 @@ pub fn places(
         // A running attempt has a newer checkpoint than the one that was stored before it.
         let is_running = run.is_some_and(|run| run.started_at.is_some() && run.ended_at.is_none());
         let order = match coverage {
-            Coverage::Results if store.is_some() => [store, None],
+            Coverage::Results => [store, None],
             Coverage::Whole if !is_running => [store, sandbox],
             _ => [sandbox, store],
         };
@@ -108,7 +114,7 @@ impl Coverage {
         // The leading `.` makes `./out` equal to `out`.
         let rooted = |path: &str| Path::new(".").join(path);
         let path = rooted(path);
-        if path == Path::new(".") {
+        if path == Path::new(".") && !results.is_empty() {
             Self::Results
         } else if results.iter().any(|it| path.starts_with(rooted(it))) {
             Self::Whole

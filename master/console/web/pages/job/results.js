@@ -50,8 +50,8 @@ export function resultsTab(job) {
   }
   const offset = Math.min(Number(currentRoute().query.offset) || 0, results.length - 1);
   const rows = results.slice(offset, offset + PAGE_LENGTH);
-  // For a task without stored files, the masters would send its whole sandbox.
-  const hasAll = results.length === spec.count && results.every(({ files }) => files);
+  // The masters report a task without stored files as a failure, except in a gang.
+  const hasAll = results.length === spec.count && results.every(({ files }) => files || spec.gang);
   return h(
     "section.card",
     { "aria-label": "results" },

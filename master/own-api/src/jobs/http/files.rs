@@ -210,7 +210,8 @@ impl Copier {
             }
         }
         if problems.is_empty() {
-            return Err(missing("it has not started".to_owned()));
+            let text = "it has not started, or has not stored any results";
+            return Err(missing(text.to_owned()));
         }
         let mut statuses = problems.iter().map(|it| it.status);
         let status = statuses.find(|it| *it != StatusCode::NOT_FOUND);
