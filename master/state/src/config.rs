@@ -1,6 +1,7 @@
 //! Master configuration, with the defaults of Mesos (Mesos: src/master/flags.cpp).
 
 mod backups;
+mod bucket;
 mod dns;
 mod leader;
 mod overload;
@@ -21,6 +22,7 @@ use caprock_proto::mesos::v1::DomainInfo;
 use clap::{ArgAction, Args, FromArgMatches};
 
 pub use backups::BackupFlags;
+pub use bucket::BucketCredentials;
 pub use caprock_gateway::zookeeper::ZooKeeperFlags;
 pub use dns::DnsFlags;
 pub(crate) use dns::address as dns_address;

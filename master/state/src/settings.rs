@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use crate::config::MasterConfig;
 pub use overlay::{check, default_of, given, overlaid};
 pub use stored::{Decrypt, read};
+use table::LOGINS;
 pub use table::{ADMITTING, BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE, find};
 
 /// Receives each configuration. It returns `false` once its part is gone.
@@ -115,7 +116,7 @@ impl Effective {
     /// Returns whether this master lacks the key of the passwords or of the login providers.
     pub fn lacks_logins(&self) -> bool {
         let locked = self.locked.borrow();
-        locked.iter().any(|name| name != BACKUP_COMMAND)
+        locked.iter().any(|name| LOGINS.contains(&name.as_str()))
     }
 
     /// Watches this master's own configuration.
@@ -147,7 +148,10 @@ impl Effective {
             .collect();
         // New requests wait for a missing key. Those in progress finish with the previous logins.
         if std::mem::replace(&mut inner.has_derived, true) {
-            let logins = settings.locked.iter().filter(|it| *it != BACKUP_COMMAND);
+            let logins = settings
+                .locked
+                .iter()
+                .filter(|it| LOGINS.contains(&it.as_str()));
             let previous = logins.filter_map(|name| inner.values.get_key_value(name));
             values.extend(previous.map(|(name, value)| (name.clone(), value.clone())));
         }

@@ -23,8 +23,11 @@ pub struct StoreFlags {
     #[arg(long = "store", value_name = "s3://BUCKET/PREFIX", value_parser = bucket)]
     #[arg(help_heading = "Store")]
     pub bucket: Option<String>,
+    /// Endpoint, region and keys for the bucket, as a file or JSON; see docs/operating/store.md
+    #[arg(long, value_name = "FILE|JSON", help_heading = "Store")]
+    pub store_credentials: Option<String>,
     /// Quota of workspaces and results. One owner can fill it with uploads, and all owners together
-    /// half as much again. `auto` is a quarter of the smallest master's disk
+    /// half as much again. `auto` is a quarter of the smallest master's disk, or 1TB with a bucket
     #[arg(long, default_value = "auto", value_parser = store_size)]
     #[arg(value_name = "SIZE", help_heading = "Store")]
     pub max_store_size: StoreSize,
@@ -80,7 +83,7 @@ fn bucket(text: &str) -> anyhow::Result<String> {
     let url = text.parse::<http::Uri>().ok();
     let is_bucket = url.is_some_and(|url| url.scheme_str() == Some("s3") && url.host().is_some());
     ensure!(
-        is_bucket && !text.contains(['@', '#']),
+        is_bucket && !text.contains(['@', '#', '?']),
         "expected a URL without credentials, such as s3://caprock/production"
     );
     Ok(text.to_owned())

@@ -8,7 +8,7 @@ use caprock_process::{doubtful_files, hangup, invalid_setting, source};
 use serde_json::{Value, json};
 
 use super::{Setting, TABLE};
-use crate::config::MasterConfig;
+use crate::config::{BucketCredentials, MasterConfig};
 
 /// The value of a setting, as it is stored.
 #[derive(Debug)]
@@ -59,6 +59,10 @@ fn convert(setting: &Setting, text: &str, may_read_files: bool) -> anyhow::Resul
         "oidc" => caprock_login::self_contained(text, may_read_files)?,
         "rate-limits" => {
             RateLimits::parse(text)?;
+            (text.to_owned(), Vec::new())
+        }
+        "store-credentials" => {
+            BucketCredentials::parse(text)?;
             (text.to_owned(), Vec::new())
         }
         _ => {
@@ -139,6 +143,7 @@ impl MasterConfig {
             "acls" => &mut self.acls,
             "credentials" => &mut self.credentials,
             "oidc" => &mut self.oidc,
+            "store-credentials" => &mut self.store.store_credentials,
             _ => &mut self.admission.rate_limits,
         };
         *field = Some(text.clone());

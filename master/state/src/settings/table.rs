@@ -9,10 +9,19 @@ pub const BACKUP_COMMAND: &str = caprock_registry::quarantine::BACKUP_COMMAND;
 pub const EXTRA_NAMES: &str = "tls-extra-names";
 
 /// The settings that hold passwords or may hold some.
-const ENCRYPTED: [&str; 3] = ["credentials", "oidc", BACKUP_COMMAND];
+const ENCRYPTED: [&str; 4] = ["credentials", "oidc", BACKUP_COMMAND, "store-credentials"];
+
+/// The encrypted settings without which no caller can be authenticated.
+pub(super) const LOGINS: [&str; 2] = ["credentials", "oidc"];
 
 /// The settings whose flag may name a file. The setting holds its content.
-const FILES: [&str; 4] = ["acls", "credentials", "oidc", "rate-limits"];
+const FILES: [&str; 5] = [
+    "acls",
+    "credentials",
+    "oidc",
+    "rate-limits",
+    "store-credentials",
+];
 
 /// The settings through which agents or frameworks are admitted, so that their defaults could cut
 /// them off.
@@ -118,6 +127,7 @@ table! {
     "snapshot-interval" => backups.snapshot_interval_ms,
     "snapshot-retain" => backups.snapshot_retain,
     "store" => store.bucket,
+    "store-credentials" => store.store_credentials,
     "store-retention" => store.store_retention_ms,
     "tls-extra-names" => tls_extra_names,
     "token-issuer" => token_issuer,

@@ -1,0 +1,92 @@
+//! The content of `--store-credentials`.
+
+use std::fmt;
+
+use anyhow::{anyhow, ensure};
+use serde::Deserialize;
+
+/// How the masters reach the bucket. Nothing comes from the environment or from an instance's
+/// metadata service, whose role is often wider than an operator expects.
+#[derive(Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BucketCredentials {
+    /// The server's URL. Without it, the server is that of AWS in the region.
+    pub endpoint: Option<String>,
+    pub region: String,
+    pub access_key_id: String,
+    pub secret_access_key: String,
+    pub session_token: Option<String>,
+}
+
+impl fmt::Debug for BucketCredentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BucketCredentials").finish_non_exhaustive()
+    }
+}
+
+impl BucketCredentials {
+    /// Parses JSON.
+    ///
+    /// # Errors
+    /// Fails if a field is absent or invalid. The error quotes nothing from the text.
+    pub fn parse(text: &str) -> anyhow::Result<Self> {
+        let parsed: Self = serde_json::from_str(text).map_err(|error| {
+            anyhow!(
+                "invalid at line {}, column {}: expected a JSON object with the strings region, \
+                 access_key_id and secret_access_key, and optionally endpoint and session_token",
+                error.line(),
+                error.column()
+            )
+        })?;
+        let is_word = |it: &String| !it.is_empty() && it.bytes().all(|it| it.is_ascii_graphic());
+        let keys = [&parsed.access_key_id, &parsed.secret_access_key];
+        ensure!(
+            keys.into_iter().chain(&parsed.session_token).all(is_word),
+            "a key or the token is empty, or has a space or a character other than ASCII"
+        );
+        let is_in_name = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+        ensure!(
+            !parsed.region.is_empty() && parsed.region.chars().all(is_in_name),
+            "the region must be a name such as us-east-1"
+        );
+        ensure!(
+            parsed.endpoint.as_deref().is_none_or(is_endpoint),
+            "the endpoint must be a URL without credentials, such as https://s3.example.com"
+        );
+        Ok(parsed)
+    }
+}
+
+fn is_endpoint(text: &str) -> bool {
+    let is_http = |url: http::Uri| matches!(url.scheme_str(), Some("http" | "https"));
+    text.parse().is_ok_and(is_http) && !text.contains(['@', '?', '#'])
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn mistakes_are_refused_without_quoting_the_text() {
+        let valid = json!({"region": "eu-1", "access_key_id": "id", "secret_access_key": "31337"});
+        let parsed = BucketCredentials::parse(&valid.to_string()).unwrap();
+        assert!(!format!("{parsed:?}").contains("31337"));
+        for (field, value) in [
+            ("secret_access_key", json!(31337)),
+            ("secret_access_key", json!("31337\n")),
+            ("access_key_id", json!("")),
+            ("access_key_id", json!(null)),
+            ("region", json!("example.com/31337")),
+            ("endpoint", json!("s3.example.com")),
+            ("endpoint", json!("https://id:31337@s3.example.com")),
+            ("31337", json!("x")),
+        ] {
+            let mut text = valid.clone();
+            text[field] = value;
+            let error = BucketCredentials::parse(&text.to_string()).unwrap_err();
+            assert!(!format!("{error:#}").contains("31337"), "{error:#}");
+        }
+    }
+}
