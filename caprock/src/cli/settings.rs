@@ -27,7 +27,7 @@ pub enum SettingsCommand {
         /// Value as the flag takes it, or - to read it from standard input. Files are read on this
         /// machine
         value: String,
-        /// Remove a network from `open` even if that could cut off running tasks
+        /// Continue even if that could cut off running tasks, or lose the files in a bucket
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -38,7 +38,7 @@ pub enum SettingsCommand {
         /// Names of the settings
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Continue even if that could cut off agents or frameworks that have tasks
+        /// Continue even if that could cut off running tasks, or lose the files in a bucket
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -51,7 +51,7 @@ pub enum SettingsCommand {
     Apply {
         /// TOML file, or - for standard input
         file: PathBuf,
-        /// Continue even if that could cut off agents or frameworks that have tasks
+        /// Continue even if that could cut off running tasks, or lose the files in a bucket
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -7,6 +7,9 @@ const FLOOR_BYTES_MAX: u64 = 2 << 30;
 const FLOOR_FILES_MAX: u64 = 50_000;
 const REST_MAX_MS: i64 = 1_000;
 
+/// The limit of a cluster that has a bucket and has set none.
+pub const BUCKET_LIMIT: u64 = 1 << 40;
+
 /// The file system of a master's store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {

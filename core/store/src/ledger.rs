@@ -4,9 +4,10 @@
 //! the log or held for a commit in progress. Or an upload that is not abandoned has asked for it.
 //!
 //! This file keeps the chunks and their sums. `admission` decides what may be added, and `trees`
-//! what is fetched and deleted.
+//! what is fetched and deleted. `remote` notes what a bucket holds.
 
 mod admission;
+mod remote;
 #[cfg(test)]
 mod tests;
 mod trees;
@@ -19,6 +20,7 @@ use caprock_model::Millis;
 
 use crate::Key;
 pub use admission::{Full, Unusable};
+pub use remote::{Needed, Place};
 use trees::Tree;
 pub use trees::{HOLD, HOLD_USABLE};
 
@@ -37,6 +39,8 @@ struct Entry {
     size: u32,
     /// Whether its file is complete and synced.
     is_stored: bool,
+    /// Whether it is stored in a bucket instead.
+    is_remote: bool,
     /// How often the trees list it.
     references: u32,
     /// When an upload last asked for it, unless that upload has become a tree.
@@ -97,11 +101,16 @@ impl Ledger {
         entry.is_stored.then_some(entry.size)
     }
 
-    /// Returns the stored chunk that follows a key, or the first one.
+    /// Returns the chunk with a file that follows a key, or the first one.
     pub fn stored_after(&self, key: Option<&Key>) -> Option<Key> {
         let start = key.map_or(Unbounded, Excluded);
         let mut later = self.chunks.range::<Key, _>((start, Unbounded));
-        Some(later.find(|(_, entry)| entry.is_stored)?.0.clone())
+        Some(
+            later
+                .find(|(_, it)| it.is_stored && !it.is_remote)?
+                .0
+                .clone(),
+        )
     }
 
     /// Returns the chunks that this master must fetch.
@@ -116,6 +125,7 @@ impl Ledger {
         self.update(key, |entry| {
             entry.size = size;
             entry.is_stored = true;
+            entry.is_remote = false;
             is_upload = entry.references == 0;
         });
         if is_upload {
@@ -147,7 +157,8 @@ impl Ledger {
         let after = exists.then_some(entry);
 
         let counted = |entry: Option<Entry>| entry.map_or(0, |it| charge(it.size.into()));
-        let on_disk = |entry: Option<Entry>| counted(entry.filter(|it| it.is_stored));
+        let on_disk =
+            |entry: Option<Entry>| counted(entry.filter(|it| it.is_stored && !it.is_remote));
         self.used = self.used + counted(after) - counted(before);
         self.stored_bytes = self.stored_bytes + on_disk(after) - on_disk(before);
         let account = self.accounts.entry(Arc::clone(key.owner())).or_default();

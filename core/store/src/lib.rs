@@ -17,6 +17,6 @@ mod majority;
 mod records;
 
 pub use key::Key;
-pub use ledger::{Full, HOLD, HOLD_USABLE, Ledger, Unusable, charge};
+pub use ledger::{Full, HOLD, HOLD_USABLE, Ledger, Needed, Place, Unusable, charge};
 pub use majority::{Seat, is_majority};
 pub use records::changes;

@@ -15,7 +15,7 @@ use futures::{StreamExt, stream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::{Store, StoreError};
+use crate::{Store, StoreError, bucket, copies};
 
 const TICK: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -33,6 +33,9 @@ pub fn start(chores: &mut JoinSet<()>, store: &Arc<Store>) {
     chores.spawn(restarting("deletion of chunks", store, collect_garbage));
     chores.spawn(restarting("check of chunks", store, check_files));
     chores.spawn(restarting("reports of stores", store, collect_reports));
+    chores.spawn(restarting("bucket", store, bucket::mover::run));
+    chores.spawn(restarting("copies of trees", store, copies::run));
+    copies::guard_removals(store);
 }
 
 async fn catch_up(store: Arc<Store>) {

@@ -123,6 +123,7 @@ impl Store {
         let tree = Held::begin(&self.shelf, key, manifest, encoded);
         let all = [lacking.clone(), vec![tree.key.clone()]].concat();
         self.shelf.confirm(all).await?;
+        Box::pin(self.confirm_in_bucket(lacking.clone())).await;
         self.shelf.put(&tree.key, tree.encoded.clone()).await?;
         lacking.retain(|key| self.shelf.ledger().stored_size(key).is_none());
         let fetch = |key: Key| async move { self.obtain(&key, Some(source)).await };
@@ -153,7 +154,10 @@ impl Store {
         let (share, size) = ((self.limit(), work), encoded.len() as u32);
         self.shelf.ledger().check(&key, &manifest)?;
         self.shelf.ledger().admit(&key, size, share, clock::now())?;
-        Ok(Held::begin(&self.shelf, key, manifest, encoded))
+        let tree = Held::begin(&self.shelf, key, manifest, encoded);
+        Box::pin(self.confirm_in_bucket(keys(owner, &tree.manifest.chunks))).await;
+        self.shelf.ledger().check(&tree.key, &tree.manifest)?;
+        Ok(tree)
     }
 
     /// Returns once a majority has recently confirmed that it holds these trees.

@@ -13,11 +13,15 @@
 //! threads. `slots` bound the chunks in memory.
 //!
 //! Reading order: `store`, `shelf`, `files`, `upload`, `commit`, `read`, `peers`, `chores`;
-//! `archive` accepts a plain tar, and [`grpc`] serves agents and other masters.
+//! `archive` accepts a plain tar, and [`grpc`] serves agents and other masters. `copies` judges
+//! who holds what, `bucket` moves chunks to S3, and `backups` makes space for theirs.
 
 mod archive;
+mod backups;
+mod bucket;
 mod chores;
 mod commit;
+mod copies;
 mod error;
 mod files;
 pub mod grpc;

@@ -71,7 +71,7 @@ impl Store {
             return Ok(data);
         }
         // The chores store the chunk if this master needs it.
-        match self.peers.fetch(key, None).await {
+        match Box::pin(self.read_elsewhere(key)).await {
             Err(error) => Err(own.err().unwrap_or(error)),
             fetched => fetched,
         }
@@ -82,8 +82,13 @@ impl Store {
         if self.shelf.ledger().stored_size(key).is_some() {
             return Ok(());
         }
-        let data = Box::pin(self.peers.fetch(key, source)).await?;
-        self.shelf.put(key, data).await
+        match Box::pin(self.peers.fetch(key, source)).await {
+            Ok(data) => self.shelf.put(key, data).await,
+            Err(error) => {
+                let is_found = Box::pin(self.find_in_bucket(key)).await?;
+                is_found.then_some(()).ok_or(error)
+            }
+        }
     }
 }
 

@@ -99,7 +99,7 @@ impl Shelf {
 
     /// Stores a verified chunk, unless the disk has reached its floor.
     pub async fn put(self: &Arc<Self>, key: &Key, data: Bytes) -> Result<(), StoreError> {
-        if self.ledger().stored_size(key).is_some() {
+        if self.ledger().has_file(key) {
             return Ok(());
         }
         let (key, writer) = (key.clone(), Arc::clone(&self.writers).acquire_owned().await);
@@ -110,6 +110,21 @@ impl Shelf {
             Ok(())
         });
         write.await
+    }
+
+    /// Deletes the file of a chunk that a bucket has with this size, if the ledger agrees.
+    pub async fn release(self: &Arc<Self>, key: &Key, size: u32) -> Result<(), StoreError> {
+        let key = key.clone();
+        let release = self.on_disk(move |this| {
+            let _lock = this.lock(&key);
+            let is_moved = this.ledger().set_remote(&key, size);
+            if is_moved && let Err(error) = this.files.remove(&key) {
+                this.ledger().stored(&key, size, clock::now());
+                return Err(error.into());
+            }
+            Ok(())
+        });
+        release.await
     }
 
     /// Checks that the files of these chunks still exist with their sizes. This is cheap enough for
@@ -162,7 +177,7 @@ impl Shelf {
 
     fn write(&self, key: &Key, data: &[u8]) -> Result<(), StoreError> {
         let _lock = self.lock(key);
-        if self.ledger().stored_size(key).is_some() {
+        if self.ledger().has_file(key) {
             return Ok(());
         }
         let space = self.check_space(data.len() as u64);
@@ -178,7 +193,7 @@ impl Shelf {
     /// Forgets a chunk whose file is unusable, so that it is fetched or uploaded again. The caller
     /// holds its lock.
     fn discard(&self, key: &Key) -> io::Result<()> {
-        if self.ledger().stored_size(key).is_none() {
+        if !self.ledger().has_file(key) {
             return Ok(());
         }
         self.ledger().lost(key);

@@ -15,6 +15,8 @@ use caprock_store_core::{changes, disk};
 use parking_lot::Mutex;
 
 use crate::StoreError;
+use crate::bucket::Buckets;
+use crate::copies::Assessment;
 use crate::peers::{Peers, name_of};
 use crate::shelf::Shelf;
 use crate::slots::Slots;
@@ -35,6 +37,8 @@ pub struct Store {
     pub(crate) reads: Slots,
     pub(crate) commits: Slots,
     pub(crate) archives: Slots,
+    pub(crate) buckets: Mutex<Buckets>,
+    pub(crate) assessment: Mutex<Assessment>,
     /// The registry whose records the ledger has. It is `None` until the files have been listed.
     followed: Arc<tokio::sync::Mutex<Option<Arc<Registry>>>>,
     last_report: Mutex<MemberReport>,
@@ -70,6 +74,8 @@ impl Store {
             reads: Slots::new(16, 12),
             commits: Slots::new(64, 48),
             archives: Slots::new(16, 2),
+            buckets: Mutex::default(),
+            assessment: Mutex::default(),
             followed: Arc::default(),
             last_report: Mutex::new(MemberReport {
                 disk_bytes: disk.total_bytes,
@@ -84,7 +90,7 @@ impl Store {
         let (limit, used) = (self.limit(), self.shelf.ledger().used());
         let peers = self.peers.all().into_iter();
         let members = peers.filter_map(|it| Some((it.id, it.report?))).collect();
-        let own = self.last_report.lock().clone();
+        let own = self.own_last_report();
         Report {
             limit,
             used,
@@ -103,12 +109,19 @@ impl Store {
         reports
     }
 
+    pub(crate) fn own_last_report(&self) -> MemberReport {
+        self.last_report.lock().clone()
+    }
+
     pub(crate) async fn own_report(&self) -> Result<MemberReport, StoreError> {
-        let applied_index = self.refresh().await?.applied();
+        let (buckets, registry) = (self.buckets(), self.refresh().await?);
         let report = self.shelf.on_disk(move |shelf| {
             let disk = shelf.files.disk()?;
+            let mut incomplete = shelf.ledger().incomplete_trees();
+            if incomplete.len() > LISTED_TREES_MAX {
+                Self::sort_lost_last(&registry, &mut incomplete);
+            }
             let ledger = shelf.ledger();
-            let incomplete = ledger.incomplete_trees();
             Ok(MemberReport {
                 disk_bytes: disk.total_bytes,
                 writable_bytes: disk.writable(),
@@ -117,7 +130,10 @@ impl Store {
                 incomplete_trees: incomplete.len() as u64,
                 missing_chunks: ledger.missing().len() as u64,
                 damaged_chunks: shelf.damaged(),
-                applied_index,
+                applied_index: registry.applied(),
+                knows_buckets: buckets.is_known,
+                bucket_failure: buckets.failure.unwrap_or_default(),
+                moving_bytes: buckets.moving_bytes,
             })
         });
         let report = report.await?;
@@ -129,6 +145,9 @@ impl Store {
     pub(crate) fn limit(&self) -> u64 {
         if let StoreSize::Bytes(bytes) = self.published.config().store.max_store_size {
             return bytes;
+        }
+        if self.published.config().store.bucket.is_some() {
+            return disk::BUCKET_LIMIT;
         }
         let own = self.last_report.lock().disk_bytes;
         let reports = self.peers.all().into_iter().filter_map(|it| it.report);

@@ -189,7 +189,7 @@ impl Ledger {
     }
 
     /// Returns whether the owner has a tree whose chunks are not known yet.
-    fn may_be_in_unread_tree(&self, key: &Key) -> bool {
+    pub(super) fn may_be_in_unread_tree(&self, key: &Key) -> bool {
         let first = key.sibling(Digest([0; 32]));
         let later = self.unread.range(first..);
         let mut of_owner = later.take_while(|tree| tree.owner() == key.owner());

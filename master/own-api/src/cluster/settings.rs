@@ -12,6 +12,7 @@ use caprock_master_api::responses::settings::{
 use caprock_master_keys::secrets::SecretStore;
 use caprock_master_keys::settings as store;
 use caprock_master_state::settings::{self, BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE};
+use caprock_master_store::Store;
 use caprock_registry::Feature;
 use http::StatusCode;
 use http::request::Parts;
@@ -27,6 +28,7 @@ pub(crate) async fn show(
 
 pub(crate) async fn change(
     State(secrets): State<Arc<SecretStore>>,
+    State(trees): State<Arc<Store>>,
     caller: Caller,
     head: Head,
     body: Body<SettingChanges>,
@@ -56,6 +58,11 @@ pub(crate) async fn change(
             return Err(refuse(StatusCode::CONFLICT, text));
         }
     }
+    let checked = Box::pin(trees.check_settings(&values, changes.force)).await;
+    checked.map_err(|error| {
+        let text = format!("Cannot change the settings: {error}");
+        refuse(StatusCode::CONFLICT, text)
+    })?;
     let changed = store::change(&secrets, caller.principal(), &values).await;
     changed.map_err(|error| {
         let text = format!("Cannot change the settings: {error}");
