@@ -99,7 +99,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("snapshot rehearse", "key-file unlock-key-file new-ca without-secrets"),
     ("snapshot restore", "data-dir id quorum epoch take-over key-file unlock-key-file new-ca \
         no-hold without-secrets"),
-    ("snapshot save", "no-key stale"),
+    ("snapshot save", "no-key stale workspaces-file"),
     ("task cp", "framework"),
     ("task exec", "interactive tty framework"),
     ("task explain", "framework"),

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{
     AddMemberRequest, DigestRequest, DigestResponse, Member, MemberRole, PromoteMemberRequest,
-    QuorumStatusRequest, QuorumStatusResponse, RemoveMemberRequest, SaveSnapshotRequest,
-    SnapshotPiece, TransferLeaderRequest, TransferLeaderResponse,
+    QuorumStatusRequest, QuorumStatusResponse, RemoveMemberRequest, SaveChunkRequest,
+    SaveSnapshotRequest, SnapshotPiece, TransferLeaderRequest, TransferLeaderResponse,
 };
 use futures::FutureExt;
 use futures::future::join_all;
@@ -177,6 +177,16 @@ impl Admin {
         Ok(SnapshotPieces { address, pieces })
     }
 
+    /// Connects to a master for the chunks of the workspaces that its snapshot names.
+    ///
+    /// # Errors
+    /// Fails if the master is unreachable.
+    pub async fn saved_chunks(address: &str) -> Result<SavedChunks, ClientError> {
+        let client = connect_within(address, SNAPSHOT_TIMEOUT).await?;
+        let address = address.to_owned();
+        Ok(SavedChunks { address, client })
+    }
+
     async fn first_address(&self) -> Result<String, ClientError> {
         let attempt = |address: String| async move {
             Ok(unless_denied(self.status(&address).await)?.map(|_| address))
@@ -211,6 +221,27 @@ impl Admin {
         };
         let found = self.failover().ask(&Retries::default(), attempt).await;
         found.unwrap_or_else(|failures| doubtful.get().cloned().ok_or_else(|| failures.into()))
+    }
+}
+
+/// A connection through which a backup reads the chunks of workspaces.
+#[derive(Debug)]
+pub struct SavedChunks {
+    address: String,
+    client: Client,
+}
+
+impl SavedChunks {
+    /// Returns a chunk of an owner.
+    ///
+    /// # Errors
+    /// Fails if the master stops, or cannot get the chunk.
+    pub async fn get(&self, owner: String, digest: &[u8]) -> Result<Bytes, ClientError> {
+        let digest = Bytes::copy_from_slice(digest);
+        let mut client = self.client.clone();
+        let answer = client.save_chunk(SaveChunkRequest { owner, digest }).await;
+        let answer = answer.map_err(|status| refused(&self.address, &status))?;
+        Ok(answer.into_inner().bytes)
     }
 }
 

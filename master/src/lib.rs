@@ -25,7 +25,7 @@ mod raft_threads;
 mod unknown_logins;
 pub mod watchdog;
 
-pub use caprock_master_backups::{offline, rehearsal};
+pub use caprock_master_backups::{offline, rehearsal, workspaces};
 pub use caprock_master_joining as joining;
 pub use caprock_master_keys::pki;
 pub use caprock_master_own_api::routes::{api_reference, openapi};

@@ -120,19 +120,19 @@ groups:
           description: >-
             Uploads may be refused, and results may wait in their sandboxes. Run 'caprock job
             clean', raise max-store-size, or free space on the master that `caprock status` names.
-          runbook: docs/reference/problems.md#:~:text=store_full
+          runbook: docs/operating/store.md#monitoring
 
       - alert: CaprockStoreDataAtRisk
-        expr: caprock_health_problems{kind=~"store_few_copies|workspaces_lost"}
+        expr: caprock_health_problems{kind=~"store_few_copies|workspaces_lost|backups_incomplete"}
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: Workspaces or results have too few copies, or are lost
+          summary: Workspaces or results are lost, or lack copies or backups
           description: >-
             Start the masters that are down, and check the free space of --store-dir. Submit a job
             whose workspace is lost again.
-          runbook: docs/reference/problems.md#:~:text=store_few_copies
+          runbook: docs/operating/store.md#monitoring
 
       - alert: CaprockBucketUnusable
         expr: sum without (kind) (caprock_health_problems{kind="bucket_unusable"})
@@ -143,7 +143,7 @@ groups:
           summary: A master cannot use the bucket of the store
           description: >-
             Tasks that need files from it wait. `caprock status` gives the reason.
-          runbook: docs/reference/problems.md#:~:text=bucket_unusable
+          runbook: docs/operating/store.md#a-bucket
 
       - alert: CaprockStateHalfFull
         expr: >-

@@ -64,7 +64,7 @@ pub enum QuorumCommand {
         #[arg(value_name = "MEMBER ID")]
         id: u64,
         /// Remove the member even if a majority of the remaining members is not usable; the
-        /// cluster may lose its quorum or an encryption key
+        /// cluster may lose its quorum, an encryption key, or workspaces and results
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -21,8 +21,9 @@ pub enum SnapshotCommand {
     /// Save the state of a running cluster to FILE, and the key of its CA to FILE.key
     ///
     /// The snapshot contains every change that was accepted before the command started. A restore
-    /// needs both files. They contain secrets, so only their owner can read them. With a pipe or -,
-    /// the key is saved only if --key-file is given.
+    /// needs both files. The workspaces of unfinished jobs go to FILE.workspaces. The files contain
+    /// secrets, so only their owner can read them. With a pipe or -, the key and the workspaces are
+    /// saved only if --key-file and --workspaces-file are given.
     Save(SaveFlags),
     /// Verify a snapshot file and show its contents
     ///
@@ -31,8 +32,8 @@ pub enum SnapshotCommand {
     /// Test a backup: restore it on a throwaway master, and list what it contains
     ///
     /// The master runs in a temporary directory and has no network, so this is safe while the
-    /// cluster runs. The command opens the CA, decrypts every secret, and exits with 1 if a real
-    /// restore would fail.
+    /// cluster runs. The command opens the CA, decrypts every secret, verifies FILE.workspaces, and
+    /// exits with 1 if a real restore would fail or lack a workspace.
     Rehearse(RehearseFlags),
     /// Create a master's data directory from a snapshot file, after all masters were lost
     ///
@@ -57,6 +58,9 @@ pub struct SaveFlags {
     /// Do not save the CA's key
     #[arg(long, conflicts_with = "key_file")]
     pub no_key: bool,
+    /// Write the workspaces of unfinished jobs to this file instead of FILE.workspaces
+    #[arg(long, value_name = "FILE")]
+    pub workspaces_file: Option<PathBuf>,
     /// Save the state of the first master even without a leader; it may be out of date
     #[arg(long)]
     pub stale: bool,
@@ -111,7 +115,7 @@ pub struct RestoreFlags {
     /// Snapshot file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Data directory to create; it may contain only scheduled snapshots
+    /// Data directory to create; it may contain only scheduled snapshots and the store
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
     /// ID of this member in the restored cluster; 0 selects the member that has an address of this

@@ -3,6 +3,7 @@
 mod rehearse;
 mod restore;
 mod save;
+mod workspaces;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

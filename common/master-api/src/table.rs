@@ -227,6 +227,7 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.admin.Admin/PromoteMember", OPERATORS, ReadWrite, Require(ManageMembers)),
     grpc("/caprock.admin.Admin/RemoveMember", OPERATORS, ReadWrite, Require(ManageMembers)),
     grpc("/caprock.admin.Admin/SaveSnapshot", OPERATORS, Query, Require(SaveSnapshots)),
+    grpc("/caprock.admin.Admin/SaveChunk", OPERATORS, Query, Require(SaveSnapshots)),
 
     // Join, JoinQuorum and Renew check the token, password or certificate that they exchange.
     grpc("/caprock.identity.Identities/Trust", ANYONE, Public, Open),

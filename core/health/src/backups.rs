@@ -51,6 +51,10 @@ pub(crate) fn check<'a>(members: impl Iterator<Item = &'a QuorumStatusResponse>)
             check.mention(&format!("those of member {id} fail"));
         }
     }
+    if active.iter().all(|(_, it)| it.lacks_workspaces) {
+        let message = "the last scheduled snapshots lack some workspaces";
+        check.report(Problem::new("backups_incomplete", Warning, message).with_alarm());
+    }
     for (id, _) in idle {
         check.mention(&format!("member {id} has no --snapshot-dir"));
     }

@@ -39,6 +39,15 @@ impl Registry {
         self.jobs.get(key).map(|value| &value[..])
     }
 
+    /// Returns a registry that has nothing but these records, for reading them from a snapshot.
+    pub fn of_job_records(records: &[JobRecord]) -> Self {
+        let mut registry = Self::new(crate::Limits::default());
+        for record in records {
+            registry.put_job_record(record);
+        }
+        registry
+    }
+
     /// Writes a record, or removes it if it is empty.
     pub(crate) fn put_job_record(&mut self, record: &JobRecord) {
         let old = self.jobs.get(record.key.as_str());

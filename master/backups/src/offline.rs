@@ -11,6 +11,7 @@ use bytes::Bytes;
 use caprock_explain::ClusterView;
 use caprock_job_runner::quarantine;
 use caprock_jobs::JobId;
+use caprock_jobs::record::trees::{self, TREE_PREFIX, TreeRecord};
 use caprock_jobs::view::quarantine::{Item, Restart};
 use caprock_leader::cluster_view_of;
 use caprock_master_keys::pki::restore::{self as ca, Ca, Keys};
@@ -20,8 +21,8 @@ use caprock_master_state::published::{Published, Shown};
 use caprock_model::Millis;
 use caprock_pki::UnlockKey;
 use caprock_proto::Protobuf;
-use caprock_proto::caprock::registry::Entry;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
+use caprock_proto::caprock::registry::{Entry, JobRecord};
 pub use caprock_raft_store::offline::{
     NewEpoch, Recovered, RestoreTarget, Survey, TailEntry, next_epoch, survey,
 };
@@ -30,6 +31,7 @@ use caprock_raft_store::{LogIndex, StateMachine};
 use caprock_registry::Registry;
 
 use crate::snapshot_file;
+use crate::workspaces::{Catalog, import};
 
 /// The kinds of records that are counted, in display order.
 const NOUNS: [&str; 16] = [
@@ -51,6 +53,8 @@ const NOUNS: [&str; 16] = [
     "certificates",
 ];
 
+const NEWER_RECORDS: &str = "records of a newer version";
+
 /// A summary of a registry's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contents {
@@ -62,6 +66,8 @@ pub struct Contents {
     pub sealed_ca_key: Option<Bytes>,
     /// The keys that encrypt its secrets.
     pub secret_key_ids: Vec<Bytes>,
+    /// The workspaces of its unfinished jobs that the store had not lost.
+    pub workspaces: Vec<TreeRecord>,
 }
 
 impl Contents {
@@ -71,14 +77,34 @@ impl Contents {
             counts: NOUNS.map(|noun| (noun, 0)).to_vec(),
             sealed_ca_key: None,
             secret_key_ids: Vec::new(),
+            workspaces: Vec::new(),
         }
     }
 
     /// Verifies and summarizes the records of a file, without rebuilding its registry.
     pub(crate) fn of_records(file: &SnapshotFile) -> anyhow::Result<Self> {
-        let mut contents = Self::empty();
-        let verified = snapshot_file::verify(&file.chunks, |chunk| contents.add(chunk))?;
+        let (mut contents, mut of_jobs) = (Self::empty(), Vec::<JobRecord>::new());
+        let verified = snapshot_file::verify(&file.chunks, |chunk| {
+            if let Chunk::Job(record) = &chunk
+                && ["job/", "version/", TREE_PREFIX]
+                    .iter()
+                    .any(|it| record.key.starts_with(it))
+            {
+                of_jobs.push(record.clone());
+            }
+            contents.add(chunk);
+        })?;
         contents.digest = verified.digest.to_string();
+        if verified.newer_records > 0 {
+            contents
+                .counts
+                .push((NEWER_RECORDS, verified.newer_records));
+        }
+        if of_jobs.iter().any(|it| it.key.starts_with(TREE_PREFIX)) {
+            let registry = Registry::of_job_records(&of_jobs);
+            contents.workspaces = trees::workspaces_of_unfinished_jobs(&registry);
+            contents.workspaces.retain(|it| !it.lost);
+        }
         Ok(contents)
     }
 
@@ -117,14 +143,19 @@ impl Contents {
 /// # Errors
 /// Fails if the snapshot has a newer format, is incomplete, or does not match its digest.
 pub fn contents(file: &SnapshotFile) -> anyhow::Result<Contents> {
-    let mut contents = Contents::empty();
-    let verified = snapshot_file::verify(&file.chunks, |chunk| contents.add(chunk))?;
-    contents.digest = verified.digest.to_string();
-    match verified.newer_records {
-        0 => drop(rebuild(file)?),
-        count => contents.counts.push(("records of a newer version", count)),
+    let contents = Contents::of_records(file)?;
+    if contents.counts.iter().all(|(it, _)| *it != NEWER_RECORDS) {
+        rebuild(file)?;
     }
     Ok(contents)
+}
+
+/// Returns the workspaces that a backup must have beside this snapshot.
+///
+/// # Errors
+/// Fails if the snapshot is damaged.
+pub fn workspaces(file: &SnapshotFile) -> anyhow::Result<Vec<TreeRecord>> {
+    Ok(Contents::of_records(file)?.workspaces)
 }
 
 /// Rebuilds the registry of a snapshot file.
@@ -142,8 +173,9 @@ fn rebuild(file: &SnapshotFile) -> anyhow::Result<Arc<Published>> {
     Err(error)
 }
 
-/// Creates the data directory of a member from a snapshot file, with its keys and certificate.
-/// Returns the index at which the log continues, and what is quarantined before any agent reports.
+/// Creates the data directory of a member from a snapshot file, with its keys, certificate and
+/// workspaces. Returns the index at which the log continues, and what is quarantined before any
+/// agent reports.
 ///
 /// # Errors
 /// Fails if the snapshot or its key is unusable, or the directory is not empty. Both are checked
@@ -153,15 +185,18 @@ pub fn restore(
     target: &RestoreTarget,
     keys: &Keys,
     restart: Restart,
+    workspaces: &Catalog,
 ) -> anyhow::Result<(LogIndex, Ca, Vec<Item>)> {
-    create_directory(file, target, keys, restart, KeyUse::Store)
+    create_directory(file, target, keys, restart, Purpose::Restore(workspaces))
 }
 
-/// What becomes of the keys of a snapshot once they have been checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum KeyUse {
-    Store,
-    Discard,
+/// What a data directory is created for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose<'a> {
+    /// It also gets the keys, and these workspaces.
+    Restore(&'a Catalog),
+    /// It gets only the log.
+    Rehearsal,
 }
 
 pub(crate) fn create_directory(
@@ -169,7 +204,7 @@ pub(crate) fn create_directory(
     target: &RestoreTarget,
     keys: &Keys,
     restart: Restart,
-    key_use: KeyUse,
+    purpose: Purpose<'_>,
 ) -> anyhow::Result<(LogIndex, Ca, Vec<Item>)> {
     let published = rebuild(&file)?;
     let mut registry = Registry::clone(&published.registry());
@@ -186,9 +221,10 @@ pub(crate) fn create_directory(
         Ok(())
     })?;
     let index = caprock_raft_store::offline::restore(&file, target, &|| {
-        if key_use == KeyUse::Discard {
+        let Purpose::Restore(workspaces) = purpose else {
             return Ok(());
-        }
+        };
+        import::prepare(workspaces, &target.data_dir)?;
         prepared.write(&target.data_dir)?;
         Ok(secrets::restore::write(&secret_keys, &target.data_dir)?)
     })?;

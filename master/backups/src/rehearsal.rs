@@ -20,7 +20,7 @@ use caprock_raft_store::{Options, Store};
 use caprock_registry::Registry;
 use serde::Serialize;
 
-use crate::offline::{self, KeyUse, NewEpoch, RestoreTarget, SnapshotFile};
+use crate::offline::{self, NewEpoch, Purpose, RestoreTarget, SnapshotFile};
 
 /// The master's address, in a domain that is reserved so that it never resolves.
 const ADDRESS: &str = "rehearsal.invalid:5050";
@@ -30,7 +30,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// One thing that the restored cluster contains.
 #[derive(Debug, Serialize)]
 pub struct Item {
-    /// `agent`, `framework`, `job`, `secret`, `team` or `volume`.
+    /// `agent`, `framework`, `job`, `secret`, `team`, `volume` or `workspace`.
     pub kind: &'static str,
     pub name: String,
     pub detail: String,
@@ -64,7 +64,7 @@ pub async fn rehearse(
         epoch: NewEpoch::numbered(file.info.epoch + 1),
     };
     let (_, ca, _) =
-        offline::create_directory(file, &target, keys, Restart::Restore, KeyUse::Discard)?;
+        offline::create_directory(file, &target, keys, Restart::Restore, Purpose::Rehearsal)?;
     let registry = Box::pin(start(target)).await?;
     let mut items = describe(&registry, saved_at)?;
     let mut unreadable_secrets = 0;

@@ -6,6 +6,7 @@
 
 mod command;
 mod status;
+mod workspaces;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -23,6 +24,7 @@ use caprock_master_state::config::BackupFlags;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
+use caprock_master_store::Store;
 use caprock_pki::{IdentityError, UnlockKey};
 use caprock_process::atomic_file::{self, Survives};
 use caprock_process::version::CAPROCK_VERSION;
@@ -61,6 +63,8 @@ enum BackupError {
     Key(KeyError),
     #[error("cannot write the snapshot's key file: {0}")]
     KeyFile(#[from] IdentityError),
+    #[error("the snapshot was written without some of its workspaces: {0:#}")]
+    Workspaces(anyhow::Error),
     #[error("the write was interrupted: {0}")]
     Interrupted(#[from] tokio::task::JoinError),
     #[error("--snapshot-command failed for {}: {error}", file.display())]
@@ -86,13 +90,16 @@ impl Series {
         }
     }
 
+    /// Returns the time in seconds, if this is the name of one of the snapshots.
+    fn time_of(&self, name: &str) -> Option<i64> {
+        let time = name.strip_prefix(&self.prefix)?.strip_suffix(EXTENSION)?;
+        let time = DateTime::strptime(TIME_FORMAT, time).ok()?;
+        Some(Offset::UTC.to_timestamp(time).ok()?.as_second())
+    }
+
     /// Returns the files with their times in seconds, oldest first.
     fn list(&self) -> io::Result<Vec<(i64, PathBuf)>> {
-        let time_of = |name: &str| {
-            let time = name.strip_prefix(&self.prefix)?.strip_suffix(EXTENSION)?;
-            let time = DateTime::strptime(TIME_FORMAT, time).ok()?;
-            Some(Offset::UTC.to_timestamp(time).ok()?.as_second())
-        };
+        let time_of = |name: &str| self.time_of(name);
         let entries = match fs::read_dir(&self.dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?,
@@ -125,20 +132,31 @@ impl Series {
         text.parse().ok().filter(|time| *time <= now_secs)
     }
 
-    /// Writes and verifies a file before it gets its final name. Its keys are saved first, so that
-    /// a crash never leaves a snapshot that cannot be restored.
+    /// Writes and verifies a file before it gets its final name. Its keys and workspaces are saved
+    /// first, so that a crash never leaves a snapshot that cannot be restored. Returns its path, and
+    /// what it lacks.
     async fn write(
         &self,
         at: Timestamp,
         pieces: Vec<Bytes>,
         keys: &BackupKeys<'_>,
-    ) -> Result<(PathBuf, Option<KeyError>), BackupError> {
+        store: &Arc<Store>,
+    ) -> Result<(PathBuf, Option<BackupError>), BackupError> {
+        let name = format!("{}{}{EXTENSION}", self.prefix, at.strftime(TIME_FORMAT));
+        let (series, path) = (self.clone(), self.dir.join(name));
+        let written = tokio::task::spawn_blocking(move || series.write_partial(&pieces));
+        let mut contents = written.await??;
+        let trees = std::mem::take(&mut contents.workspaces);
+        let (keys, missing_key) = keys_of(contents, keys).await;
+        // A snapshot without its workspaces is better than none.
+        let unsaved = match self.write_workspaces(&path, trees, store).await {
+            Ok(unsaved) => unsaved.into_iter().next().map(|(_, error)| error),
+            Err(error) => Some(error.into()),
+        };
         let series = self.clone();
-        let contents = tokio::task::spawn_blocking(move || series.write_partial(&pieces)).await??;
-        let (keys, missing) = keys_of(contents, keys).await;
-        let series = self.clone();
-        let path = tokio::task::spawn_blocking(move || series.complete(at, keys)).await??;
-        Ok((path, missing))
+        let path = tokio::task::spawn_blocking(move || series.complete(path, keys)).await??;
+        let unsaved = unsaved.map(BackupError::Workspaces);
+        Ok((path, missing_key.map(BackupError::Key).or(unsaved)))
     }
 
     fn partial(&self) -> PathBuf {
@@ -158,9 +176,7 @@ impl Series {
         written
     }
 
-    fn complete(&self, at: Timestamp, keys: Vec<UnlockKey>) -> Result<PathBuf, BackupError> {
-        let name = format!("{}{}{EXTENSION}", self.prefix, at.strftime(TIME_FORMAT));
-        let path = self.dir.join(name);
+    fn complete(&self, path: PathBuf, keys: Vec<UnlockKey>) -> Result<PathBuf, BackupError> {
         for key in keys {
             save_key(key, &key_file_of(&path))?;
         }
@@ -180,7 +196,8 @@ impl Series {
         older.take(excess).try_for_each(|(_, path)| {
             remove_if_present(path)?;
             remove_if_present(&key_file_of(path))
-        })
+        })?;
+        self.prune_workspaces()
     }
 }
 
@@ -232,6 +249,7 @@ pub struct BackupTask {
     pub store: RegistryStore,
     pub published: Arc<Published>,
     pub pki: Arc<Pki>,
+    pub trees: Arc<Store>,
     pub backups: Arc<Backups>,
 }
 
@@ -273,6 +291,11 @@ async fn back_up(
     let saved = save_if_due(task, flags, series.clone(), key_deadline).await;
     let mut pause = saved.unwrap_or_else(report);
     let began = Instant::now();
+    let (counted, trees) = (series.clone(), Arc::clone(&task.trees));
+    let counting = tokio::task::spawn_blocking(move || counted.count_workspaces(&trees));
+    if let Ok(Err(error)) = counting.await {
+        tracing::debug!(%error, "cannot measure the workspaces of the backups");
+    }
     if let Some(command) = &flags.snapshot_command {
         if !may_run_command(task) {
             return pause.min(RELEASE_POLL);
@@ -310,13 +333,24 @@ async fn copy_newest(
     let Some((time, path)) = newest?.filter(|(time, _)| *time > copied) else {
         return Ok(());
     };
-    // The key goes first, so that the destination never has a snapshot that it cannot restore.
-    let key = key_file_of(&path);
-    let key = tokio::fs::try_exists(&key).await?.then_some(key);
-    for file in key.into_iter().chain([path.clone()]) {
-        let ran = command::run(command, &file, limit).await;
-        ran.map_err(|error| BackupError::Command { file, error })?;
+    // The snapshot goes last, so that the destination never has one that it cannot restore.
+    let snapshot = path.clone();
+    let needed = tokio::task::spawn_blocking(move || workspaces::needed_by(&snapshot)).await??;
+    let sent = &backups.copied_workspaces;
+    sent.lock().retain(|(_, file)| needed.contains(file));
+    for file in needed {
+        let copy = (command.to_owned(), file.clone());
+        let is_copied = sent.lock().contains(&copy);
+        if !is_copied {
+            copy_file(command, file, limit).await?;
+            sent.lock().insert(copy);
+        }
     }
+    let key = key_file_of(&path);
+    if tokio::fs::try_exists(&key).await? {
+        copy_file(command, key, limit).await?;
+    }
+    copy_file(command, path.clone(), limit).await?;
     last_copied.store(time, Ordering::Relaxed);
     tracing::info!(path = %path.display(), "scheduled snapshot copied");
     let store = move || {
@@ -324,6 +358,11 @@ async fn copy_newest(
         atomic_file::replace_concurrently(&receipt, text.as_bytes(), Survives::PowerFailure)
     };
     Ok(tokio::task::spawn_blocking(store).await??)
+}
+
+async fn copy_file(command: &str, file: PathBuf, limit: Duration) -> Result<(), BackupError> {
+    let ran = command::run(command, &file, limit).await;
+    ran.map_err(|error| BackupError::Command { file, error })
 }
 
 fn lacks_ca_key(task: &BackupTask) -> bool {
@@ -371,12 +410,14 @@ async fn save_if_due(
     let pieces = task.store.save_snapshot(true, saved_at_ms, version);
     let pieces = pieces.await?.try_collect::<Vec<Bytes>>().await;
     let pieces = pieces.map_err(BackupError::Read)?;
-    let (path, missing) = series.write(now, pieces, &keys).await?;
+    let (path, missing) = series.write(now, pieces, &keys, &task.trees).await?;
+    let lacks_workspaces = matches!(missing, Some(BackupError::Workspaces(_)));
+    (task.backups.lacks_workspaces).store(lacks_workspaces, Ordering::Relaxed);
     last_written.store(now.as_second(), Ordering::Relaxed);
     tracing::info!(path = %path.display(), "scheduled snapshot written");
     let retain = flags.snapshot_retain;
     tokio::task::spawn_blocking(move || series.prune(retain, &path)).await??;
-    missing.map_or(Ok(Duration::ZERO), |error| Err(BackupError::Key(error)))
+    missing.map_or(Ok(Duration::ZERO), Err)
 }
 
 #[cfg(test)]

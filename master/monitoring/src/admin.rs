@@ -12,6 +12,8 @@ use caprock_master_state::events::{self, MemberChange};
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::member::MemberInfo;
 use caprock_master_state::published::Published;
+use caprock_master_store::Store;
+use caprock_model::tree::Digest;
 use caprock_pki::file_certificate;
 use caprock_process::clock;
 use caprock_process::version::CAPROCK_VERSION;
@@ -19,8 +21,9 @@ use caprock_proto::caprock::admin::admin_server::{Admin, AdminServer};
 use caprock_proto::caprock::admin::{
     AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, LogRevision, Member,
     MemberIntent, MemberRole, MembersResponse, PromoteMemberRequest, QuorumStatusRequest,
-    QuorumStatusResponse, RemoveMemberRequest, Replication, SaveSnapshotRequest, SnapshotPiece,
-    TransferLeaderRequest, TransferLeaderResponse, Validity, WatchLeaderRequest, WideOpening,
+    QuorumStatusResponse, RemoveMemberRequest, Replication, SaveChunkRequest, SaveSnapshotRequest,
+    SnapshotPiece, TransferLeaderRequest, TransferLeaderResponse, Validity, WatchLeaderRequest,
+    WideOpening,
 };
 use caprock_raft_store::{
     Leader, Leadership, MemberError, MemberStatus, Part, Remedy, Role, TransferError,
@@ -48,6 +51,7 @@ pub struct AdminService {
     pub leader_health: Arc<LeaderHealth>,
     pub secrets: Arc<SecretStore>,
     pub backups: Arc<Backups>,
+    pub trees: Arc<Store>,
     pub discovery: Arc<Discovery>,
     /// The flags whose files the last reload has refused.
     pub refused_files: arc_swap::ArcSwap<Vec<String>>,
@@ -209,6 +213,18 @@ impl Admin for AdminService {
         Ok(Response::new(Box::pin(pieces)))
     }
 
+    async fn save_chunk(
+        &self,
+        request: Request<SaveChunkRequest>,
+    ) -> Result<Response<SnapshotPiece>, Status> {
+        let SaveChunkRequest { owner, digest } = request.into_inner();
+        let digest = Digest::try_from(&digest[..]);
+        let digest = digest.map_err(|_| Status::invalid_argument("a digest has 32 bytes"))?;
+        let bytes = self.trees.read_chunk(&owner, digest).await;
+        let bytes = bytes.map_err(|error| Status::failed_precondition(error.to_string()))?;
+        Ok(Response::new(SnapshotPiece { bytes }))
+    }
+
     type WatchLeaderStream = Pin<Box<dyn Stream<Item = Result<LeaderChange, Status>> + Send>>;
 
     async fn watch_leader(
@@ -310,6 +326,9 @@ impl Admin for AdminService {
         request: Request<RemoveMemberRequest>,
     ) -> Result<Response<MembersResponse>, Status> {
         let RemoveMemberRequest { member_id, force } = request.into_inner();
+        if !force {
+            self.trees.prepare_removal().await;
+        }
         self.store
             .remove(member_id, force)
             .await

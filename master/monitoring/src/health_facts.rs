@@ -110,6 +110,7 @@ impl HealthSources {
             quota: config.sizes.max_state_size,
             owners: Vec::new(),
         });
+        facts.store = self.admin.trees.facts();
         facts.certificates.clone_from(&sample.certificates);
         facts
     }

@@ -6,6 +6,7 @@ mod operations;
 mod quota;
 mod replication;
 mod state_size;
+mod store;
 mod verdict;
 
 use std::sync::Arc;
@@ -235,6 +236,7 @@ fn gauges(from: &MetricSources, caller: &Caller) -> Values {
         from.store.leads(),
         &mut values,
     );
+    store::gauges(&from.health_sources.admin.trees, &mut values);
     state_size::gauges(&from.published, caller, &mut values);
     let registry = from.published.registry_to_keep();
     from.admission.gauges(&registry, caller, &mut values);

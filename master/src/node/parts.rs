@@ -179,7 +179,7 @@ pub(super) async fn assemble(
     };
     let admin = part! {
         AdminService: member, store, published, tls, admission, health, leader_health, secrets,
-        backups, discovery, refused_files = ArcSwap::default()
+        backups, trees, discovery, refused_files = ArcSwap::default()
     };
     let health_sources = part! {
         HealthSources: config, store, published, admin, jobs, takeover,
@@ -226,7 +226,7 @@ pub(super) async fn assemble(
     };
 
     // These parts run in the background.
-    let backup_task = part! { BackupTask: member, store, published, pki, backups };
+    let backup_task = part! { BackupTask: member, store, published, pki, trees, backups };
     let checker = part! { Checker: config, member, store, published, tls, verdicts };
     let job_runner = part! {
         RunnerContext: store, published, tls, driver, jobs, framework_metrics

@@ -131,18 +131,20 @@ fn begin(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Returns whether a path is a scheduled snapshot, its key file, or a directory of them.
+/// Returns whether a path is a scheduled snapshot, a file beside it, or a directory of them.
 fn is_backup(path: &Path) -> bool {
     let is_snapshot = |path: &Path| {
         let name = path.to_string_lossy();
-        name.ends_with(".snapshot") || name.ends_with(".snapshot.key")
+        let endings = [".snapshot", ".snapshot.key", ".snapshot.workspaces"];
+        endings.iter().any(|ending| name.ends_with(ending))
     };
     // A directory that cannot be read counts as other contents, and the restore is refused.
     let mut entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     is_snapshot(path) || entries.any(|entry| is_snapshot(&entry.path()))
 }
 
-/// Fails if the directory has contents other than backups. A new file system has `lost+found`.
+/// Fails if the directory has contents other than backups, and the workspaces and results that
+/// have outlived the log. A new file system has `lost+found`.
 fn check_empty(dir: &Path) -> Result<(), OpenError> {
     let names = std::fs::read_dir(dir).and_then(|entries| {
         let names = entries.map(|entry| Ok(entry?.file_name()));
@@ -151,7 +153,9 @@ fn check_empty(dir: &Path) -> Result<(), OpenError> {
     let path = dir.to_owned();
     let may_stay = |name: &OsString| {
         let entry = dir.join(name);
-        name == "lost+found" || (entry != db::path_in(dir) && is_backup(&entry))
+        name == "lost+found"
+            || (name == "store" && entry.is_dir())
+            || (entry != db::path_in(dir) && is_backup(&entry))
     };
     match names {
         Ok(names) if names.iter().all(may_stay) => Ok(()),

@@ -4,12 +4,14 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail};
 use caprock_master::offline::SnapshotFile;
 use caprock_master::pki::restore::Keys;
 use caprock_master::rehearsal::{self, Item, Report};
+use caprock_master::workspaces::{Catalog, file_of};
 
 use super::restore::{describe_ca, keys};
+use super::workspaces;
 use crate::block_on;
 use crate::cli::RehearseFlags;
 use crate::output::{self, Format, Row};
@@ -57,7 +59,16 @@ pub fn run(flags: &RehearseFlags) -> anyhow::Result<()> {
         file.info.cluster_id.clone(),
         output::utc(file.info.saved_at_ms),
     );
-    let report = block_on(Box::pin(rehearse_and_clean_up(file, &keys, &flags.file)))??;
+    let checked = workspaces::check(&file, &Catalog::open(&file_of(&flags.file)));
+    let checked =
+        checked.with_context(|| format!("a restore of {} would fail", flags.file.display()))?;
+    let mut report = block_on(Box::pin(rehearse_and_clean_up(file, &keys, &flags.file)))??;
+    if let Some(lack) = checked.lack {
+        bail!(
+            "{lack}. The snapshot can be restored, but their jobs would have to be submitted again"
+        );
+    }
+    report.items.extend(checked.items);
     let (ca, _) = describe_ca(report.ca);
     if flags.output == Format::Json {
         return output::print_one(&serde_json::json!({

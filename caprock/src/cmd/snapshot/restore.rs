@@ -6,8 +6,10 @@ use anyhow::{Context, ensure};
 use caprock_jobs::view::quarantine::Restart;
 use caprock_master::offline::{self, RestoreTarget, SnapshotFile};
 use caprock_master::pki::restore::{self, Ca, Keys};
+use caprock_master::workspaces::{Catalog, file_of};
 use caprock_pki::UnlockKey;
 
+use super::workspaces;
 use crate::cli::{KeyFlags, RestoreFlags};
 use crate::cmd::recovery;
 use crate::cmd::restore::{LOST_CHANGES, describe_quarantine};
@@ -47,6 +49,9 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
     let mut new_epoch = recovery::new_epoch(file.info.epoch, &old, flags.take_over);
     new_epoch.number = flags.epoch.unwrap_or(new_epoch.number);
     let epoch = new_epoch.number;
+    let saved = Catalog::open(&file_of(&flags.file));
+    let checked = workspaces::check(&file, &saved);
+    let checked = checked.with_context(|| format!("cannot restore {}", flags.file.display()))?;
     recovery::act_as_owner(&flags.data_dir)?;
     let target = RestoreTarget {
         data_dir: flags.data_dir.clone(),
@@ -60,9 +65,15 @@ pub fn run(flags: &RestoreFlags) -> anyhow::Result<()> {
         true => Restart::RestoreWithoutQuarantine,
         false => Restart::Restore,
     };
-    let (index, ca, quarantined) = offline::restore(file, &target, &keys, restart)
+    let (index, ca, quarantined) = offline::restore(file, &target, &keys, restart, &saved)
         .with_context(|| format!("cannot restore {}", flags.file.display()))?;
     eprintln!("warning: the snapshot is from {saved_at};\n{LOST_CHANGES}");
+    if let Some(lack) = checked.lack {
+        eprintln!(
+            "warning: {lack}. Unless the masters' store or bucket still has them, their jobs wait \
+             until they are submitted again"
+        );
+    }
     let (ca, advice) = describe_ca(ca);
     let dir = flags.data_dir.display();
     if matches!(flags.output, Format::Json) {

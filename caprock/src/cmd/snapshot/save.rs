@@ -1,4 +1,4 @@
-//! `caprock snapshot save`: downloads and verifies a snapshot, and saves its keys.
+//! `caprock snapshot save`: downloads and verifies a snapshot, and saves its keys and workspaces.
 
 use std::fs::File;
 use std::io::{IsTerminal, Write};
@@ -13,7 +13,7 @@ use caprock_master::pki::restore::{key_file_of, save_key as add_key};
 use caprock_pki::UnlockKey;
 use caprock_proto::caprock::identity::SnapshotKeyRequest;
 
-use super::{Inspection, describe, print};
+use super::{Inspection, describe, print, workspaces};
 use crate::cli::SaveFlags;
 use crate::cmd::retry::with_retries;
 use crate::output::Format;
@@ -31,6 +31,7 @@ pub fn run(flags: &SaveFlags) -> anyhow::Result<()> {
         key_file != Some(Path::new(STDOUT)),
         "the key cannot be written to stdout: give --key-file the name of a file"
     );
+    workspaces::check_destination(flags)?;
     let cannot = || format!("cannot write {}", path.display());
     if path == Path::new(STDOUT) {
         let stdout = std::io::stdout();
@@ -52,11 +53,13 @@ pub fn run(flags: &SaveFlags) -> anyhow::Result<()> {
 /// report goes to stderr, since the pipe may be stdout under another name.
 fn to_pipe(flags: &SaveFlags, mut pipe: File) -> anyhow::Result<()> {
     let (path, mut bytes) = (&flags.file, Vec::new());
-    download(flags, &mut bytes)?;
+    let source = download(flags, &mut bytes)?;
     let bytes = bytes.into();
     let file = SnapshotFile::parse(path, &bytes)?;
     let contents = offline::contents(&file).context("the received snapshot is unusable")?;
     let key_file = save_key(flags, &contents, flags.key_file.clone())?;
+    let destination = flags.workspaces_file.as_deref();
+    let complete = workspaces::save(&source, &contents, destination);
     let written = pipe.write_all(&bytes);
     written.context("cannot write the whole snapshot to its reader")?;
     let inspection = Inspection {
@@ -70,7 +73,7 @@ fn to_pipe(flags: &SaveFlags, mut pipe: File) -> anyhow::Result<()> {
             inspection.index, inspection.cluster_id, inspection.file_bytes
         ),
     }
-    Ok(())
+    complete
 }
 
 fn to_file(flags: &SaveFlags) -> anyhow::Result<()> {
@@ -89,24 +92,29 @@ fn to_file(flags: &SaveFlags) -> anyhow::Result<()> {
         .open(&partial);
     let cannot = || format!("cannot write {}", path.display());
     let mut file = file.with_context(cannot)?;
-    let saved = download(flags, &mut file).and_then(|()| {
+    let saved = download(flags, &mut file).and_then(|source| {
         file.sync_all().with_context(cannot)?;
         let bytes = file.metadata()?.len();
         let file = SnapshotFile::read(&partial)?;
         let contents = offline::contents(&file).context("the received snapshot is unusable")?;
         let key_file = flags.key_file.clone().unwrap_or_else(|| key_file_of(path));
         let key_file = save_key(flags, &contents, Some(key_file))?;
+        let beside = caprock_master::workspaces::file_of(path);
+        let destination = flags.workspaces_file.as_deref().unwrap_or(&beside);
+        let complete = workspaces::save(&source, &contents, Some(destination));
         // Unlike a rename, this fails if another process has created the file meanwhile.
         std::fs::hard_link(&partial, path).with_context(cannot)?;
-        Ok(Inspection {
+        let inspection = Inspection {
             key_file,
             ..describe(path, bytes, &file, contents)
-        })
+        };
+        Ok((inspection, complete))
     });
     let removed = std::fs::remove_file(&partial);
-    let inspection = saved?;
+    let (inspection, complete) = saved?;
     removed.with_context(|| format!("cannot remove {}", partial.display()))?;
-    print(&inspection, flags.output)
+    print(&inspection, flags.output)?;
+    complete
 }
 
 /// Saves the keys of the snapshot's CA and secrets, or warns that a restore will need them.
@@ -160,7 +168,8 @@ fn save_key(
     Ok(None)
 }
 
-fn download(flags: &SaveFlags, file: &mut impl Write) -> anyhow::Result<()> {
+/// Returns the address of the master whose snapshot it is.
+fn download(flags: &SaveFlags, file: &mut impl Write) -> anyhow::Result<String> {
     let cannot = || format!("cannot write {}", flags.file.display());
     let admin = Admin::new(flags.target.masters.clone());
     block_on(async {
@@ -182,6 +191,6 @@ fn download(flags: &SaveFlags, file: &mut impl Write) -> anyhow::Result<()> {
         while let Some(piece) = pieces.next().await? {
             file.write_all(&piece).with_context(cannot)?;
         }
-        anyhow::Ok(())
+        anyhow::Ok(pieces.address().to_owned())
     })?
 }

@@ -9,6 +9,7 @@ fn report(age_ms: i64, uptime_ms: i64, has_command: bool) -> BackupStatus {
         last_ms: NOW_MS - age_ms,
         since_ms: NOW_MS - uptime_ms,
         now_ms: NOW_MS,
+        lacks_workspaces: false,
     }
 }
 
@@ -51,4 +52,14 @@ fn one_master_that_copies_is_enough_and_the_others_are_named() {
         assert_eq!(verdict.status, Ok);
         assert!(verdict.checks.iter().any(|it| it.detail.contains(named)));
     }
+}
+
+#[test]
+fn backup_is_incomplete_if_no_master_has_saved_all_workspaces() {
+    let (whole, mut lacking) = (report(0, 999, false), report(0, 999, false));
+    lacking.lacks_workspaces = true;
+    expect(Ok, "", |it| set(it, lacking, whole));
+    expect(Warning, "backups_incomplete!", |it| {
+        set(it, lacking, lacking);
+    });
 }

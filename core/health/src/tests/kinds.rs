@@ -174,6 +174,11 @@ pub const WARNINGS: &[Kind] = &[
          free space of `--snapshot-dir`, and the command.",
     ),
     kind(
+        "backups_incomplete",
+        "The last scheduled snapshot of every master lacks some workspaces.",
+        "Search the masters' logs for `scheduled snapshot failed`. The store may be full.",
+    ),
+    kind(
         "state_half_full",
         "The replicated state has reached half of its [quota](limits.md#the-quota-of-the-state). \
          This is an early warning.",

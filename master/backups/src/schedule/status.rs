@@ -1,11 +1,14 @@
 //! The results of scheduled snapshots, for the metrics and the verdict.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use caprock_master_state::config::MasterConfig;
 use caprock_process::clock;
 use caprock_process::metrics::Values;
 use caprock_proto::caprock::admin::BackupStatus;
+use parking_lot::Mutex;
 
 /// What this master's schedule is, and what it has achieved.
 #[derive(Debug, Default)]
@@ -18,6 +21,10 @@ pub struct Backups {
     pub(super) last_written_secs: AtomicI64,
     pub(super) last_copied_secs: AtomicI64,
     pub(super) failures: AtomicU64,
+    pub(super) lacks_workspaces: AtomicBool,
+    /// The files of workspaces that each command has copied. Several snapshots share one, and a new
+    /// command may have a new destination.
+    pub(super) copied_workspaces: Mutex<BTreeSet<(String, PathBuf)>>,
 }
 
 impl Backups {
@@ -60,6 +67,7 @@ impl Backups {
             last_ms: last_secs.load(Ordering::Relaxed) * 1_000,
             since_ms: self.since_ms.load(Ordering::Relaxed),
             now_ms: clock::wall().0,
+            lacks_workspaces: self.lacks_workspaces.load(Ordering::Relaxed),
         }
     }
 }
