@@ -111,6 +111,7 @@ mod stacks;
 mod stand_in;
 mod state_size;
 mod store;
+mod store_upkeep;
 mod task_tokens;
 mod task_trees;
 mod team_commands;
