@@ -99,7 +99,7 @@ impl Bucket {
                 Found::Nothing => {}
                 Found::Damaged => {
                     let bucket = self.client.url.as_str();
-                    tracing::warn!(bucket, digest = %key.digest, "a chunk in the bucket is damaged");
+                    tracing::warn!(bucket, digest = %key.digest, "damaged chunk in the bucket");
                     self.damaged.lock().insert(key.clone());
                 }
             }
@@ -118,7 +118,7 @@ pub(crate) struct Buckets {
     pub is_known: bool,
     pub failure: Option<String>,
     /// The size of the chunks that are not yet where the settings want them.
-    pub moving_bytes: u64,
+    moving_bytes: u64,
 }
 
 impl std::fmt::Debug for Buckets {
@@ -130,6 +130,18 @@ impl std::fmt::Debug for Buckets {
 impl Buckets {
     fn all(&self) -> impl Iterator<Item = &Arc<Bucket>> {
         self.current.iter().chain(&self.previous)
+    }
+
+    /// Returns what is left to move. It is never 0 while a previous bucket is in use, because an
+    /// operator would then empty that bucket.
+    pub fn left_to_move(&self) -> u64 {
+        self.moving_bytes.max(u64::from(!self.previous.is_empty()))
+    }
+
+    /// Returns whether a move is under way, or has yet to begin because the setting is new.
+    pub fn is_changing_to(&self, url: Option<&str>) -> bool {
+        let current = self.current.as_ref().map(|it| it.client.url.as_str());
+        !self.previous.is_empty() || current != url.map(|it| it.trim_end_matches('/'))
     }
 
     /// Reads a chunk from the first bucket that has it. One that fails does not hide the others.
@@ -227,8 +239,8 @@ impl Store {
     }
 
     /// Checks that a bucket still has those chunks of a held tree that have no file. The hold keeps
-    /// the leader from deleting any from now on. A chunk that is not confirmed counts as missing, so
-    /// the client sends it again, and uploads continue while the bucket is down.
+    /// the leader from deleting any from now on. A chunk that is not confirmed counts as missing,
+    /// so the client sends it again, and uploads continue while the bucket is down.
     pub(crate) async fn confirm_in_bucket(&self, mut keys: Vec<Key>) {
         keys.retain(|key| self.shelf.ledger().is_remote(key));
         let buckets = self.buckets();

@@ -156,6 +156,9 @@ impl Store {
                 facts.bucket_failures.push((id, report.bucket_failure));
             }
         }
+        if facts.moving == 0 && self.buckets().is_changing_to(facts.bucket.as_deref()) {
+            facts.moving = used;
+        }
         let is_in_use = used > 0 || facts.bucket.is_some() || !facts.bucket_failures.is_empty();
         is_in_use.then_some(facts)
     }

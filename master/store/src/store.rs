@@ -132,8 +132,8 @@ impl Store {
                 damaged_chunks: shelf.damaged(),
                 applied_index: registry.applied(),
                 knows_buckets: buckets.is_known,
+                moving_bytes: buckets.left_to_move(),
                 bucket_failure: buckets.failure.unwrap_or_default(),
-                moving_bytes: buckets.moving_bytes,
             })
         });
         let report = report.await?;
