@@ -133,14 +133,14 @@ impl Series {
     }
 
     /// Writes and verifies a file before it gets its final name. Its keys and workspaces are saved
-    /// first, so that a crash never leaves a snapshot that cannot be restored. Returns its path, and
-    /// what it lacks.
+    /// first, so that a crash never leaves a snapshot that cannot be restored. Returns its path,
+    /// and what it lacks.
     async fn write(
         &self,
         at: Timestamp,
         pieces: Vec<Bytes>,
         keys: &BackupKeys<'_>,
-        store: &Arc<Store>,
+        store: (&Arc<Store>, &BackupFlags),
     ) -> Result<(PathBuf, Option<BackupError>), BackupError> {
         let name = format!("{}{}{EXTENSION}", self.prefix, at.strftime(TIME_FORMAT));
         let (series, path) = (self.clone(), self.dir.join(name));
@@ -410,7 +410,9 @@ async fn save_if_due(
     let pieces = task.store.save_snapshot(true, saved_at_ms, version);
     let pieces = pieces.await?.try_collect::<Vec<Bytes>>().await;
     let pieces = pieces.map_err(BackupError::Read)?;
-    let (path, missing) = series.write(now, pieces, &keys, &task.trees).await?;
+    let (path, missing) = series
+        .write(now, pieces, &keys, (&task.trees, flags))
+        .await?;
     let lacks_workspaces = matches!(missing, Some(BackupError::Workspaces(_)));
     (task.backups.lacks_workspaces).store(lacks_workspaces, Ordering::Relaxed);
     last_written.store(now.as_second(), Ordering::Relaxed);

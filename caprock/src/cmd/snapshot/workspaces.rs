@@ -1,6 +1,7 @@
 //! Saves and checks the workspaces that belong to a snapshot.
 
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use caprock_client::Admin;
@@ -46,6 +47,7 @@ pub fn save(source: &str, contents: &Contents, path: Option<&Path>) -> anyhow::R
         path: path.with_added_extension(format!("{}.partial", std::process::id())),
         trees: contents.workspaces.clone(),
         previous: None,
+        shared_for: Duration::ZERO,
     };
     let partial = plan.path.clone();
     let saved = block_on(Box::pin(download(source, plan)))?.and_then(|unsaved| {

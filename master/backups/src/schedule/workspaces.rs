@@ -6,13 +6,17 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use caprock_jobs::record::trees::TreeRecord;
+use caprock_master_state::config::BackupFlags;
 use caprock_master_store::Store;
 use futures::FutureExt;
 
 use super::{BackupError, Series, remove_if_present};
 use crate::workspaces::{self, Admit, ChunkName, EXTENSION, Plan, Unsaved, earlier_files, file_of};
+
+const SHARED_FOR_MIN: Duration = Duration::from_secs(86_400);
 
 /// Returns the files that have the workspaces of a snapshot, with its own last.
 pub(super) fn needed_by(snapshot: &Path) -> io::Result<Vec<PathBuf>> {
@@ -29,7 +33,7 @@ impl Series {
         &self,
         snapshot: &Path,
         trees: Vec<TreeRecord>,
-        store: &Arc<Store>,
+        (store, flags): (&Arc<Store>, &BackupFlags),
     ) -> Result<Unsaved, BackupError> {
         if trees.is_empty() {
             return Ok(Unsaved::new());
@@ -42,7 +46,11 @@ impl Series {
             let files = series.list()?.into_iter().map(|(_, it)| file_of(&it));
             io::Result::Ok(files.rev().find(|it| *it < own && it.exists()))
         });
+        // The directory then never has more than two copies of a workspace.
+        let interval = Duration::from_millis(flags.snapshot_interval_ms);
+        let retained = interval.saturating_mul(flags.snapshot_retain);
         let plan = Plan {
+            shared_for: retained.max(SHARED_FOR_MIN),
             path: partial.clone(),
             trees,
             previous: previous.await??,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
@@ -34,6 +35,9 @@ pub struct Plan {
     pub trees: Vec<TreeRecord>,
     /// The file of the previous backup in the same directory, whose chunks may be shared.
     pub previous: Option<PathBuf>,
+    /// The age beyond which no file is relied on. A site that expires its copies by their age would
+    /// otherwise delete a file that even the newest backup needs.
+    pub shared_for: Duration,
 }
 
 /// Writes all workspaces that are available and admitted. One that is not does not keep the others
@@ -83,7 +87,8 @@ fn write(plan: &Plan, admit: &Admit, source: Source<'_>) -> io::Result<Unsaved> 
         }
     }
     let wanted = listed.iter().flat_map(|(_, chunks)| chunks);
-    let (earlier, mut saved) = share(&previous, &wanted.map(|(name, _)| name).collect());
+    let wanted = wanted.map(|(name, _)| name).collect();
+    let (earlier, mut saved) = share(&previous, &wanted, plan.shared_for);
     let mut writer = Writer::create(&plan.path, &earlier)?;
     for (id, mut chunks) in listed {
         chunks.retain(|(name, _)| !saved.contains(name));
@@ -111,7 +116,11 @@ fn write(plan: &Plan, admit: &Admit, source: Source<'_>) -> io::Result<Unsaved> 
 
 /// Chooses the earlier files to rely on, and returns their names and their intact chunks. A file
 /// that is mostly outdated is left out, so that one small chunk does not keep a large file.
-fn share(previous: &Catalog, wanted: &BTreeSet<&ChunkName>) -> (Vec<String>, BTreeSet<ChunkName>) {
+fn share(
+    previous: &Catalog,
+    wanted: &BTreeSet<&ChunkName>,
+    age_max: Duration,
+) -> (Vec<String>, BTreeSet<ChunkName>) {
     let mut files = BTreeMap::<usize, (u64, u64, Vec<&ChunkName>)>::new();
     for (name, place) in &previous.places {
         let (total, useful, names) = files.entry(place.file).or_default();
@@ -122,7 +131,14 @@ fn share(previous: &Catalog, wanted: &BTreeSet<&ChunkName>) -> (Vec<String>, BTr
         }
     }
     let mut files = Vec::from_iter(files);
-    files.retain(|(_, (total, useful, _))| 2 * useful >= *total);
+    let is_recent = |file: usize| {
+        let written = previous.files[file]
+            .1
+            .metadata()
+            .and_then(|it| it.modified());
+        written.is_ok_and(|at| at.elapsed().unwrap_or_default() < age_max)
+    };
+    files.retain(|(file, (total, useful, _))| 2 * useful >= *total && is_recent(*file));
     files.sort_by_key(|(_, (_, useful, _))| std::cmp::Reverse(*useful));
     files.truncate(EARLIER_FILES_MAX);
     files.sort_by_key(|(file, _)| *file);

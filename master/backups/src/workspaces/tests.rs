@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{anyhow, ensure};
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use futures::FutureExt;
 use super::*;
 
 const SIZE: usize = 10_000;
+const DAY: Duration = Duration::from_secs(86_400);
 
 /// A store and a directory of backups. Each letter stands for a chunk.
 struct Site {
@@ -59,6 +61,7 @@ impl Site {
             path: self.path(number),
             trees: trees.iter().map(|it| TreeRecord::clone(it)).collect(),
             previous: Some(self.path(number - 1)),
+            shared_for: DAY,
         };
         let room = self.room;
         let admit: Admit = Box::new(move |bytes| {
@@ -127,4 +130,14 @@ async fn workspace_that_is_absent_or_too_large_does_not_affect_the_others() {
     assert_eq!(site.save(1, &trees).await, (2, 2));
     let verified = trees.map(|tree| site.verify(1, tree).is_ok());
     assert_eq!(verified, [false, false, true, true]);
+}
+
+#[tokio::test]
+async fn old_file_is_not_relied_on() {
+    let mut site = Site::new();
+    let tree = site.tree("ann", "ab");
+    site.save(1, &[&tree]).await;
+    let file = fs::File::open(site.path(1)).unwrap();
+    file.set_modified(SystemTime::now() - DAY).unwrap();
+    assert_eq!(site.save(2, &[&tree]).await, (2, 0));
 }
