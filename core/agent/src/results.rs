@@ -254,14 +254,12 @@ impl Agent {
 
     pub(crate) fn saved(&mut self, container: &ContainerId, outcome: SaveOutcome) {
         let problem = match outcome {
-            SaveOutcome::Stored { missing } if missing.is_empty() => {
+            SaveOutcome::Stored { missing }
+                if missing.is_empty() || !self.owes_results(container) =>
+            {
                 return self.release_status(container, None);
             }
             SaveOutcome::Stored { missing } => {
-                // A command that has failed is not expected to leave its results.
-                if self.held_state(container) != Some(TaskState::TaskFinished) {
-                    return self.release_status(container, None);
-                }
                 let paths = missing.join("', '");
                 format!("it has left no result at '{paths}' in its sandbox")
             }
@@ -270,10 +268,18 @@ impl Agent {
         self.release_status(container, Some((TaskState::TaskFailed, problem)));
     }
 
-    fn held_state(&self, container: &ContainerId) -> Option<TaskState> {
-        let (framework, _, id) = &self.savings.get(container)?.owner;
-        let task = self.frameworks.get(framework)?.task(id)?;
-        Some(task.results.held.as_ref()?.state())
+    /// Returns whether a missing result fails the task. A command that has failed is not expected
+    /// to leave its results, and neither are most ranks of a gang.
+    fn owes_results(&self, container: &ContainerId) -> bool {
+        let task = self.savings.get(container).and_then(|progress| {
+            let (framework, _, id) = &progress.owner;
+            self.frameworks.get(framework)?.task(id)
+        });
+        task.is_some_and(|task| {
+            let state = task.results.held.as_ref().map(|it| it.state());
+            state == Some(TaskState::TaskFinished)
+                && task.transfers.iter().any(|it| !it.are_results_optional)
+        })
     }
 
     /// Reports the status that was held back. A problem comes with the state that replaces success.

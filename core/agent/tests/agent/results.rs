@@ -25,10 +25,13 @@ fn runner() -> FrameworkInfo {
 
 /// Returns the task `t`, which has the result `out` and a time limit of a minute.
 fn with_results() -> TaskInfo {
-    let transfers = Transfers {
+    with_transfers(&Transfers {
         results: vec!["out".to_owned()],
         ..Transfers::default()
-    };
+    })
+}
+
+fn with_transfers(transfers: &Transfers) -> TaskInfo {
     let mut task = task("t");
     task.max_completion_time = Some(DurationMs(60_000).to_proto());
     let environment = &mut task.command.as_mut().unwrap().environment;
@@ -62,8 +65,12 @@ struct Job {
 
 impl Job {
     fn running() -> Self {
+        Self::of(with_results())
+    }
+
+    fn of(task: TaskInfo) -> Self {
         let mut rig = AgentRig::attached();
-        let spec = launches(&rig.launch_of(runner(), with_results(), true)).remove(0);
+        let spec = launches(&rig.launch_of(runner(), task, true)).remove(0);
         assert_eq!(spec.transfers.unwrap().results, ["out"]);
         assert!(spec.command.environment.unwrap().variables.is_empty());
         let container = spec.container;
@@ -131,6 +138,18 @@ fn task_succeeds_only_with_all_results_stored() {
     }
     let status = Job::exited(3 << 8).save(stored(&["out"]));
     assert_eq!(status.message(), "Command exited with status 3");
+}
+
+#[test]
+fn task_with_optional_results_succeeds_without_them() {
+    let transfers = Transfers {
+        results: vec!["out".to_owned()],
+        are_results_optional: true,
+        ..Transfers::default()
+    };
+    let mut job = Job::of(with_transfers(&transfers));
+    job.exit(0);
+    assert_eq!(job.save(stored(&["out"])).state(), TaskState::TaskFinished);
 }
 
 #[test]
