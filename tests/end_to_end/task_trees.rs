@@ -182,7 +182,8 @@ async fn task_at_its_time_limit_leaves_its_checkpoint_to_the_next_attempt() -> R
         "name": "train", "workspace": "project", "results": ["model"], "time_limit": "5s",
         "retries": 1, "backoff": "1s",
         "command": "cp inputs/train/model . || { cp epochs model; exec sleep 900; }",
-        "sidecars": [{"name": "proxy", "command": "exec sleep 900"}],
+        "sidecars": [{"name": "proxy", "command": "exec sleep 900"},
+            {"name": "setup", "init": true, "command": "test -e epochs"}],
     });
     submit(&cluster, &spec)?;
     succeeds(&cluster, "train")?;

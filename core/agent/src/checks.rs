@@ -1,6 +1,7 @@
 //! Results of checks and health checks of tasks that the agent runs itself
 //! (Mesos: src/checks, and taskHealthUpdated in src/launcher/executor.cpp).
 
+use caprock_model::job_task::Transfers;
 use caprock_model::secrets::HasSecrets;
 use caprock_model::{ContainerId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -82,7 +83,10 @@ impl Agent {
         }
         let executor = owner.and_then(|it| it.executors.get(it.placed.get(id)?));
         let mut tasks = executor.into_iter().flat_map(|it| it.tasks.values());
-        let shows_output = tasks.all(|it| TaskInfo::clone(&it.info).secret_names().is_empty());
+        let shows_output = tasks.all(|task| {
+            let names = TaskInfo::clone(&task.info).secret_names();
+            names.iter().all(|name| Transfers::named(name).is_some())
+        });
         Style::Job { shows_output }
     }
 

@@ -1,5 +1,6 @@
 //! Tests for tasks with results, whose terminal status waits until those are stored.
 
+use caprock_agent_core::job_check::Style;
 use caprock_agent_core::{Effect, Effects, Input, SaveOutcome, SaveSpec, Signal};
 use caprock_core_testing::agent::*;
 use caprock_model::exit::ExitReport;
@@ -239,6 +240,19 @@ fn retiring_agent_saves_results_before_it_exits() {
     assert!(!exits(rig.exited(&container, 15)));
     let outcome = stored(&[]);
     assert!(exits(rig.step(Input::Saved { container, outcome })));
+}
+
+#[test]
+fn transfers_do_not_hide_the_output_of_a_check_like_a_secret() {
+    let (mut rig, mut task) = (AgentRig::attached(), with_results());
+    task.health_check = Some(Default::default());
+    let spec = launches(&rig.launch_of(runner(), task, true)).remove(0);
+    let effects = rig.started(&spec.container);
+    let style = effects.iter().find_map(|effect| match effect {
+        Effect::StartChecks { style, .. } => Some(style),
+        _ => None,
+    });
+    assert!(matches!(style, Some(Style::Job { shows_output: true })));
 }
 
 #[test]

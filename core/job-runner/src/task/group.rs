@@ -112,7 +112,7 @@ fn sidecar_task(
         is_init: sidecar.init,
         ..super::shared_facts(spec)
     };
-    TaskInfo {
+    let mut info = TaskInfo {
         name: format!("{}.{}", spec.name, sidecar.name),
         task_id: JobTaskId::of_sidecar(&main.task_id.value, &sidecar.name).into(),
         agent_id: main.agent_id.clone(),
@@ -127,7 +127,9 @@ fn sidecar_task(
         max_completion_time: main.max_completion_time.filter(|_| sidecar.init),
         kill_policy: main.kill_policy,
         ..TaskInfo::default()
-    }
+    };
+    super::transfers::add_to_sidecar(&mut info, spec, sidecar);
+    info
 }
 
 fn plain() -> ContainerInfo {

@@ -1,7 +1,7 @@
 //! Tells the agent of a task what to exchange with the store.
 
 use caprock_jobs::Index;
-use caprock_jobs::spec::Spec;
+use caprock_jobs::spec::{Sidecar, Spec};
 use caprock_model::job_task::Transfers;
 use caprock_proto::mesos::v1::TaskInfo;
 
@@ -25,6 +25,24 @@ pub(super) fn add(info: &mut TaskInfo, spec: &Spec, place: &Place) {
         results: spec.result_paths().collect(),
         are_results_optional: are_results_optional(spec, place.index),
     };
+    attach(info, &transfers);
+}
+
+/// Gives a sidecar its own copy of the workspace. One with an image brings its files itself, and
+/// may rely on starting in that image's directory.
+pub(super) fn add_to_sidecar(info: &mut TaskInfo, spec: &Spec, sidecar: &Sidecar) {
+    let workspace = spec.workspace_tree().filter(|_| sidecar.image.is_none());
+    if let (Some(sources), Some(_)) = (&spec.sources, workspace) {
+        let transfers = Transfers {
+            owner: sources.owner.clone(),
+            workspace,
+            ..Transfers::default()
+        };
+        attach(info, &transfers);
+    }
+}
+
+fn attach(info: &mut TaskInfo, transfers: &Transfers) {
     let command = info.command.get_or_insert_default();
     let environment = command.environment.get_or_insert_default();
     environment.variables.push(transfers.encode());
