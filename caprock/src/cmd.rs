@@ -19,6 +19,7 @@ mod env_flag;
 pub mod events;
 pub mod exec;
 pub mod explain;
+mod fetch_flag;
 pub mod frameworks;
 pub mod gateway;
 pub mod interaction;

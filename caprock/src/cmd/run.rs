@@ -33,6 +33,9 @@ fn act_in_team(flags: &mut RunFlags, selection: &Selection) -> anyhow::Result<()
 pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
     let variables = super::env_flag::parse(&flags.environment)?.into_iter();
     flags.environment = Vec::from_iter(variables.map(|(name, value)| format!("{name}={value}")));
+    for uri in &flags.uris {
+        super::fetch_flag::check(uri)?;
+    }
     // Each instance needs a few connections. A low limit still allows some instances, so only warn.
     if let Err(error) = open_files::raise() {
         eprintln!("caprock: {error}");

@@ -29,7 +29,6 @@ use std::rc::Rc;
 use anyhow::{anyhow, bail};
 use caprock_jobs::spec::{Service, say_unknown};
 use caprock_jobs::{Problem, Spec};
-use caprock_model::tree::Manifest;
 use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 
@@ -205,25 +204,19 @@ fn parse_jobs(text: &str, user: &str, variables: Variables<'_>) -> anyhow::Resul
     Ok(specs)
 }
 
-/// Checks a job that may still lack its user, which depends on the team that it goes to, and whose
-/// workspace may still be a directory.
+/// Checks a job that may still lack its user, which depends on the team that it goes to.
 ///
 /// # Errors
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
-    let mut complete = spec.clone();
-    if complete.user.is_empty() {
-        "nobody".clone_into(&mut complete.user);
-    }
-    if let Some(workspace) = &mut complete.workspace {
-        if workspace.is_empty() {
-            let text = "it is empty: name a directory, such as .".to_owned();
-            let field = "workspace";
-            return Err(Problem { field, text });
-        }
-        *workspace = Manifest::default().id().to_string();
-    }
-    let checked = caprock_jobs::check(&complete);
+    let checked = if spec.user.is_empty() {
+        caprock_jobs::check(&Spec {
+            user: "nobody".to_owned(),
+            ..spec.clone()
+        })
+    } else {
+        caprock_jobs::check(spec)
+    };
     checked.map_err(|problem| ports::add_hint(spec, problem))
 }
 
@@ -291,7 +284,7 @@ mod tests {
 
     #[test]
     fn workspace_is_relative_to_its_file_unless_that_is_a_pipe() {
-        let tree = Manifest::default().id().to_string();
+        let tree = caprock_model::tree::Manifest::default().id().to_string();
         for (file, written, expected) in [
             ("jobs/a.yaml", ".", "jobs"),
             ("jobs/a.yaml", "../src", "jobs/../src"),

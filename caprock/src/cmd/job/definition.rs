@@ -2,7 +2,6 @@
 //! flags.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use caprock_jobs::Spec;
@@ -17,22 +16,9 @@ use crate::cli::job::{DefinitionFlags, FieldFlags};
 pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
     let specs = read_sources(flags)?;
     for fetch in specs.iter().flat_map(|spec| &spec.fetch) {
-        ensure!(
-            !is_local(&fetch.uri),
-            "cannot fetch '{}', because an agent would look for it on its own machine: send your \
-             files with --workspace DIRECTORY, or 'workspace:' in a job file",
-            fetch.uri
-        );
+        crate::cmd::fetch_flag::check(&fetch.uri)?;
     }
     Ok(specs)
-}
-
-/// Returns whether a URI can only mean a path of this machine. Other relative paths are below an
-/// agent's `--frameworks-home`, and no agent fetches a directory.
-fn is_local(uri: &str) -> bool {
-    let path = Path::new(uri);
-    let is_here = path.starts_with(".") || path.starts_with("..") || path.exists();
-    path.is_dir() || (path.is_relative() && is_here)
 }
 
 fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {

@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use caprock_client::upload::{Owner, Selection, UploadError, Uploader, Workspace};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::INPUTS_DIRECTORY;
-use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::{WAIT_TIMEOUT, plain};
 use crate::cli::Target;
@@ -139,7 +139,7 @@ pub async fn upload_all(
         let sent = upload(&uploader, &mut workspace, &owner).await;
         let outcome = match sent.map_err(|error| directory.explain(error))? {
             0 => "already uploaded".to_owned(),
-            sent => format!("uploaded {}", HumanBytes(sent)),
+            sent => format!("uploaded {}", size_text(sent)),
         };
         eprintln!("workspace {}: {outcome}", visible(&directory.name));
         for position in &directory.jobs {
@@ -149,6 +149,14 @@ pub async fn upload_all(
         }
     }
     Ok(())
+}
+
+/// Formats bytes in the units of flags and settings, where 1 MB is 1,024 kB.
+fn size_text(bytes: u64) -> String {
+    match bytes {
+        0..0x10_0000 => format!("{} kB", bytes.div_ceil(1 << 10)),
+        _ => format!("{:.1} MB", bytes as f64 / f64::from(1 << 20)),
+    }
 }
 
 fn owner_of(spec: &Spec) -> Owner {
@@ -165,7 +173,7 @@ async fn upload(
     workspace: &mut Workspace,
     owner: &Owner,
 ) -> Result<u64, UploadError> {
-    let template = "uploading [{bar:30}] {bytes} of {total_bytes}, {eta} left";
+    let template = "uploading [{bar:30}] {msg}, {eta} left";
     let style = ProgressStyle::with_template(template);
     let bar = ProgressBar::new(0)
         .with_style(style.expect("the template is constant and well-formed"))
@@ -173,6 +181,7 @@ async fn upload(
     let show = |sent: u64, expected: u64| {
         bar.set_length(expected);
         bar.set_position(sent);
+        bar.set_message(format!("{} of {}", size_text(sent), size_text(expected)));
     };
     uploader.upload(workspace, owner, &show).await
 }
@@ -184,7 +193,7 @@ impl Directory {
     }
 
     fn summary(&self) -> String {
-        let (files, size) = (self.selection.files(), HumanBytes(self.selection.size()));
+        let (files, size) = (self.selection.files(), size_text(self.selection.size()));
         let plural = if files == 1 { "" } else { "s" };
         let mut text = format!("workspace {}: {files} file{plural}, {size}", self.name);
         let ignored = self.selection.ignored();
@@ -206,10 +215,10 @@ impl Directory {
             UploadError::TooLarge(reason) => {
                 let largest = self.selection.largest(LARGEST_SHOWN).into_iter();
                 let largest: Vec<_> = largest
-                    .map(|(path, size)| format!("{} ({})", path.display(), HumanBytes(size)))
+                    .map(|(path, size)| format!("{} ({})", path.display(), size_text(size)))
                     .collect();
                 anyhow!(
-                    "{}. Its largest files are {}; .caprockignore leaves files out",
+                    "{}. Its largest files are {}",
                     reason.trim_end().trim_end_matches('.'),
                     visible(&largest.join(", "))
                 )
