@@ -64,6 +64,8 @@ pub(super) fn routes() -> Vec<Route> {
             .named("cancelTasks").to(Request::cancel_tasks),
         change(POST, "/jobs/{job}/retry", SUBMIT, "Run the failed tasks of a batch job again")
             .named("retryJob").to(Request::retry),
+        change(POST, "/jobs/{job}/clean", RUN, "Delete the stored files of a finished job")
+            .named("cleanJob").to(Request::clean),
         change(POST, "/jobs/{job}/hold", RUN, "Keep a batch job from starting tasks")
             .named("holdJob").to(Request::hold),
         change(POST, "/jobs/{job}/release", RUN, "Let a batch job that is on hold start tasks")

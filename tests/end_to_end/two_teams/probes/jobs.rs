@@ -23,7 +23,7 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
             let is_run = place == team.jobs.len() - 1;
             let applies = match suffix {
                 "/scale" | "/restart" | "/logs" | "/files" => job.name == SERVICE,
-                "/run" | "/pause" | "/resume" => job.name == SCHEDULE && !is_run,
+                "/run" | "/pause" | "/resume" | "/clean" => job.name == SCHEDULE && !is_run,
                 other => other.is_empty(),
             };
             let names = aim.names(&job.name).into_iter().filter(|_| !is_run);
@@ -60,6 +60,7 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         "POST /jobs/{job}/cancel" => on_jobs("/cancel", r#"{"indexes": "7"}"#, &change),
         "POST /jobs/{job}/update" => on_jobs("/update", r#"{"priority": -1}"#, &change),
         "POST /jobs/{job}/retry"
+        | "POST /jobs/{job}/clean"
         | "POST /jobs/{job}/hold"
         | "POST /jobs/{job}/release"
         | "POST /jobs/{job}/restart"

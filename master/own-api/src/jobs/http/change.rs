@@ -2,7 +2,7 @@
 
 use caprock_job_runner::Action;
 use caprock_jobs::JobId;
-use caprock_jobs::api::{Affected, Amendment, Cancelled, Detach, Move, Rollback, Scale};
+use caprock_jobs::api::{Affected, Amendment, Cancelled, Cleaned, Detach, Move, Rollback, Scale};
 
 use super::{Request, Target, parse};
 use crate::api::{Answer, Body, Json, OptionalBody};
@@ -19,6 +19,15 @@ impl Request {
             let done =
                 (answer.already_finished.is_none()).then(|| Audited::job("cancelled", id, ""));
             Ok((Vec::from_iter(done), answer))
+        })
+        .await
+    }
+
+    pub async fn clean(self, Target { job, precondition }: Target) -> Answer<Json<Cleaned>> {
+        let id = self.job_to_change(job).await?;
+        self.change(move |jobs, now| {
+            let answer = jobs.clean(now, id, &precondition)?;
+            Ok((vec![Audited::job("cleaned", id, "")], answer))
         })
         .await
     }
