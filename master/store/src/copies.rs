@@ -58,7 +58,7 @@ impl Store {
     /// Returns the last reports of the members that answer, including this one.
     fn current_reports(&self) -> BTreeMap<MemberId, MemberReport> {
         let answering = self.peers.all().into_iter().filter(|it| !it.is_silent);
-        let others = answering.filter_map(|it| Some((it.id, it.report?)));
+        let others = answering.filter_map(|it| Some((it.id, Arc::unwrap_or_clone(it.report?))));
         others
             .chain([(self.raft.id(), self.own_last_report())])
             .collect()

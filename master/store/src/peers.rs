@@ -43,7 +43,7 @@ pub(crate) struct Peer {
     channel: Channel,
     backlog: Arc<Semaphore>,
     /// Its last report, which stays while it does not answer.
-    pub report: Option<MemberReport>,
+    pub report: Option<Arc<MemberReport>>,
     /// Whether it has failed to answer since that report.
     pub is_silent: bool,
 }
@@ -109,7 +109,7 @@ impl Peers {
             let answer = within(REPORT_TIMEOUT, client.report(ReportRequest {})).await;
             if let Some(known) = self.known.lock().get_mut(&peer.id) {
                 known.is_silent = answer.is_err();
-                known.report = answer.clone().ok().or(peer.report);
+                known.report = answer.clone().ok().map(Arc::new).or(peer.report);
             }
             Some((peer.id, answer.ok()?))
         };

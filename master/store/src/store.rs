@@ -89,7 +89,9 @@ impl Store {
     pub fn report(&self) -> Report {
         let (limit, used) = (self.limit(), self.shelf.ledger().used());
         let peers = self.peers.all().into_iter();
-        let members = peers.filter_map(|it| Some((it.id, it.report?))).collect();
+        let members = peers
+            .filter_map(|it| Some((it.id, Arc::unwrap_or_clone(it.report?))))
+            .collect();
         let own = self.own_last_report();
         Report {
             limit,
