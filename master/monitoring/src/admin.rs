@@ -327,7 +327,7 @@ impl Admin for AdminService {
     ) -> Result<Response<MembersResponse>, Status> {
         let RemoveMemberRequest { member_id, force } = request.into_inner();
         if !force {
-            self.trees.prepare_removal().await;
+            self.trees.prepare_removal(member_id).await;
         }
         self.store
             .remove(member_id, force)

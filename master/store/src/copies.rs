@@ -22,6 +22,8 @@ const TICK: Duration = Duration::from_secs(1);
 const LOST_AFTER: Duration = Duration::from_secs(5);
 /// The interval between searches for the jobs that need lost workspaces, which read all jobs.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
+/// This is well within the timeout of a client's call.
+const REMOVAL_WAIT: Duration = Duration::from_secs(6);
 /// The number of records that one request changes.
 const BATCH: usize = 500;
 
@@ -104,12 +106,23 @@ impl Store {
         copies
     }
 
-    /// Asks the members what they hold, so that a removal is judged by fresh reports.
-    pub async fn prepare_removal(&self) {
-        if has_trees(&self.published.registry_to_keep()) {
+    /// Asks the members what they hold, so that a removal is judged by fresh reports. While the
+    /// member answers and has a last copy, this gives the others a little time to fetch it.
+    pub async fn prepare_removal(&self, member: MemberId) {
+        if !has_trees(&self.published.registry_to_keep()) {
+            return;
+        }
+        // A new membership is noted first, so that the reports are not older than it.
+        self.assess();
+        let deadline = Instant::now() + REMOVAL_WAIT;
+        loop {
+            let answers = Box::pin(self.ask_members()).await.contains_key(&member);
             self.assess();
-            Box::pin(self.ask_members()).await;
-            self.assess();
+            let is_dispensable = self.assessment.lock().dispensable.contains(&member);
+            if is_dispensable || !answers || Instant::now() >= deadline {
+                return;
+            }
+            tokio::time::sleep(TICK / 2).await;
         }
     }
 
