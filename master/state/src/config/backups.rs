@@ -22,8 +22,8 @@ pub struct BackupFlags {
     #[arg(long, default_value_t = 24, value_name = "N", help_heading = "Backups")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub snapshot_retain: u32,
-    /// Shell command that copies a file elsewhere, run for each scheduled snapshot and its key file
-    /// with the path in $SNAPSHOT_FILE; if it fails, the backup has failed
+    /// Shell command that copies a file elsewhere, run for each file of a scheduled snapshot with
+    /// the path in $SNAPSHOT_FILE; if it fails, the backup has failed
     #[arg(long, value_name = "COMMAND", help_heading = "Backups")]
     #[arg(value_parser = command)]
     pub snapshot_command: Option<String>,
