@@ -7,6 +7,8 @@ const MAX_LINE_BYTES: usize = 1 << 20;
 #[derive(Debug)]
 pub struct JsonLines {
     task: String,
+    /// The entry of the task in the `values` of its job.
+    pub value: Option<String>,
     stream: &'static str,
     started_line: Vec<u8>,
 }
@@ -15,6 +17,7 @@ impl JsonLines {
     pub fn new(task: &str, stream: &'static str) -> Self {
         Self {
             task: task.to_owned(),
+            value: None,
             stream,
             started_line: Vec::new(),
         }
@@ -43,7 +46,11 @@ impl JsonLines {
     fn take_line(&mut self) -> String {
         let line = std::mem::take(&mut self.started_line);
         let line = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(&line));
-        let object = serde_json::json!({"task": self.task, "stream": self.stream, "line": line});
+        let mut object =
+            serde_json::json!({"task": self.task, "stream": self.stream, "line": line});
+        if let Some(value) = &self.value {
+            object["value"] = value.as_str().into();
+        }
         format!("{object}\n")
     }
 }

@@ -143,6 +143,12 @@ pub fn one_line(text: &str) -> String {
     shorten(&visible(text), TEXT_MAX).into_owned()
 }
 
+/// Escapes a text like `visible`, and shortens it so that it can stand beside an ID.
+pub fn label(text: &str) -> String {
+    const LABEL_MAX: usize = 60;
+    shorten(&visible(text), LABEL_MAX).into_owned()
+}
+
 /// Returns the first paragraph of a message, without the statistics that Mesos appends.
 pub fn first_paragraph(message: &str) -> &str {
     message.split("\n\n").next().unwrap_or_default()

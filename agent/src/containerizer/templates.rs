@@ -199,6 +199,7 @@ impl Templates {
             Placeholder::Port(_)
             | Placeholder::HostPort(_)
             | Placeholder::Index
+            | Placeholder::Value
             | Placeholder::Count
             | Placeholder::Size(_)
             | Placeholder::Attribute(_)

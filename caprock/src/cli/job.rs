@@ -120,11 +120,13 @@ pub enum JobCommand {
     /// Run the failed tasks of a batch job again
     ///
     /// The job keeps its ID, and the tasks that have succeeded keep their results. It may still be
-    /// running. A job that failed because of a dependency waits for that job again.
+    /// running. Tasks that max_failures has skipped run too. The batch jobs that never started
+    /// because of this one wait for it again, if you may retry them. Cancelled jobs stay cancelled,
+    /// and a dropped update of a service stays dropped.
     Retry {
         #[command(flatten)]
         target: ActionTarget,
-        /// Run these failed, cancelled or unreachable tasks instead, such as 2 or 1,3,7-20
+        /// Run these finished or unreachable tasks instead, such as 2 or 1,3,7-20
         #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES")]
         index: Option<IndexSet>,
         #[command(flatten)]

@@ -262,6 +262,34 @@ mod tests {
     }
 
     #[test]
+    fn values_keep_their_spelling() {
+        let typed = [
+            "0.10", "1e-3", "007", "no", "True", "true", "-1", "0x1F", "1_000", "a b",
+        ];
+        let flow = format!("command: x\nvalues: [{}]", typed.join(", "));
+        let block = format!("command: x\nvalues:\n- {}", typed.join("\n- "));
+        for fields in [flow, block] {
+            assert_eq!(*job(&fields).values, typed);
+        }
+        let json = r#"{"name": "a", "command": "x", "values": [0.10, 1e-3, 7, "x"]}"#;
+        let specs = parse(json, "me").unwrap();
+        assert_eq!(*specs[0].values, ["0.10", "1e-3", "7", "x"]);
+        // The API must not change a value either.
+        assert!(serde_json::from_str::<Found>(json).is_err());
+        for values in [
+            "[]",
+            "a,b",
+            "[[a]]",
+            "[{a: b}]",
+            "[null]",
+            "[a, b]\ncount: 3",
+        ] {
+            let text = format!("name: a\ncommand: x\nvalues: {values}\n");
+            assert!(parse(&text, "me").is_err(), "{values}");
+        }
+    }
+
+    #[test]
     fn null_in_env_of_a_json_file_is_empty_as_in_the_api() {
         let text = r#"{"name": "n", "user": "me", "command": "x",
             "env": {"A": "ä", "B": null, "C": "null", "D":null},

@@ -20,6 +20,7 @@ pub(super) struct Untyped {
     fetch: Option<Spanned<Node>>,
     env: Option<Node>,
     args: Option<Node>,
+    values: Option<Node>,
     sidecars: Option<Node>,
 }
 
@@ -74,7 +75,7 @@ impl Untyped {
             .into_iter()
             .flatten();
         let fields = fields.filter(|it| matches!(it.value, Node::Literal(_)));
-        let lists = self.args.iter().chain(self.of_sidecars("args"));
+        let lists = (self.args.iter().chain(&self.values)).chain(self.of_sidecars("args"));
         let variables = self
             .variables()
             .chain(lists.flat_map(Node::elements))

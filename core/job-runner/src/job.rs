@@ -7,7 +7,7 @@
 //!            └───── retry ◄┘
 //! ```
 //!
-//! A user can take the outcome of a failed or cancelled run back, which makes its job unfinished.
+//! A user can take the outcome of a run back, which makes its job unfinished.
 
 mod live;
 mod record;
@@ -159,7 +159,8 @@ pub struct Job {
     pub spec: Arc<Spec>,
     pub submitted_at: Millis,
     pub phase: Phase,
-    /// Whether a user keeps this batch job from starting tasks.
+    /// Whether a user keeps this batch job from starting tasks. It outlasts the failure of a
+    /// dependency, whose retry requeues this job.
     pub is_on_hold: bool,
     /// The administrator whose hold only an administrator can release. It outlasts the job, so that
     /// cancelling and retrying does not end it.
@@ -209,6 +210,8 @@ pub struct Job {
     pub read_until: Option<Millis>,
     /// Whether a user has released its workspace and deleted its results.
     pub is_cleaned: bool,
+    /// With `max_failures`: the tasks that stayed failed at the last retry, and no longer count.
+    pub earlier_failures: u32,
     /// Set when the job has left the history and was reduced to its outcome.
     pub expired: Option<Totals>,
     /// The runs, ordered by index. A schedule has no runs of its own. The runs of a service beyond
@@ -262,6 +265,7 @@ impl Job {
             is_unneeded: false,
             read_until: None,
             is_cleaned: false,
+            earlier_failures: 0,
             expired: None,
             runs: Vec::new(),
             history: BTreeMap::new(),
@@ -457,6 +461,8 @@ pub struct Run {
     /// Whether a user has cancelled this run by itself.
     pub is_cancelled: bool,
     pub cancelled_by: Option<String>,
+    /// Whether it was cancelled because its job has reached `max_failures`.
+    pub is_skipped: bool,
     pub attempts: Attempts,
     /// Agents on which recent attempts failed, oldest first.
     pub failed_on: Vec<String>,

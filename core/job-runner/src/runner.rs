@@ -255,6 +255,7 @@ impl Jobs {
         if self.hosts.are_known && (self.hosts.have_changed || is_lost) {
             self.review_agents(now);
         }
+        self.apply_failure_limits(now);
         self.report_starts(now);
         self.advance_rollouts(now);
         if self.hosts.are_known && self.downtime.needs_stamp(now, &self.mode, &self.jobs) {

@@ -143,17 +143,45 @@ pub struct CancelTasks {
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Retry {
-    /// The indexes of failed or cancelled tasks. By default all failed tasks run again.
+    /// The indexes of finished or unreachable tasks. By default the failed tasks run again, and
+    /// those that `max_failures` has skipped.
     pub indexes: Option<IndexSet>,
 }
 
-/// The response to an action on single tasks of a batch job.
+/// The response to the cancellation of single tasks of a batch job.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ChangedTasks {
     pub id: JobId,
     /// The indexes of the tasks that the request has changed. It is absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub indexes: Option<IndexSet>,
+}
+
+/// The response to the action `retry`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Retried {
+    pub id: JobId,
+    /// The indexes of the tasks that run again. It is absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub indexes: Option<IndexSet>,
+    /// The batch jobs that never started because of this one, and now wait for it again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub requeued: Vec<Dependent>,
+    /// The other jobs that stopped waiting for it, as far as the caller may see them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left: Vec<Dependent>,
+}
+
+/// A job that has waited for a retried one, directly or through others.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "DependentJob")]
+pub struct Dependent {
+    pub id: JobId,
+    /// Its name, as `NAME@TEAM` outside the default team.
+    pub name: String,
+    /// Why it was not requeued.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 /// What must be true of the jobs that a request changes.

@@ -1,5 +1,6 @@
 //! Validation of job specifications. Each problem names its field, so that tools can show the line.
 
+mod arrays;
 mod container;
 mod deadlines;
 mod dns_names;
@@ -81,7 +82,7 @@ fn check_fields(spec: &Spec) -> Result<(), Problem> {
     check_named_ports(spec)?;
     check_placement(spec)?;
     check_count(spec)?;
-    check_array(spec)?;
+    arrays::check(spec)?;
     check_gang(spec)?;
     check_environment(spec)?;
     container::check(spec)?;
@@ -152,23 +153,6 @@ pub fn check_count(spec: &Spec) -> Result<(), Problem> {
     if !(least..=COUNT_MAX).contains(&spec.count) {
         let text = format!("{} is not between {least} and {COUNT_MAX}", spec.count);
         return problem("count", text);
-    }
-    Ok(())
-}
-
-fn check_array(spec: &Spec) -> Result<(), Problem> {
-    let Some(indexes) = &spec.array else {
-        return Ok(());
-    };
-    if spec.service.is_some() {
-        return problem("array", "it applies to batch jobs: use 'count'");
-    }
-    if spec.gang {
-        return problem("array", "the ranks of a gang start at 0: use 'count'");
-    }
-    // A definition that was read from the cluster has both fields.
-    if ![1, indexes.count()].contains(&spec.count) {
-        return problem("count", "'array' sets the number of tasks: remove it");
     }
     Ok(())
 }

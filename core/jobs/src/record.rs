@@ -279,6 +279,9 @@ pub struct JobRecord {
     /// Added in log revision 9.
     #[serde(default, skip_serializing_if = "is_default")]
     pub unneeded: bool,
+    /// Added in log revision 12, for jobs with `max_failures`: the failed tasks that do not count.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub earlier_failures: u32,
     /// Added in log revision 10.
     #[serde(default, skip_serializing_if = "is_default")]
     pub forced: bool,
@@ -406,6 +409,9 @@ pub struct RunRecord {
     /// Added in log revision 12: the numbers of the tasks under which a machine has crashed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub crashes: Vec<u32>,
+    /// Added in log revision 12: whether its job has given up because of `max_failures`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skipped: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

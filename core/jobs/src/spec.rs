@@ -28,6 +28,7 @@ mod trees;
 pub mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use caprock_model::team;
 use caprock_model::template::Placeholder;
@@ -36,7 +37,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::ids::Index;
 pub use count::Omitted;
-use fields::{Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text};
+use fields::{
+    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text, Words,
+};
 pub use fields::{Megabytes, Span};
 pub use file::{Contents, File, FileMode};
 pub use identity::Identity;
@@ -272,6 +275,18 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
     #[schemars(transform = Since(12))]
     pub inputs: Vec<String>,
+    /// Runs one task for each of these values, which it finds in `$CAPROCK_JOB_VALUE` exactly as it
+    /// is written. It sets `count`, and `array` may give the tasks their indexes. The HTTP API
+    /// takes a fraction only in quotes.
+    #[serde(default, skip_serializing_if = "is_default", with = "Words")]
+    #[schemars(transform = Since(12))]
+    pub values: Arc<[String]>,
+    /// An array gives up when this many tasks have failed after all their `retries`. Running tasks
+    /// finish, but none starts or is retried, and the job fails. `caprock job retry` runs the
+    /// failed and the skipped tasks, and starts the count again. The default is no limit.
+    #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
+    #[schemars(transform = Since(12))]
+    pub max_failures: u32,
     /// What `workspace`, `results` and `inputs` refer to. The leader sets it at submission.
     #[serde(skip)]
     pub sources: Option<Sources>,
@@ -518,6 +533,8 @@ impl Spec {
             workspace: None,
             results: Vec::new(),
             inputs: Vec::new(),
+            values: Arc::default(),
+            max_failures: 0,
             sources: None,
         }
     }
@@ -531,6 +548,7 @@ impl Spec {
             team: self.team.clone(),
             count: self.count,
             array: self.array.clone(),
+            values: Arc::clone(&self.values),
             ports: self.ports,
             named_ports: self.named_ports.clone(),
             container_ports: self.container_ports.clone(),
@@ -568,7 +586,23 @@ impl Spec {
 
     /// Returns whether the job's tasks are told apart by their indexes, unlike the ranks of a gang.
     pub fn is_array(&self) -> bool {
-        self.array.is_some() || (self.count > 1 && !self.gang)
+        self.array.is_some() || !self.values.is_empty() || (self.count > 1 && !self.gang)
+    }
+
+    /// Returns the number of tasks, which `array` or `values` set if `count` is left at 1.
+    pub fn task_count(&self) -> u32 {
+        let of_values = u32::try_from(self.values.len()).ok().filter(|it| *it > 0);
+        let implied = self.array.as_ref().map(IndexSet::count).or(of_values);
+        implied.filter(|_| self.count == 1).unwrap_or(self.count)
+    }
+
+    /// Returns the entry of `values` for the task with this index.
+    pub fn value_of(&self, task_index: u32) -> Option<&str> {
+        if self.values.is_empty() {
+            return None;
+        }
+        let value = self.values.get(self.run_of(task_index)?.position())?;
+        Some(value.as_str())
     }
 
     /// Returns the index by which users and the task itself know a run. It differs from the run's

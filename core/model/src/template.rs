@@ -38,6 +38,8 @@ pub enum Placeholder<'a> {
     /// The domain of the services of the job's team, such as `shop.jobs.caprock`.
     DnsDomain,
     Index,
+    /// The task's entry in the job's `values`.
+    Value,
     /// The path of the sandbox, as the task sees it.
     Sandbox,
     Secret(&'a str),
@@ -52,12 +54,13 @@ pub enum Placeholder<'a> {
 
 impl<'a> Placeholder<'a> {
     /// The placeholders that take no name.
-    pub const SIMPLE: [Self; 14] = [
+    pub const SIMPLE: [Self; 15] = [
         Self::Address,
         Self::HostAddress,
         Self::DnsName,
         Self::DnsDomain,
         Self::Index,
+        Self::Value,
         Self::Sandbox,
         Self::Count,
         Self::Size(Size::of("cpus")),
@@ -99,6 +102,7 @@ impl fmt::Display for Placeholder<'_> {
             Self::DnsName => f.write_str("dns_name"),
             Self::DnsDomain => f.write_str("dns_domain"),
             Self::Index => f.write_str("index"),
+            Self::Value => f.write_str("value"),
             Self::Sandbox => f.write_str("sandbox"),
             Self::Secret(name) => write!(f, "secret.{name}"),
             Self::Count => f.write_str("count"),
@@ -115,7 +119,7 @@ impl fmt::Display for Placeholder<'_> {
 pub enum Part<'a> {
     Text(&'a str),
     Value(Placeholder<'a>),
-    /// A secret, an attribute or a value of a gang, and its encoding. No other value needs one.
+    /// A placeholder that can stand for any text or for a list, and its encoding.
     Encoded(Placeholder<'a>, Filter),
 }
 
@@ -128,7 +132,7 @@ pub enum Error {
     Unknown(String),
     #[error(transparent)]
     Filter(#[from] UnknownFilter),
-    #[error("'{0}' takes no filter: only secrets, attributes and 'gang' do")]
+    #[error("'{0}' takes no filter: only secrets, attributes, 'value' and 'gang' do")]
     Filtered(String),
 }
 
@@ -169,7 +173,10 @@ fn parse_part(inside: &str) -> Result<(Part<'_>, &str), Error> {
     let part = match (placeholder, Filter::split(name)?.1) {
         (_, None) => Part::Value(placeholder),
         (
-            Placeholder::Secret(_) | Placeholder::Attribute(_) | Placeholder::Gang(..),
+            Placeholder::Secret(_)
+            | Placeholder::Attribute(_)
+            | Placeholder::Value
+            | Placeholder::Gang(..),
             Some(filter),
         ) => Part::Encoded(placeholder, filter),
         (_, Some(_)) => return Err(Error::Filtered(quote(&placeholder.to_string()))),
@@ -297,7 +304,7 @@ mod tests {
             ("{{ secret. }}", "there is no placeholder 'secret.'"),
             (
                 "{{ port.a | url }}",
-                "'port.a' takes no filter: only secrets, attributes and 'gang' do",
+                "'port.a' takes no filter: only secrets, attributes, 'value' and 'gang' do",
             ),
             (
                 "{{ secret.a | b }}",

@@ -91,6 +91,19 @@ pub struct FieldFlags {
     /// Indexes of the tasks instead of --count, such as 1-10 or 1,3,7-20:2
     #[arg(long, value_parser = IndexSet::parse, value_name = "INDEXES", conflicts_with = "count")]
     pub array: Option<IndexSet>,
+    /// Run one task for each value, available as $CAPROCK_JOB_VALUE; replaces those of a file,
+    /// where a value can also contain commas
+    #[arg(
+        long,
+        value_name = "VALUE,...",
+        value_delimiter = ',',
+        conflicts_with = "count"
+    )]
+    #[arg(allow_hyphen_values = true)]
+    pub values: Vec<String>,
+    /// Start no further task once this many have failed
+    #[arg(long, value_name = "N")]
+    pub max_failures: Option<u32>,
     /// Number of retries for a failed task
     #[arg(long)]
     pub retries: Option<u32>,

@@ -111,7 +111,22 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     if let Some(warning) = flags.ports.and_then(file::ports_warning) {
         eprintln!("warning: --ports: {warning}");
     }
+    if !flags.values.is_empty() {
+        ensure!(
+            flags.values != [""],
+            "--values: the list is empty: add a value"
+        );
+        // A definition that was read from the cluster has the count of its own values.
+        if !spec.values.is_empty() {
+            spec.count = 1;
+        }
+        spec.values = flags.values.as_slice().into();
+    }
     if let Some(count) = flags.count {
+        ensure!(
+            spec.values.is_empty(),
+            "--count: the job has one task for each of its values: pass --values instead"
+        );
         (spec.count, spec.array) = (count, None);
         spec.count_omitted = Omitted(false);
     }
@@ -121,6 +136,7 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     put(&mut spec.retries, flags.retries);
     put(&mut spec.priority, flags.priority);
     put(&mut spec.max_running, flags.max_running);
+    put(&mut spec.max_failures, flags.max_failures);
     put(&mut spec.backoff, flags.backoff.map(Some));
     put(&mut spec.time_limit, flags.time_limit.map(Some));
     put(&mut spec.warn_before, flags.warn_before.map(Some));

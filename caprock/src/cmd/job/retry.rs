@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::api::ChangedTasks;
+use caprock_jobs::api::Retried;
 use caprock_jobs::spec::IndexSet;
 use http::Method;
 use serde_json::json;
@@ -21,18 +21,25 @@ pub fn run(
     let client = Client::new(&flags.target);
     let path = format!("{}/retry", path_of(&target.job));
     let body = json!({ "indexes": indexes }).to_string();
-    let changed: ChangedTasks =
-        block_on(client.send_if(&target.condition, Method::POST, &path, body))??;
+    let changed: Retried = block_on(client.send_if(&target.condition, Method::POST, &path, body))??;
     match flags.output {
         Format::Json => output::print_one(&changed)?,
         Format::Table => {
             let tasks = changed.indexes.map(|it| format!(" {}", name_tasks(&it)));
-            let line = format!(
+            let mut text = format!(
                 "job {}: retrying{}\n",
                 changed.id,
                 tasks.unwrap_or_default()
             );
-            output::write_out(line.as_bytes())?;
+            for job in changed.requeued.iter().chain(&changed.left) {
+                let result = match &job.reason {
+                    Some(reason) => format!("not requeued: {reason}"),
+                    None => "requeued".to_owned(),
+                };
+                text += &output::visible(&format!("job {} ({}): {result}", job.id, job.name));
+                text.push('\n');
+            }
+            output::write_out(text.as_bytes())?;
         }
     }
     let Some(waiting) = waiting else {

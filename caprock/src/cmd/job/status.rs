@@ -62,7 +62,10 @@ impl Row for TaskRow {
         };
         let cpu_time = |ms| output::duration(DurationMs(i64::try_from(ms).unwrap_or(i64::MAX)));
         vec![
-            task.index.to_string(),
+            match &task.value {
+                Some(value) => format!("{} ({})", task.index, output::label(value)),
+                None => task.index.to_string(),
+            },
             format!("{}{health}", task.state),
             agent.unwrap_or_default(),
             hostname.clone().unwrap_or_default(),
@@ -284,6 +287,9 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     }
     let time_limit = spec.time_limit.map(|limit| output::duration(limit.0));
     facts.extend(time_limit.map(|limit| Fact::new("time limit", &limit)));
+    if spec.max_failures > 0 {
+        facts.push(Fact::new("max failures", &spec.max_failures));
+    }
     if spec.gang {
         facts.push(Fact::new("gang", "the tasks start and stop together"));
     }

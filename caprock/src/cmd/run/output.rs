@@ -99,6 +99,16 @@ impl Output {
         }
     }
 
+    /// Names the task's entry in the `values` of its job wherever its ID is printed.
+    pub fn show_value(&mut self, task: &str, value: &str) {
+        if let Some(prefix) = &mut self.prefix {
+            *prefix = format!("{task} ({}): ", crate::output::label(value));
+        }
+        for json in self.tails.iter_mut().filter_map(|it| it.json.as_mut()) {
+            json.value = Some(value.to_owned());
+        }
+    }
+
     /// Reads the next piece of new output, or `None` if there is none.
     ///
     /// # Errors

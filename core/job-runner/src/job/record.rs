@@ -60,6 +60,7 @@ impl Stored for Job {
             ended_at: self.ended_at.map(|at| at.0),
             reason: self.reason.clone(),
             unneeded: self.is_unneeded,
+            earlier_failures: self.earlier_failures,
             action_key: self.action_key.clone(),
             schedule: ScheduleRecord {
                 paused: self.schedule.paused,
@@ -128,6 +129,7 @@ impl Stored for Job {
             ended_at: record.ended_at.map(Millis),
             reason: record.reason,
             is_unneeded: record.unneeded,
+            earlier_failures: record.earlier_failures,
             action_key: record.action_key,
             schedule: ScheduleLog {
                 paused: record.schedule.paused,
@@ -230,6 +232,7 @@ impl Stored for Run {
             worked: self.has_worked,
             cut_off: self.was_cut_off,
             cancelled: self.is_cancelled,
+            skipped: self.is_skipped,
             cancelled_by: self.cancelled_by.clone(),
             extension: self.extension.map(|(number, limit)| (number, limit.0)),
             counted: self.counted.as_ref().map(|it| it.up_to),
@@ -270,6 +273,7 @@ impl Stored for Run {
             has_worked: record.worked,
             was_cut_off: record.cut_off,
             is_cancelled: record.cancelled,
+            is_skipped: record.skipped,
             counted: record.counted.map(|up_to| Counted {
                 up_to,
                 except: record.uncounted,

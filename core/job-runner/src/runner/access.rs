@@ -18,6 +18,7 @@ mod guarded;
 mod host_paths;
 mod judge;
 mod lookups;
+mod retries;
 
 use caprock_jobs::spec::slurm::ENVIRONMENT_PREFIX;
 use caprock_registry::Registry;

@@ -5,6 +5,7 @@ pub(super) mod agents;
 pub(super) mod end;
 pub(super) mod eviction;
 mod failed_launches;
+mod failure_limit;
 mod gangs;
 mod interruptions;
 pub(super) mod live;

@@ -57,6 +57,8 @@ pub(crate) struct Queue {
     pub ready: BTreeSet<(JobId, Index)>,
     /// The runs that wait for the end of a backoff.
     pub delayed: BTreeSet<(Millis, JobId, Index)>,
+    /// The jobs with `max_failures` in which a task has failed or become ready since the last tick.
+    pub(crate) may_give_up: BTreeSet<JobId>,
     /// The batch jobs with runs in `ready`, by the role that they name. A view shares them.
     pub(crate) batch: BTreeMap<Option<String>, Arc<BatchJobs>>,
     pub(crate) requests: Requests,
@@ -149,10 +151,18 @@ impl Queue {
         self.is_due = is_due;
     }
 
+    /// Has the next tick decide whether a job gives up.
+    pub fn review_failure_limit(&mut self, job: &Job) {
+        if job.spec.max_failures > 0 {
+            self.may_give_up.insert(job.id);
+        }
+    }
+
     /// Adds a run that has no task.
     pub fn insert(&mut self, job: &Job, index: Index) {
         let is_first = !self.has_ready(job.id);
         self.ready.insert((job.id, index));
+        self.review_failure_limit(job);
         self.is_due = true;
         if is_first {
             self.pace.note_arrival(job.id);

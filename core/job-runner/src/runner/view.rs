@@ -257,7 +257,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
         unhealthy: unhealthy(job),
         unreachable: unreachable(job),
         awaited_agent: job.silent_writer().map(|task| task.agent.id.clone()),
-        on_hold: job.is_on_hold,
+        on_hold: job.is_on_hold && !job.phase.is_finished(),
         position: None,
         expected_start: None,
         obstacle: None,
@@ -302,7 +302,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
             return reason.unwrap_or_default();
         }
     }
-    let mut parts = Vec::new();
+    let mut parts = Vec::from_iter(job.note_on_failure_limit());
     if job.pending.is_some() {
         parts.push(format!("the update is {}", blockers()));
     }
@@ -573,7 +573,10 @@ fn tasks(job: &Job, explainer: &Explainer<'_>) -> Vec<Task> {
     let mut tasks = Vec::new();
     for (index, run) in job.used_runs().chain(kept_surplus(job)) {
         let index = Index(job.spec.task_index(index));
-        tasks.push(task(index, run, explainer));
+        tasks.push(Task {
+            value: job.spec.value_of(index.0).map(str::to_owned),
+            ..task(index, run, explainer)
+        });
         // The entry of a run has room for its live task and for one other.
         tasks.extend(run.previous().iter().skip(1).map(|other| {
             let mut alone = Run::default();

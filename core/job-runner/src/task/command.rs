@@ -78,6 +78,9 @@ fn default_variables(
         ("CAPROCK_JOB_COUNT", spec.count.to_string()),
     ];
     variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    if let Some(value) = spec.value_of(index.0) {
+        variables.insert("CAPROCK_JOB_VALUE".to_owned(), value.to_owned());
+    }
     variables.extend(
         spec.team()
             .map(|it| ("CAPROCK_TEAM".to_owned(), it.to_owned())),

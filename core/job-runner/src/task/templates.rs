@@ -27,6 +27,7 @@ pub(super) fn fill(spec: &Spec, template: &str, values: Values<'_>) -> Filled {
         Placeholder::Port(name) => Some(container::inner_port(spec, port(name)?).to_string()),
         Placeholder::HostPort(name) => Some(port(name)?.1.to_string()),
         Placeholder::Index => Some(index.to_string()),
+        Placeholder::Value => spec.value_of(index.0).map(str::to_owned),
         Placeholder::Count => Some(spec.count.to_string()),
         Placeholder::Size(size) => Some(site::size(spec, size)),
         Placeholder::Attribute(name) => site.attribute(name),

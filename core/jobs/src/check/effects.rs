@@ -16,6 +16,12 @@ pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
             "without 'retries': add that, or remove this",
         ),
         (
+            "max_failures",
+            spec.max_failures >= spec.task_count().max(1),
+            "unless the job has more tasks than that: lower it, or set 'retries' to limit the \
+             attempts of one task",
+        ),
+        (
             "duration",
             spec.duration.is_some() && is_service,
             "on a service: remove it",

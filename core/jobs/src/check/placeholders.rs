@@ -93,7 +93,10 @@ fn leftover<'a>(
     is_file: bool,
 ) -> Option<(String, Option<Placeholder<'a>>)> {
     let is_variable = |inside: &str| inside.trim_start().starts_with("var.");
-    let is_foreign = |inside: &str| placeholder_in(inside).is_none() && !is_variable(inside);
+    let is_foreign = |inside: &str| match placeholder_in(inside) {
+        Some(Placeholder::Value) => spec.values.is_empty(),
+        found => found.is_none() && !is_variable(inside),
+    };
     let is_foreign_template = text.contains("{%") || braced(text).any(is_foreign);
     // A job may carry a job file, which has variables of its own.
     let declares_variables = text.lines().any(|it| it.trim_end().ends_with("variables:"));
@@ -104,6 +107,7 @@ fn leftover<'a>(
         {
             true
         }
+        Some(Placeholder::Value) if spec.values.is_empty() => false,
         // Other programs also have values with names such as `index`.
         Some(_) => !is_foreign_template && !declares_variables,
         None => is_variable(inside) && !declares_variables,
@@ -243,6 +247,7 @@ fn placeholder_for(variable: &str) -> Option<String> {
     }
     let placeholder = match variable {
         "CAPROCK_JOB_INDEX" => Placeholder::Index,
+        "CAPROCK_JOB_VALUE" => Placeholder::Value,
         "CAPROCK_JOB_COUNT" => Placeholder::Count,
         "MESOS_SANDBOX" => Placeholder::Sandbox,
         DNS_NAME_VARIABLE => Placeholder::DnsName,

@@ -72,7 +72,7 @@ fn suggest(spec: &Spec, unknown: &str) -> String {
         }
         None => format!(
             "there are port.NAME, host_port.NAME, address, host_address, dns_name, dns_domain, \
-             index, count, cpus, mem, disk, gpus, attribute.NAME, gang.hosts, gang.ports, \
+             index, count, value, cpus, mem, disk, gpus, attribute.NAME, gang.hosts, gang.ports, \
              gang.peers, sandbox and secret.NAME; {BRACES}"
         ),
     }

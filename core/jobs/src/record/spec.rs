@@ -196,6 +196,10 @@ pub struct SpecRecord {
     results: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     inputs: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    values: Arc<[String]>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    max_failures: u32,
     /// The owner of the trees, and the ID of each job in `inputs`.
     #[serde(default, skip_serializing_if = "is_default")]
     sources: Option<(String, Vec<JobId>)>,
@@ -406,6 +410,8 @@ impl Stored for Arc<Spec> {
             workspace: spec.workspace,
             results: spec.results,
             inputs: spec.inputs,
+            values: spec.values,
+            max_failures: spec.max_failures,
             sources: spec.sources.map(|it| (it.owner, it.inputs)),
             force_pull: spec.force_pull,
             image_user: spec.image_user,
@@ -498,6 +504,8 @@ impl Stored for Arc<Spec> {
             workspace: record.workspace,
             results: record.results,
             inputs: record.inputs,
+            values: record.values,
+            max_failures: record.max_failures,
             sources: (record.sources).map(|(owner, inputs)| Sources { owner, inputs }),
             force_pull: record.force_pull,
             image_user: record.image_user,

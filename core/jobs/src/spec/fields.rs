@@ -5,10 +5,12 @@ mod amounts;
 mod duration;
 mod forms;
 mod shapes;
+mod words;
 
 pub use amounts::Megabytes;
 pub use duration::Span;
 pub use forms::Either;
 pub(crate) use forms::{
-    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text, or_text,
+    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text, Words,
+    or_text,
 };

@@ -4,7 +4,7 @@ use super::schema::field_names;
 use super::{Service, Spec};
 
 /// A field, and its names elsewhere in lower case without separators.
-const SYNONYMS: [(&str, &[&str]); 18] = [
+const SYNONYMS: [(&str, &[&str]); 20] = [
     ("count", &["replicas", "instances", "scale", "completions"]),
     ("mem", &["memory", "ram", "memlimit", "memorymb"]),
     ("cpus", &["cpu", "cores"]),
@@ -16,6 +16,8 @@ const SYNONYMS: [(&str, &[&str]); 18] = [
     ("retries", &["backofflimit", "maxretries"]),
     ("time_limit", &["timeout", "activedeadlineseconds"]),
     ("max_running", &["parallelism"]),
+    ("max_failures", &["maxfailedindexes", "failfast"]),
+    ("values", &["withitems", "matrix", "foreach"]),
     ("constraints", &["nodeselector", "affinity", "placement"]),
     ("fetch", &["uris", "artifact", "artifacts"]),
     (

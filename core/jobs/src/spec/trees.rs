@@ -32,7 +32,7 @@ impl Spec {
 
     /// Returns whether the results of each task are in a directory named after its index.
     pub fn has_task_directories(&self) -> bool {
-        self.array.is_some() || self.count > 1
+        self.is_array() || self.count > 1
     }
 
     /// Returns the jobs whose results the tasks read.

@@ -16,6 +16,9 @@ use crate::timeline::{Agent, EndReason};
 #[schemars(rename = "Run")]
 pub struct Task {
     pub index: Index,
+    /// Its entry in the job's `values`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
     /// `waiting`, `starting`, `running`, `stopping`, `unreachable`, or the outcome.
     pub state: RunState,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -67,6 +67,9 @@ impl Log {
         if flags.output == Format::Json {
             output.write_as_json(id);
         }
+        if let Some(value) = detail.spec.value_of(attempt.position().0) {
+            output.show_value(id, value);
+        }
         Self {
             attempt,
             output,

@@ -93,10 +93,8 @@ impl JobTable {
                 specs.iter().map(Change::new_job).chain(grown).collect()
             }
             Request::Cancel(id) => of_job(id, &|job| vec![Change::stops(&job.spec)]),
-            Request::Retry(id) => of_job(id, &|job| match job.phase {
-                // The retry is refused, and the job's environment may have been deleted.
-                Phase::Succeeded => vec![Change::stops(&job.spec)],
-                _ => vec![Change::stops(&job.spec), Change::new_job(&job.spec)],
+            Request::Retry(id) => of_job(id, &|job| {
+                vec![Change::stops(&job.spec), Change::new_job(&job.spec)]
             }),
             Request::Act(id, action) => of_job(id, &|job| changes_of_action(self, job, action)),
             Request::Move(id, moved) => of_job(id, &|job| {

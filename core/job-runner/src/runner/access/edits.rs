@@ -219,19 +219,6 @@ impl Guarded<'_> {
         Ok(cancelled)
     }
 
-    /// Runs tasks of a batch job again, and returns them.
-    pub fn retry(
-        &mut self,
-        id: JobId,
-        indexes: Option<&IndexSet>,
-        edit: &Edit,
-    ) -> Result<Option<IndexSet>, Rejection> {
-        let mut jobs = self.permit(Request::Retry(id))?;
-        jobs.preconditions()
-            .check_change(id, &edit.precondition, &edit.key)?;
-        Ok(jobs.retry(id, indexes, &edit.key)?)
-    }
-
     /// Moves a service or a schedule to another team. That takes an administrator, because it takes
     /// the job's routes and data from one team and gives them to another.
     pub fn move_to(

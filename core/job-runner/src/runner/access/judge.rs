@@ -196,6 +196,8 @@ impl Judge<'_> {
             named_ports: _,
             stop_grace: _,
             max_running: _,
+            max_failures: _,
+            values: _,
             constraints: _,
             spread: _,
             one_per_agent: _,

@@ -65,6 +65,10 @@ fn outline(spec: &Spec) -> Spec {
         gpus: spec.gpus,
         count: spec.count,
         array: spec.array.clone().filter(|_| spec.count == 1),
+        values: match &*spec.values {
+            [only] => [shortened(only)].into(),
+            _ => [].into(),
+        },
         service: spec.service.as_ref().map(|_| Service::default()),
         schedule: spec.schedule.clone(),
         time_zone: spec.time_zone.clone(),

@@ -347,6 +347,7 @@ impl Jobs {
         let is_excused = self.excuse_failed_launch(now, (id, index), task, end);
         self.note_crash((id, index), task.number, end);
         let job = &self.jobs[&id];
+        self.queue.review_failure_limit(job);
         let last = job.end_without_restart(index, end);
         let end = last.as_ref().unwrap_or(end);
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
@@ -419,7 +420,9 @@ impl Jobs {
         let job = self.jobs.get(&id);
         let is_batch = job.is_some_and(|job| !job.is_service() && !job.spec.gang);
         let is_waiting = self.jobs.run(id, index).is_some_and(|run| {
-            run.ended == place.number && run.live().is_none() && run.outcome.is_none()
+            // A user may have asked to repeat a task whose success is reported twice.
+            let is_known = (run.attempts.last()).is_some_and(|it| it.state == end.state);
+            run.ended == place.number && run.live().is_none() && run.outcome.is_none() && !is_known
         });
         if !(is_batch && is_waiting && end.state == TaskState::TaskFinished) {
             return;

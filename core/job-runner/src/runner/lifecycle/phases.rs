@@ -80,6 +80,7 @@ impl Jobs {
         if job.runs.iter().rev().any(is_open) {
             return;
         }
+        let gave_up = job.note_on_failure_limit();
         let job = &mut self.jobs[&id];
         let first = |outcome| {
             let mut runs = Index::all().zip(&job.runs);
@@ -90,7 +91,12 @@ impl Jobs {
             _ if job.phase == Phase::Cancelling => Phase::Cancelled,
             _ if job.has_rank_0_succeeded() => Phase::Succeeded,
             (Some((index, run)), _) => {
-                job.reason = failure_reason(job.runs.len(), index, run);
+                let failure = failure_reason(job.runs.len(), index, run);
+                job.reason = Vec::from_iter(gave_up.into_iter().chain([failure])).join("; ");
+                Phase::Failed
+            }
+            _ if gave_up.is_some() => {
+                job.reason = gave_up.unwrap_or_default();
                 Phase::Failed
             }
             (None, Some((index, _))) => {
@@ -235,7 +241,9 @@ impl Jobs {
                     true => Phase::Cancelled,
                     false => Phase::Failed,
                 };
+                let is_on_hold = job.is_on_hold;
                 self.mark_finished(now, id, phase);
+                self.jobs[&id].is_on_hold = is_on_hold;
                 return true;
             }
             Phase::Active => {

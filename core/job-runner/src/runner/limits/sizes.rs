@@ -185,7 +185,7 @@ impl Sizes {
         if share.fits(REQUEST_BYTES_MAX, Work::Accepted) {
             return Lack::default();
         }
-        let size = size_of(&job.spec) * if job.spec.gang { job.width() } else { 1 };
+        let size = size_of_task(&job.spec) * if job.spec.gang { job.width() } else { 1 };
         let first_task = self.admit(job, size, Work::Accepted).err();
         // An update to much larger instances is growth, although each of them replaces one.
         let keeps_size = |old: &Fallback| account::replaces(size, size_of(&old.spec));
@@ -236,6 +236,22 @@ impl Lack {
 
 fn size_of(spec: &Spec) -> usize {
     serde_json::to_vec(spec).map_or(0, |json| json.len())
+}
+
+/// Estimates the size of one task, which has only its own entry of `values`.
+fn size_of_task(spec: &Spec) -> usize {
+    let longest = spec.values.iter().map(String::len).max();
+    longest.map_or_else(
+        || size_of(spec),
+        |longest| {
+            let values = [].into();
+            longest
+                + size_of(&Spec {
+                    values,
+                    ..spec.clone()
+                })
+        },
+    )
 }
 
 /// Returns how often a specification counts. The registry counts job records twice.

@@ -100,12 +100,12 @@ impl Jobs {
     }
 
     /// Queues tasks of a batch job again with all of their retries, and returns them. By default
-    /// these are the failed ones. A named task may also be on an agent without contact. A finished
-    /// job becomes unfinished, and keeps its ID. Repeating the call with the same non-empty `key`
-    /// has no further effect.
+    /// these are the failed and the skipped ones. A named task may have any outcome, or be on an
+    /// agent without contact. A finished job becomes unfinished, and keeps its ID. Repeating the
+    /// call with the same non-empty `key` has no further effect.
     ///
     /// # Errors
-    /// A task has succeeded or is known to run, or the job could not be submitted now.
+    /// A task is known to run, or the job could not be submitted now.
     pub fn retry(
         &mut self,
         id: JobId,
@@ -140,13 +140,17 @@ impl Jobs {
             let run = &mut self.jobs[(id, index)];
             // A run that was cancelled right after a failover may have had a task of which the
             // runner never learned. Its number must not be used again.
-            let may_have_task = run.outcome == Some(Outcome::Cancelled);
+            let may_have_task = run.outcome == Some(Outcome::Cancelled) && !run.is_skipped;
             run.ended = run.ended.saturating_add(may_have_task.into());
             (run.outcome, run.is_cancelled, run.failures) = (None, false, 0);
             run.cancelled_by = None;
+            run.is_skipped = false;
             run.crashes.clear();
             self.changed.insert(Key::Run(id, index));
             self.restart_stuck(id, index);
+        }
+        if self.jobs[&id].restart_failure_count() {
+            self.changed.insert(Key::Job(id));
         }
         self.enqueue(id);
         Ok(retried)
@@ -211,7 +215,7 @@ impl Jobs {
         job.reason.clear();
         (job.is_unneeded, job.is_cleaned) = (false, false);
         job.timeline.cancelled_by = None;
-        job.is_on_hold = job.held_by.is_some();
+        job.is_on_hold |= job.held_by.is_some();
         // The deployment that it has waited for may have failed, and been corrected since.
         for dependency in &mut job.after {
             let service = self.jobs.get(&dependency.job);
@@ -263,9 +267,17 @@ impl Job {
 
     fn runs_to_retry(&self, indexes: Option<&IndexSet>) -> Result<Vec<Index>, Refusal> {
         match self.phase {
-            Phase::Succeeded => return Err(self.conflict("has succeeded: submit it again")),
+            Phase::Succeeded if indexes.is_none() => {
+                return Err(self.conflict(
+                    "has succeeded: submit it again, or name the indexes of the tasks to repeat",
+                ));
+            }
             Phase::Cancelling => return Err(self.conflict("is being cancelled: wait for it")),
-            Phase::Blocked | Phase::Active | Phase::Failed | Phase::Cancelled => {}
+            Phase::Blocked
+            | Phase::Active
+            | Phase::Succeeded
+            | Phase::Failed
+            | Phase::Cancelled => {}
         }
         let runs = match indexes {
             Some(indexes) => self.runs_with(indexes)?,
@@ -282,8 +294,8 @@ impl Job {
         }
         if runs.is_empty() {
             return Err(self.conflict(
-                "has no failed task: to run cancelled or unreachable tasks again, name their \
-                 indexes",
+                "has no failed task: to run other finished or unreachable tasks again, name \
+                 their indexes",
             ));
         }
         if self.spec.gang {
@@ -294,15 +306,14 @@ impl Job {
         }
         for index in &runs {
             let run = &self.runs[index.position()];
-            let obstacle = match run.outcome {
-                Some(Outcome::Succeeded) => "has succeeded",
+            match run.outcome {
                 Some(_) if run.tasks().next().is_none() => continue,
                 None if run.stuck_task().is_some() => continue,
-                Some(_) | None => "has not finished",
-            };
+                Some(_) | None => {}
+            }
             return Err(Refusal::Conflict(format!(
-                "task {} of job {} {obstacle}: name only tasks that have failed, were cancelled or \
-                 are unreachable",
+                "task {} of job {} has not finished: name only tasks that have finished or are \
+                 unreachable",
                 self.spec.task_index(*index),
                 self.id
             )));
@@ -310,9 +321,10 @@ impl Job {
         Ok(runs)
     }
 
-    /// Returns the runs that have failed, or that never started because a dependency did.
+    /// Returns the runs that have failed, or that the failure of other runs or of a dependency has
+    /// kept from starting.
     fn failed_runs(&self) -> Vec<Index> {
-        let has_failed = |run: &Run| run.outcome == Some(Outcome::Failed);
+        let has_failed = |run: &Run| run.outcome == Some(Outcome::Failed) || run.is_skipped;
         let by_dependency =
             self.is_unneeded || (self.phase == Phase::Failed && !self.runs.iter().any(has_failed));
         let runs = Index::all().zip(&self.runs);

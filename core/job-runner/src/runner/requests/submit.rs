@@ -333,12 +333,10 @@ impl JobTable {
         })
     }
 
-    /// Completes a submitted specification with the count of its `array`, and with what an update
+    /// Completes a submitted specification with its number of tasks, and with what an update
     /// keeps: the count unless it sets one, and the order of ports that an earlier release sorted.
     pub(crate) fn as_update(&self, mut spec: Spec) -> Spec {
-        if let Some(indexes) = spec.array.as_ref().filter(|_| spec.count == 1) {
-            spec.count = indexes.count();
-        }
+        spec.count = spec.task_count();
         if spec.schedule.is_some() {
             // It is the default of a schedule, so it must not count as a change.
             spec.overlap.take_if(|overlap| !*overlap);

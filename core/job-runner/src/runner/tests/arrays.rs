@@ -153,7 +153,6 @@ fn retry_runs_only_the_failed_tasks_and_the_job_can_then_succeed() {
     world.crash("a.1.2.1");
     cancel(&mut world, id, "3");
     world.run_until_over(id);
-    assert!(retry(&mut world, id, Some("1-2")).contains("task 1 of job 1 has succeeded"));
     assert_eq!(retry(&mut world, id, None), "2");
     assert_eq!(world.detail(id).summary.ended_at, None);
     world.elect();

@@ -56,6 +56,8 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("named_ports", r#"{"a":0}"#, r#"{"":0}"#, &[Replaces, Sidecar]),
     ("stop_grace", r#""1s""#, ANY, &[Replaces]),
     ("max_running", "1", "1", &[Replaces]),
+    ("max_failures", "1", "1", &[Replaces]),
+    ("values", r#"["a","b"]"#, r#"["a","b"]"#, &[Replaces, Sidecar]),
     ("constraints", r#""a == b""#, r#""a""#, &[Replaces]),
     ("spread", r#""rack""#, r#"" ""#, &[]),
     ("one_per_agent", "true", ANY, &[Replaces]),

@@ -39,7 +39,9 @@ pub(super) fn of(
     let mut shown = Vec::from_iter(ranked.into_iter().flatten().take(max));
     shown.sort_by_key(|(index, _)| *index);
     let attempts = shown.iter().flat_map(|(_, run)| run.attempts.iter());
-    let tasks = shown.iter();
-    let tasks = tasks.map(|(index, run)| task(Index(job.spec.task_index(*index)), run, explainer));
+    let tasks = shown.iter().map(|(index, run)| Task {
+        value: job.spec.values.get(index.position()).cloned(),
+        ..task(Index(job.spec.task_index(*index)), run, explainer)
+    });
     Some((tasks.collect(), timeline(attempts, explainer)))
 }

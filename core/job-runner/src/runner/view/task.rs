@@ -60,6 +60,7 @@ pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
 fn waiting(index: Index, run: &Run) -> Task {
     Task {
         index,
+        value: None,
         state: RunState::Waiting,
         id: None,
         agent: None,
@@ -72,7 +73,11 @@ fn waiting(index: Index, run: &Run) -> Task {
         unready_message: None,
         failures: run.failures,
         next_try: run.not_before.filter(|_| run.live().is_none()),
-        message: String::new(),
+        message: if run.is_skipped {
+            "skipped, because the job has reached max_failures".to_owned()
+        } else {
+            String::new()
+        },
         reason: None,
         end: EndDetails::default(),
         named_ports: BTreeMap::new(),

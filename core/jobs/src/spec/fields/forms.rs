@@ -5,12 +5,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{DeserializeOwned, Deserializer};
 use serde::{Serialize, Serializer};
 
-use super::{amounts, shapes};
+use super::{amounts, shapes, words};
 use crate::spec::{Megabytes, Port, Span};
 
 /// A parser that accepts more than what is serialized.
@@ -117,6 +118,15 @@ parser!(List<T, E> [T: DeserializeOwned + Serialize, E], Vec<T>, shapes::one_or_
 schema!(List<T, E> [T, E: JsonSchema], Vec<E>, None, |generator| {
     or_shorthand(&generator.subschema_for::<Vec<E>>(), generator.subschema_for::<E>())
 });
+
+/// A list of texts, which may be written as numbers or booleans.
+pub(crate) struct Words;
+parser!(Words, Arc<[String]>, words::list);
+schema!(Words, Vec<String>, None, |_| json_schema!({
+    "type": ["array", "null"],
+    "items": {"type": ["string", "number", "boolean"]},
+    "minItems": 1,
+}));
 
 /// A [`List`] of maps, each of which may also be written as text.
 pub(crate) type ShortList<T> = List<T, Either<String, T>>;

@@ -1,7 +1,7 @@
 //! Requests that change single tasks of a batch job.
 
 use caprock_jobs::JobId;
-use caprock_jobs::api::{CancelTasks, ChangedTasks, Retry};
+use caprock_jobs::api::{CancelTasks, ChangedTasks, Retried, Retry};
 use caprock_jobs::spec::IndexSet;
 use caprock_model::sizes::truncated;
 
@@ -22,8 +22,9 @@ impl Request {
         let id = self.job_to_change(job).await?;
         let CancelTasks { indexes } = parse("cancel", body)?;
         self.change(move |jobs, now| {
-            let cancelled = jobs.cancel_tasks(now, id, &indexes, &edit)?;
-            Ok(changed("partly_cancelled", id, cancelled))
+            let indexes = jobs.cancel_tasks(now, id, &indexes, &edit)?;
+            let done = Vec::from_iter(audited("partly_cancelled", id, indexes.as_ref()));
+            Ok((done, ChangedTasks { id, indexes }))
         })
         .await
     }
@@ -33,28 +34,25 @@ impl Request {
         self,
         Target { job, precondition }: Target,
         body: OptionalBody<Retry>,
-    ) -> Answer<Json<ChangedTasks>> {
+    ) -> Answer<Json<Retried>> {
         let edit = self.edit(precondition);
         let id = self.job_to_change(job).await?;
         let Retry { indexes } = parse("retry", body)?;
         self.change(move |jobs, _| {
             let retried = jobs.retry(id, indexes.as_ref(), &edit)?;
-            Ok(changed("retried", id, retried))
+            let mut done = Vec::from_iter(audited("retried", id, retried.indexes.as_ref()));
+            let cause = format!(" with job {id}");
+            let requeued = retried.requeued.iter();
+            done.extend(requeued.map(|job| Audited::job("retried", job.id, &cause)));
+            Ok((done, retried))
         })
         .await
     }
 }
 
-/// Returns the facts for the audit trail, and the response.
-fn changed(
-    action: &'static str,
-    id: JobId,
-    indexes: Option<IndexSet>,
-) -> (Vec<Audited>, ChangedTasks) {
-    let done = indexes.as_ref().map(|indexes| {
-        let indexes = indexes.to_string();
-        let indexes = truncated(&indexes, AUDITED_BYTES_MAX);
-        Audited::job(action, id, &format!(" at index {indexes}"))
-    });
-    (Vec::from_iter(done), ChangedTasks { id, indexes })
+/// Returns the fact for the audit trail, if the request has changed any task.
+fn audited(action: &'static str, id: JobId, indexes: Option<&IndexSet>) -> Option<Audited> {
+    let indexes = indexes?.to_string();
+    let indexes = truncated(&indexes, AUDITED_BYTES_MAX);
+    Some(Audited::job(action, id, &format!(" at index {indexes}")))
 }
