@@ -112,6 +112,7 @@ mod stand_in;
 mod state_size;
 mod store;
 mod store_upkeep;
+mod sweeps;
 mod task_tokens;
 mod task_trees;
 mod team_commands;

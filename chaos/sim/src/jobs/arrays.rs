@@ -1,4 +1,5 @@
-//! A workload in which the user cancels single tasks of an array, and runs them again.
+//! A workload in which the user cancels single tasks of an array, and runs them again. The array
+//! may give up, and a chain of two jobs waits for it.
 
 use caprock_jobs::spec::IndexSet;
 
@@ -10,7 +11,7 @@ use crate::rng::Rng;
 /// The share of the seeds without other jobs or loans that have this workload.
 const PERCENT: u64 = 50;
 /// The name of the array.
-const SWEEP: &str = "sweep";
+pub const SWEEP: &str = "sweep";
 /// None of the indexes is the position of its own run, and one is that of another run.
 const INDEXES: [&str; 3] = ["1", "4", "7"];
 
@@ -24,7 +25,9 @@ pub fn plan_arrays(case: &mut Case, rng: &mut Rng) {
     array.max_running = rng.below(3) as u32;
     let mut report = small_job(case, "report", "succeed");
     report.after.push(SWEEP.to_owned());
-    let mut requests = vec![Request::Submit(vec![array, report])];
+    let mut summary = small_job(case, "summary", "succeed");
+    summary.after = vec!["report".to_owned(), SWEEP.to_owned()];
+    let mut requests = Vec::new();
     for _ in 0..1 + rng.index(3) {
         let index = set(INDEXES[rng.index(INDEXES.len())]);
         requests.push(Request::CancelTasks(SWEEP.to_owned(), index.clone()));
@@ -34,8 +37,11 @@ pub fn plan_arrays(case: &mut Case, rng: &mut Rng) {
         }
     }
     requests.push(Request::Retry("report".to_owned(), None));
+    array.values = ["0.10", "007", "no"].map(str::to_owned).into();
+    array.max_failures = rng.below(3) as u32;
+    let submission = Request::Submit(vec![array, report, summary]);
     let mut at = 0;
-    for (number, what) in requests.into_iter().enumerate() {
+    for (number, what) in [submission].into_iter().chain(requests).enumerate() {
         at += rng.between(0, case.trouble / 8);
         case.job_requests.push(Planned { number, at, what });
     }

@@ -15,7 +15,7 @@ mod updates;
 mod user;
 pub mod writers;
 
-pub use arrays::plan_arrays;
+pub use arrays::{SWEEP, plan_arrays};
 pub use contention::TOO_MANY_PORTS;
 pub use gangs::{GPU_ROLE, plan_gangs};
 pub use planning::plan_time_limits;

@@ -256,6 +256,7 @@ impl World {
         self.judge_fairness(member, call);
         self.judge_holds_and_constraints(member, call);
         self.judge_teams_of_tasks(call);
+        self.judge_launches_of_arrays(member, call);
         self.note_claims_beyond_limits(member, call);
         if let JobCall::Demand(demand) = call
             && let Some(agent) = demand
@@ -427,7 +428,8 @@ impl World {
 
     /// Checks the jobs as the leader reports them.
     fn check_jobs(&self) -> Result<(), String> {
-        let leader = &self.members[self.quorum.leader.ok_or("there is no leader")?];
+        let member = self.quorum.leader.ok_or("there is no leader")?;
+        let leader = &self.members[member];
         if let Some(request) = self.user.pending.front() {
             return Err(format!("a request is not answered: {request:?}"));
         }
@@ -473,6 +475,7 @@ impl World {
             if history.cancelled.contains(id) || spec.service.is_none() {
                 let at_once = spec.gpus * if spec.gang { spec.count } else { 1 };
                 history.tasks.check(&job)?;
+                self.check_dependent(member, &job)?;
                 let never_ends = |job: &Spec| {
                     Program::of(&job.command) == Some(Program::Serves) && job.time_limit.is_none()
                 };
