@@ -97,6 +97,30 @@ def test_hold_and_update_survive_a_failover(quorum: Cluster) -> None:
         assert jobs.wait(job, 60)["spec"]["time_limit"] == "60secs"
 
 
+def test_sweep_over_numbers_gives_up_and_its_retry_requeues_the_next_job(
+    quorum: Cluster, tmp_path: Path
+) -> None:
+    repaired = tmp_path / "repaired"
+    sweep: Job = {
+        "name": "rates",
+        "command": f'echo "rate $CAPROCK_JOB_VALUE"; test -e {repaired}',
+        "values": [0.5, 1e-05, "0.10", True],
+        "max_running": 1,
+        "max_failures": 2,
+    }
+    report: Job = {"name": "report", "command": "true", "after": ["rates"]}
+    with Jobs(quorum.leader_first()) as jobs:
+        first, second = jobs.submit(sweep, report)
+        with pytest.raises(JobFailed, match="gave up after 2 failures"):
+            jobs.wait(first, 60)
+        repaired.touch()
+        jobs.retry(first)
+        jobs.wait(second, 60)
+        values = [run.get("value") for run in jobs.status(first)["runs"]]
+        assert values == ["0.5", "1e-05", "0.10", "true"]
+        assert "rate 0.10\n" in jobs.logs(first, index=2)
+
+
 def test_tasks_are_cancelled_and_retried_across_a_failover(quorum: Cluster, tmp_path: Path) -> None:
     repaired = tmp_path / "repaired"
     faults = "case $CAPROCK_JOB_INDEX in 5) exit 1 ;; 9) sleep 600 ;; esac"

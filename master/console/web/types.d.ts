@@ -390,6 +390,7 @@ interface JobDetail extends Job {
     gpus?: number;
     priority?: number;
     time_limit?: string;
+    max_failures?: number;
     preemptible?: boolean;
     gang?: boolean;
     command: string;
@@ -439,6 +440,7 @@ interface ServiceRoute {
 }
 interface Run {
   index: number;
+  value?: string;
   state: string;
   id?: string;
   agent?: { id: string };

@@ -213,6 +213,11 @@ class JobRequests:
         )
         if "deployment" in response:
             self._deployments[response["id"]] = response["deployment"]
+        for other in response.get("requeued", []):
+            log.info("job %s (%s) was requeued", other["id"], other["name"])
+        for other in response.get("left", []):
+            text = f"job {other['id']} ({other['name']}) was not requeued: {other['reason']}"
+            warnings.warn(text, stacklevel=1)
         return int(response["id"])
 
     def wait(self, job: JobRef, timeout_seconds: float | None) -> Steps[JobStatus]:
@@ -400,7 +405,7 @@ class JobRequests:
         if team is None and any(not job.get("user") and not job.get("team") for job in jobs):
             team = yield from self._usual_team()
         complete = []
-        for job in jobs:
+        for job in map(_with_text_values, jobs):
             if job.get("user") or job.get("team", team) != DEFAULT_TEAM:
                 complete.append(job)
                 continue
@@ -548,6 +553,15 @@ def _decode(answer: Answer) -> Any:
         return json.loads(answer.body)
     except ValueError as error:
         raise BadAnswer(f"the response is not JSON: {answer.body[:100]!r}") from error
+
+
+def _with_text_values(job: Job) -> Job:
+    """Writes numbers and booleans in `values` as JSON does. The masters take no bare fraction."""
+    values = job.get("values")
+    if not isinstance(values, (list, tuple, range)):
+        return job
+    texts = [json.dumps(it) if isinstance(it, (int, float)) else it for it in values]
+    return {**job, "values": texts}
 
 
 def _text(indexes: Indexes) -> str:

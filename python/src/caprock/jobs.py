@@ -203,7 +203,10 @@ class Jobs(_Blocking):
     def retry(
         self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
     ) -> int:
-        """Runs the failed tasks of a batch job again, or the given failed or cancelled ones."""
+        """Runs the failed tasks of a batch job again, or the given finished or unreachable ones.
+
+        The batch jobs that never started because of it wait for it again. A warning names each
+        that does not."""
         return self._caller.run(self._requests.retry(job, index, if_revision))
 
     def hold(self, job: JobRef, *, if_revision: Revision = None) -> int:

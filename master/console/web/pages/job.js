@@ -105,10 +105,11 @@ function runColumns(job, instances) {
       title: "Task",
       sort: "index",
       kind: "label",
-      cell: ({ id, index, replaces }) => [
+      cell: ({ id, index, value, replaces }) => [
         id
           ? namedTask(instanceName(job.name, index), id, href(["tasks", framework_id, id]))
           : [instanceName(job.name, index), h("small", null, "not started")],
+        value !== undefined && h("small", null, `value ${value}`),
         replaces?.id && h("small", null, "replaces ", taskLink(replaces.id, replaces.id)),
       ],
     },
@@ -258,6 +259,7 @@ function details(job, source) {
         ["Waits for", obstacleOf(job)],
         ["Priority", spec.priority ? String(spec.priority) : undefined],
         ["Time limit", spec.time_limit && written(spec.time_limit)],
+        ["Gives up after", spec.max_failures ? plural(spec.max_failures, "failure") : undefined],
         ["Preemptible", spec.preemptible && `by priorities above ${spec.priority ?? 0}`],
         ["Gang", spec.gang && "the tasks start and stop together"],
         ["Each task", resources({ cpus: spec.cpus, mem: spec.mem, disk: 0, gpus: spec.gpus ?? 0 })],

@@ -143,6 +143,8 @@ function cancel(job) {
   });
 }
 
+const DEPENDENTS = "Batch jobs that never started because of it are requeued.";
+
 /** @param {JobDetail} job */
 const acceptsRetry = ({ kind, state, spec, ended_at, may_change, details_expired }) =>
   kind === "batch" &&
@@ -159,12 +161,16 @@ function retry(job) {
   const { failed } = job.tasks;
   if (!acceptsRetry(job) || !(failed > 0 || job.state === "failed" || job.unneeded)) return null;
   const later = job.ended_at ? "" : ", and any other that fails before you confirm";
-  const some = `Runs ${plural(failed, "failed task")} again${later}. The others keep their results.`;
+  const skipped = job.spec.max_failures ? " Any skipped tasks run too." : "";
+  const again = `Runs ${plural(failed, "failed task")} again${later}.${skipped}`;
+  const some = `${again} The others keep their results.`;
   const all = job.spec.gang ? "Runs all tasks of the gang again." : some;
+  const hasRun = job.runs.some((run) => run.id);
+  const waits = hasRun ? "Runs the skipped tasks." : "The job waits for its dependencies again.";
   return button("Retry", () =>
     confirm({
       title: `Retry ${qualified(job)}`,
-      text: failed > 0 ? all : "The job waits for its dependencies again.",
+      text: `${failed > 0 ? all : waits} ${DEPENDENTS}`,
       verb: "Retry",
       done: `${qualified(job)} is being retried.`,
       run: () => act(job, "retry"),
@@ -179,7 +185,7 @@ export function retryTask(job, { index, state }) {
   const ask = () =>
     confirm({
       title: `Retry ${name}`,
-      text: "Only this task runs again.",
+      text: `Only this task runs again. ${DEPENDENTS}`,
       verb: "Retry",
       done: `${name} is being retried.`,
       run: () => act(job, "retry", { indexes: String(index) }),

@@ -21,6 +21,7 @@ const INTERVAL_MS = 1000;
 const READ_TIMEOUT_MS = 5000;
 const RETRY_MS = 5000;
 const NAME_CHARS_MAX = 24;
+const VALUE_CHARS_MAX = 24;
 const COLOURS = [4, 2, 3, 5, 6, 9, 12, 10, 11, 13].map((index) => PALETTE[index]);
 const REMEDY = "Use caprock job logs.";
 
@@ -43,7 +44,10 @@ const REMEDY = "Use caprock job logs.";
 function streamsOf(job, runs, { stream, sidecar, previous }) {
   const names = stream === "stdout" || stream === "stderr" ? [stream] : ["stdout", "stderr"];
   const short = job.name.length > NAME_CHARS_MAX ? "task" : job.name;
-  const width = Math.max(...runs.map(({ index }) => instanceName(short, index).length));
+  /** @param {Run} run */
+  const nameOf = ({ index, value }) =>
+    instanceName(short, index) + (value === undefined ? "" : ` ${value.slice(0, VALUE_CHARS_MAX)}`);
+  const width = Math.max(...runs.map((run) => nameOf(run).length));
   return runs.flatMap((run) => {
     const attempts = previous ? [run.attempts?.at(-1)] : [run.replaces, run];
     return attempts.flatMap((attempt) => {
@@ -51,7 +55,7 @@ function streamsOf(job, runs, { stream, sidecar, previous }) {
       const { id, agent, has_sidecars, started_at, ended_at } = attempt;
       // During an update, two tasks have the same index.
       const version = job.kind === "service" && ` v${versionOf(job, attempt)}`;
-      const label = instanceName(short, run.index).padEnd(width) + (version || "");
+      const label = nameOf(run).padEnd(width) + (version || "");
       const style = { color: COLOURS[run.index % COLOURS.length], classes: [] };
       return names.map((name) => ({
         task: instanceName(job.name, run.index),
