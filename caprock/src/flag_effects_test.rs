@@ -53,6 +53,7 @@ const ALWAYS: &[(&str, &str)] = &[
     ("doctor", "data-dir offline"),
     ("framework list", "all"),
     ("job cancel", "index if-revision submitter state user name"),
+    ("job clean", "if-revision"),
     ("job convert", "strict"),
     ("job cp", "index"),
     ("job detach", "if-revision"),

@@ -121,6 +121,9 @@ const CASES: &[Case] = &[
     Prints("caprock job cancel web", "cancelled"),
     Prints("! caprock job submit --name sweep --user $ME --array 3,5 --command false --wait", ""),
     Prints("caprock job retry sweep --index 5", "retrying task 5"),
+    Prints("caprock job submit --name kept --user $ME --result out --command 'touch out' --wait \
+            && caprock job status kept", "until"),
+    Prints("caprock job clean kept", "cleaned; released"),
     Prints("caprock job submit --name huge --user $ME --cpus 999 --command true", ""),
     Prints("caprock job hold huge && caprock job list", "on hold until"),
     Prints("caprock job update huge --time-limit 1h && caprock job status huge", " 1h "),

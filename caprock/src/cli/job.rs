@@ -132,6 +132,12 @@ pub enum JobCommand {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Delete the stored results and the workspace of a finished job
+    ///
+    /// Otherwise they stay for the setting store-retention. It refuses a job whose results an
+    /// unfinished job reads, and keeps a workspace that another job has used. For a schedule, it
+    /// cleans the finished runs.
+    Clean(ActionTarget),
     /// Keep a batch job from starting tasks until it is released
     ///
     /// Its running tasks continue, and the jobs that depend on it keep waiting.

@@ -2,6 +2,7 @@
 
 mod action;
 mod cancel;
+mod clean;
 mod convert;
 mod cp;
 mod definition;
@@ -19,6 +20,7 @@ mod scale;
 mod schema;
 pub mod script;
 mod status;
+mod stored;
 mod submit;
 pub mod task_names;
 mod timeline;
@@ -127,6 +129,7 @@ fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
             index,
             wait,
         } => retry::run(target, index.as_ref(), wait),
+        JobCommand::Clean(target) => clean::run(target),
         JobCommand::History(target) => history::run(&target.job, &target.query),
         JobCommand::Scale {
             target,

@@ -7,7 +7,7 @@ use caprock_jobs::view::{Detail, JobKind, RunState, Summary, Task, VolumeSummary
 use caprock_model::{DurationMs, Millis};
 use serde::Serialize;
 
-use super::{Client, last_output, list, name_of, read, timeline};
+use super::{Client, last_output, list, name_of, read, stored, timeline};
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Fact, Format, Row, first_paragraph};
@@ -316,6 +316,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     if !spec.command.is_empty() {
         facts.push(Fact::new("command", &spec.command));
     }
+    facts.extend(stored::facts(detail));
     facts.extend([
         Fact::new("user", &job.user),
         Fact::new("each task", &format!("{cpus} CPUs, {mem} MB{gpus}")),

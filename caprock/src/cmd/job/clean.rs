@@ -1,0 +1,34 @@
+//! `caprock job clean`: deletes what a finished job has in the store.
+
+use std::process::ExitCode;
+
+use caprock_jobs::api::Cleaned;
+use http::Method;
+use indicatif::HumanBytes;
+
+use super::{Client, path_of};
+use crate::block_on;
+use crate::cli::job::ActionTarget;
+use crate::output::{self, Format};
+
+pub fn run(target: &ActionTarget) -> anyhow::Result<ExitCode> {
+    let client = Client::new(&target.query.target);
+    let path = format!("{}/clean", path_of(&target.job));
+    let sent = client.send_if(&target.condition, Method::POST, &path, "{}".to_owned());
+    let cleaned: Cleaned = block_on(sent)??;
+    match target.query.output {
+        Format::Json => output::print_one(&cleaned)?,
+        Format::Table => {
+            let line = match cleaned.bytes {
+                0 => format!("job {}: cleaned\n", cleaned.id),
+                bytes => format!(
+                    "job {}: cleaned; released {}\n",
+                    cleaned.id,
+                    HumanBytes(bytes)
+                ),
+            };
+            output::write_out(line.as_bytes())?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
