@@ -23,11 +23,12 @@ impl Guarded<'_> {
         indexes: Option<&IndexSet>,
         edit: &Edit,
     ) -> Result<Retried, Rejection> {
-        let phase = self.jobs().jobs.get(&id).map(|job| job.phase);
-        let request = match (phase, indexes) {
-            // The retry is refused, and the job's environment may have been deleted.
-            (Some(Phase::Succeeded), None) => Request::Cancel(id),
-            _ => Request::Retry(id),
+        let job = self.jobs().jobs.get(&id);
+        // The refusal must not be hidden by that of an environment which has been deleted.
+        let request = if job.is_some_and(|job| job.check_repetition(indexes).is_err()) {
+            Request::Cancel(id)
+        } else {
+            Request::Retry(id)
         };
         let mut jobs = self.permit(request)?;
         jobs.preconditions()

@@ -265,19 +265,27 @@ impl Job {
         indexes.iter().map(find).collect()
     }
 
+    /// Checks that tasks of a job that has succeeded can run again.
+    pub(crate) fn check_repetition(&self, indexes: Option<&IndexSet>) -> Result<(), Refusal> {
+        if self.phase != Phase::Succeeded {
+            Ok(())
+        } else if self.spec.stored_environment().is_some() {
+            Err(self.conflict(
+                "has succeeded, so the environment of its script is not kept: submit it again",
+            ))
+        } else if indexes.is_none() {
+            Err(self.conflict(
+                "has succeeded: submit it again, or name the indexes of the tasks to repeat",
+            ))
+        } else {
+            Ok(())
+        }
+    }
+
     fn runs_to_retry(&self, indexes: Option<&IndexSet>) -> Result<Vec<Index>, Refusal> {
-        match self.phase {
-            Phase::Succeeded if indexes.is_none() => {
-                return Err(self.conflict(
-                    "has succeeded: submit it again, or name the indexes of the tasks to repeat",
-                ));
-            }
-            Phase::Cancelling => return Err(self.conflict("is being cancelled: wait for it")),
-            Phase::Blocked
-            | Phase::Active
-            | Phase::Succeeded
-            | Phase::Failed
-            | Phase::Cancelled => {}
+        self.check_repetition(indexes)?;
+        if self.phase == Phase::Cancelling {
+            return Err(self.conflict("is being cancelled: wait for it"));
         }
         let runs = match indexes {
             Some(indexes) => self.runs_with(indexes)?,

@@ -2,6 +2,7 @@
 
 use caprock_jobs::JobId;
 use caprock_jobs::api::{Dependent, Retried};
+use caprock_jobs::spec::slurm::ENVIRONMENT_PREFIX;
 use caprock_jobs::spec::{IndexSet, Spec};
 use caprock_jobs::view::State;
 
@@ -167,4 +168,20 @@ fn rerun_of_a_successful_job_needs_the_rights_of_a_submission() {
         jobs.retry(id, Some(&first), &Edit::default())
     });
     assert!(refused.unwrap_err().to_string().contains("priority 10"));
+}
+
+#[test]
+fn successful_script_is_not_repeated_without_its_environment() {
+    let mut world = World::new(&[4]);
+    let id = world.submit("a", "ok 1", |spec| {
+        let name = format!("{ENVIRONMENT_PREFIX}1");
+        spec.slurm.get_or_insert_default().stored_environment = Some(name);
+    });
+    world.run_until_over(id);
+    let first = IndexSet::parse("0").unwrap();
+    let refused = by(&mut world, "ops", |jobs, _| {
+        jobs.retry(id, Some(&first), &Edit::default())
+    });
+    let text = refused.unwrap_err().to_string();
+    assert!(text.ends_with("is not kept: submit it again"), "{text}");
 }
