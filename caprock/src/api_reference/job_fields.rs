@@ -23,6 +23,7 @@ const LINKS: &[(&str, &str)] = &[
     ("identity", "task-tokens.md"),
     ("image", "../guides/containers.md#run-an-image"),
     ("lost_after", "scheduling.md#drains-and-lost-agents"),
+    ("max_failures", "#arrays"),
     ("mem", "containers.md#limits"),
     ("named_ports", "#the-order-of-ports"),
     ("network", "#networks"),
