@@ -32,7 +32,7 @@ pub(crate) use resources::{demand, divisible, fixed_ports, scalars, take, withou
 pub(crate) use site::{Gang, Site};
 pub(crate) use stand_in::{add_routes, stand_in};
 use templates::Values;
-pub(crate) use transfers::are_results_optional;
+pub(crate) use transfers::{are_results_optional, has_transfers};
 pub(crate) use warning::Warning;
 
 /// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use caprock_jobs::timeline::{self, Cause, EndReason};
 use caprock_leader::LeaderView;
 use caprock_model::exit::ExitReport;
+use caprock_model::job_task::Saving;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, Millis};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
-use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
+use caprock_proto::mesos::v1::{FrameworkInfo, TaskInfo, TaskState, TaskStatus};
 use caprock_registry::{Agent, Framework, Map, PackedStatus, Registry, Task};
 
 use crate::cluster::Silence;
 use crate::runner::{Jobs, KnownTask};
+use crate::task::has_transfers;
 
 /// The runner's failover timeout. A new leader subscribes immediately, so it expires only if the
 /// runner stays disabled.
@@ -80,8 +82,10 @@ pub(crate) fn known_task(
     let agent = registry.agent(&task.agent_id);
     let is = |state| move |status: &&PackedStatus| status.state() == state;
     let running = task.statuses.iter().find(is(TaskState::TaskRunning));
+    let info = task.info.whole();
     // Health checks overwrite the RUNNING status, so STARTING has the better start time.
     let starting = task.statuses.iter().find(is(TaskState::TaskStarting));
+    let starting = starting.filter(|_| !runs_after_downloads(&info, running));
     let since = running.and_then(|running| starting.unwrap_or(running).timestamp);
     let last = task.statuses.last();
     let terminal = last.filter(|last| is_terminal(last.state()));
@@ -90,7 +94,7 @@ pub(crate) fn known_task(
     let cause =
         |status| operator_kill(framework, task, status).unwrap_or_else(|| Cause::reported(status));
     KnownTask {
-        info: Arc::new(task.info.whole()),
+        info: Arc::new(info),
         agent: caprock_jobs::timeline::Agent {
             id: task.agent_id.to_string(),
             address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
@@ -123,6 +127,13 @@ pub(crate) fn known_task(
             .quarantine()
             .is_some_and(|it| it.has_lost_launch(task)),
     }
+}
+
+/// Returns whether a RUNNING status has the time at which the downloads of a task had ended. Its
+/// time limit begins only then.
+fn runs_after_downloads(info: &TaskInfo, running: Option<&PackedStatus>) -> bool {
+    let is_first = |status: &PackedStatus| Saving::parse(&status.message()).is_none();
+    info.health_check.is_none() && has_transfers(info) && running.is_some_and(is_first)
 }
 
 /// Returns the cause of a task's end, if an operator has killed it or one of its sidecars.

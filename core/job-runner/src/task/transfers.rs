@@ -48,6 +48,10 @@ fn attach(info: &mut TaskInfo, transfers: &Transfers) {
     environment.variables.push(transfers.encode());
 }
 
+pub(crate) fn has_transfers(info: &TaskInfo) -> bool {
+    of(info).is_some()
+}
+
 /// Reverses [`add`].
 pub(super) fn of(info: &TaskInfo) -> Option<Transfers> {
     let environment = info.command.as_ref()?.environment.as_ref()?;
