@@ -55,17 +55,24 @@ impl<T: Ord> Copies<T> {
         !is_majority(&others, std::slice::from_ref(&self.voters))
     }
 
-    /// Returns whether no other member is known to hold an item of which this one may have a copy.
-    /// Items that `is_written_off` selects do not count.
+    /// Returns whether the removal of a member could lose an item, or leave it to a single disk
+    /// although several voters remain. Items that `is_written_off` selects do not count.
     pub fn may_have_last(&self, id: MemberId, is_written_off: impl Fn(&T) -> bool) -> bool {
-        let mut others = self.reports.iter();
-        if !others.any(|(other, it)| *other != id && it.is_exhaustive) {
+        // Keeping a member that is down protects only what no other member has.
+        let responds = self.reports.contains_key(&id);
+        let remaining = self.voters.iter().filter(|it| **it != id).count();
+        let wanted = if responds && remaining > 1 { 2 } else { 1 };
+        let others = self.reports.iter().filter(|(other, _)| **other != id);
+        if others.filter(|(_, it)| it.is_exhaustive).count() < wanted {
             return true;
         }
-        // A member that lacks a part of an item may still have the only copy of another part.
-        let is_elsewhere = |item: &T| self.holders(item).iter().any(|other| *other != id);
+        let is_at_risk = |item: &T| {
+            // A member that lacks a part of an item may still have the only copy of another part.
+            let wanted = if self.lacks(id, item) { 1 } else { wanted };
+            self.holders(item).iter().filter(|it| **it != id).count() < wanted
+        };
         let mut lacked = self.lacked().into_iter();
-        lacked.any(|item| !is_written_off(item) && !is_elsewhere(item))
+        lacked.any(|item| !is_written_off(item) && is_at_risk(item))
     }
 
     fn lacks(&self, id: MemberId, item: &T) -> bool {
@@ -101,15 +108,23 @@ mod tests {
     #[test]
     fn only_holder_of_an_item_has_its_last_copy() {
         assert!(last(["", "", "", ""]).is_empty());
-        assert!(last(["a", "", "", "a"]).is_empty());
+        assert!(last(["a", "", "", ""]).is_empty());
         assert_eq!(last(["a", "b", "ab", "ab"]), [1, 2]);
         assert_eq!(last(["a", "a", "a", ""]), [4]);
     }
 
     #[test]
+    fn removal_of_a_running_member_leaves_two_copies_unless_one_voter_remains() {
+        assert_eq!(last(["a", "", "", "a"]), [2, 3]);
+        let mut shrinking = copies(["", "", "a", "a"]);
+        shrinking.voters = [1, 2].into();
+        assert!(!shrinking.may_have_last(1, |_| false));
+    }
+
+    #[test]
     fn member_that_is_silent_or_behind_is_not_a_copy() {
-        assert_eq!(last(["", "-", "?", "a"]), [1]);
-        assert_eq!(last(["", "-", "?", "?"]), [1]);
+        assert_eq!(last(["", "-", "?", ""]), [1, 4]);
+        assert_eq!(last(["", "-", "?", "?"]), [1, 3, 4]);
         assert!(last(["a", "a", "-", "a"]).contains(&3));
     }
 

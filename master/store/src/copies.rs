@@ -135,9 +135,9 @@ impl Store {
         let is_current = survey.members.keys().eq(&known.members)
             && survey.voters == std::slice::from_ref(&known.voters);
         (!is_current || !known.dispensable.contains(&member)).then(|| {
-            "it may have the last copy of a workspace or a result. Let it run until the others \
-             have fetched them, which `caprock status` shows. If its disk is lost for good, use \
-             --force"
+            "it may have the last copy of a workspace or a result, or one of the last two. Let it \
+             run until the others have fetched them, which `caprock status` shows. If its disk is \
+             lost for good, use --force"
                 .to_owned()
         })
     }
