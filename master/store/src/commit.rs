@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_model::DurationMs;
+use caprock_job_runner::NotStored;
 use caprock_model::account::Work;
 use caprock_model::tree::{Manifest, TreeId};
+use caprock_model::{DurationMs, Millis};
 use caprock_process::clock;
 use caprock_proto::caprock::store::{HoldTreeRequest, TaskName};
 use caprock_store_core::{HOLD, HOLD_USABLE, Key};
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use tonic::Code;
 
@@ -79,10 +80,9 @@ impl Store {
         self.check_workspace(&manifest)?;
         let _slot = self.commits.enter(owner).await;
         let tree = self.prepare(owner, manifest, Work::New).await?;
-        Box::pin(self.replicate(&[&tree])).await?;
         let (id, size) = tree.summary();
-        let added = Box::pin(self.jobs.add_tree(owner.to_owned(), id, size)).await;
-        added.ok_or_else(StoreError::not_leader)??;
+        let add = Box::pin(self.jobs.add_tree(owner.to_owned(), id, size));
+        Box::pin(self.record(&[&tree], add)).await?;
         tree.recorded();
         Ok((id, size))
     }
@@ -101,10 +101,9 @@ impl Store {
             None => None,
         };
         let trees = Vec::from_iter(files.iter().chain([&logs]));
-        Box::pin(self.replicate(&trees)).await?;
         let (of_files, of_logs) = (files.as_ref().map(Held::summary), logs.summary());
-        let added = (self.jobs).add_result(task.agent_id, task.task_id, of_files, of_logs);
-        Box::pin(added).await.ok_or_else(StoreError::not_leader)??;
+        let add = (self.jobs).add_result(task.agent_id, task.task_id, of_files, of_logs);
+        Box::pin(self.record(&trees, Box::pin(add))).await?;
         files.into_iter().chain([logs]).for_each(Held::recorded);
         Ok(())
     }
@@ -160,8 +159,23 @@ impl Store {
         Ok(tree)
     }
 
-    /// Returns once a majority has recently confirmed that it holds these trees.
-    async fn replicate(&self, trees: &[&Held]) -> Result<(), StoreError> {
+    /// Runs the request that records trees, while a majority holds them.
+    async fn record(
+        &self,
+        trees: &[&Held],
+        add: BoxFuture<'_, Option<Result<(), NotStored>>>,
+    ) -> Result<(), StoreError> {
+        let asked_at = self.replicate(trees).await?;
+        add.await.ok_or_else(StoreError::not_leader)??;
+        // A request can wait long for the runner, and the followers may have let go meanwhile.
+        if clock::now().since(asked_at) > HOLD_USABLE {
+            self.replicate(trees).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until a majority confirms that it holds these trees, and returns when it was asked.
+    async fn replicate(&self, trees: &[&Held]) -> Result<Millis, StoreError> {
         // A member that answered early may let go before a slow one has fetched everything. The
         // next round has nothing left to fetch.
         for _ in 0..ROUNDS_MAX {
@@ -172,7 +186,7 @@ impl Store {
             }
             try_join_all(rounds).await?;
             if clock::now().since(started) <= HOLD_USABLE {
-                return Ok(());
+                return Ok(started);
             }
         }
         let text = "the masters take too long to sync the files: check their disks, and try again";
