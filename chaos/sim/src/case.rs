@@ -61,6 +61,9 @@ impl Case {
         if seed >= jobs::full_queue::FIRST_SEED {
             return Self::of_full_queue(seed);
         }
+        if seed >= jobs::projects::FIRST_SEED {
+            return Self::of_projects(seed);
+        }
         if crate::outages::is_chosen(seed) {
             return Self::of_long_outages(seed);
         }

@@ -118,6 +118,8 @@ pub enum Event {
     },
     /// The user of the job runner sends or repeats a request.
     UserActs,
+    /// Uploads, downloads and the chores of all stores take a step.
+    StoresAct,
     /// An operator makes the nth attempt at a planned operation.
     Operate {
         number: usize,

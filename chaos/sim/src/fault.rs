@@ -48,6 +48,19 @@ pub enum Fault {
         member: usize,
         ms: i64,
     },
+    /// Other files fill a master's disk so far that only its log can still write.
+    FillStore {
+        member: usize,
+        ms: i64,
+    },
+    /// A client sends the chunks of a workspace, and never commits it.
+    AbandonUpload {
+        owner: usize,
+    },
+    /// A new master replaces the oldest one. Its store may be full at first.
+    ReplaceMember {
+        full_ms: Option<i64>,
+    },
     /// An agent's process dies, and its containers keep running.
     CrashAgent {
         agent: usize,
@@ -279,7 +292,8 @@ impl World {
             Fault::WipeMember { member, back } => {
                 let member = member % count;
                 // A quorum of three does not survive the loss of two disks.
-                if self.can_spare_disk() && self.members[member].caught_up {
+                let is_spare = self.can_spare_disk() && self.can_spare_store();
+                if is_spare && self.members[member].caught_up {
                     self.crash_for(member, back);
                     self.wipe_member(member);
                 }
@@ -302,6 +316,9 @@ impl World {
                 self.after(ms, Event::DiskFits { node });
                 self.members_changed();
             }
+            Fault::FillStore { member, ms } => self.fill_store(member % count, ms),
+            Fault::AbandonUpload { owner } => self.abandon_upload(owner),
+            Fault::ReplaceMember { full_ms } => self.plan_replacement(full_ms),
             fault => self.begin_fault_of_agent(fault),
         }
     }

@@ -13,9 +13,9 @@
 //!
 //! Reading order: `case` and `fault` define the scenario of a seed; `world` is the event loop;
 //! `event` lists its events; `quorum`, `member`, `agent`, `framework`, `jobs` and `operator` are
-//! the participants, and `certificates` models the agents' certificates; `network` and `node`
-//! connect them; `oracle` checks the properties; `run` and `shrink` handle many runs; `mutants`
-//! tests the oracles.
+//! the participants, `certificates` models the agents' certificates, and `store` the masters'
+//! stores; `network` and `node` connect them; `oracle` checks the properties; `run` and `shrink`
+//! handle many runs; `mutants` tests the oracles.
 
 #![allow(
     clippy::needless_pass_by_value,
@@ -48,6 +48,7 @@ pub mod shrink;
 pub mod sizes;
 mod snapshot;
 mod stop_faults;
+pub mod store;
 pub mod trace;
 pub mod world;
 

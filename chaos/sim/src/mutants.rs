@@ -5,7 +5,7 @@ use caprock_jobs::Spec;
 use caprock_model::faults;
 
 use crate::case::Case;
-use crate::jobs::{Request, TOO_MANY_PORTS, full_queue};
+use crate::jobs::{Request, TOO_MANY_PORTS, full_queue, projects};
 use crate::operator::Operation;
 use crate::oracle::property;
 use crate::run::run_case;
@@ -111,6 +111,18 @@ pub fn all() -> Vec<Mutant> {
         ("KeepBorrowers", "the owners lack resources"),
         ("DelayOwners", "no victim is left"),
     ];
+    let store_faults = [
+        ("MinorityHolds", "too few copies"),
+        ("DropHolds", "too few copies"),
+        ("RemoveLastCopy", "too few copies"),
+        ("IgnoreStoreLimit", "exceed the limit"),
+        ("KeepAbandonedChunks", "never deletes"),
+        ("KeepResults", "never expires"),
+        ("ExpireReadResults", "still needs an input"),
+        ("SucceedUnsaved", "has succeeded, but its results"),
+        ("OmitInputs", "has wrong inputs"),
+    ];
+    let store_faults = store_faults.map(|(fault, text)| (fault, &[STORE] as &[&str], text));
     let eviction_faults =
         eviction_faults.map(|(fault, text)| (fault, &[EVICTIONS] as &[&str], text));
     let faults = faults.map(|(fault, caught_by)| (fault, caught_by, ""));
@@ -122,7 +134,8 @@ pub fn all() -> Vec<Mutant> {
         text,
     };
     let all = faults.into_iter().chain(size_faults).chain(job_faults);
-    all.chain(eviction_faults).map(mutant).collect()
+    let all = all.chain(eviction_faults).chain(store_faults);
+    all.map(mutant).collect()
 }
 
 /// Returns whether a case has the requests that a fault of the job runner needs. Skipping the other
@@ -134,6 +147,7 @@ fn may_expose(fault: &str, case: &Case) -> bool {
         | Request::CancelTasks(..)
         | Request::Retry(..)
         | Request::Promote(_)
+        | Request::Clean(_)
         | Request::Move(_)
         | Request::Act(..)
         | Request::SetPolicy(_)
@@ -211,6 +225,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             "LaunchUnasked" => Case::of(crate::lost_machines::seed(seed)),
+            _ if mutant.caught_by == [property::STORE] => Case::of(projects::FIRST_SEED + seed),
             _ => Case::of(seed),
         };
         if mutant.caught_by == [property::JOBS] && !may_expose(mutant.fault, &case) {

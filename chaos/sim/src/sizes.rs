@@ -36,7 +36,7 @@ pub enum Sizing {
 impl Sizing {
     pub fn of(seed: u64) -> Self {
         match seed % 10 {
-            _ if seed >= crate::jobs::full_queue::FIRST_SEED => Self::Default,
+            _ if seed >= crate::jobs::projects::FIRST_SEED => Self::Default,
             8 => Self::LargeTasks,
             9 => Self::TightQuota,
             _ => Self::Default,

@@ -87,6 +87,7 @@ impl World {
         state.stored = 0;
         state.snapshot = None;
         state.caught_up = false;
+        self.lose_store(member);
     }
 
     /// Starts the process from the last snapshot and the log after it.

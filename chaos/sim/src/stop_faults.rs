@@ -12,6 +12,7 @@ impl World {
         }
         self.note(|| "--- quiet ---".to_owned());
         self.enlarge_agents();
+        self.make_room_in_stores();
         self.quiet = true;
         self.network.loss_percent = 0;
         self.heal_all();

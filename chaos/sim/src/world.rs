@@ -19,6 +19,7 @@ use crate::queue::Queue;
 use crate::quorum::Quorum;
 use crate::request::Request;
 use crate::rng::Rng;
+use crate::store::Store;
 use crate::trace::Trace;
 
 /// The maximum offset of a member's clock.
@@ -66,6 +67,7 @@ pub struct World {
     pub agents: Vec<AgentHost>,
     pub frameworks: Vec<Framework>,
     pub user: User,
+    pub store: Store,
     pub requests: BTreeMap<RequestId, Request>,
     next_id: u64,
     /// Whether the faults have stopped.
@@ -121,6 +123,7 @@ impl World {
             agents,
             frameworks,
             user: User::default(),
+            store: Store::new(seed),
             requests: BTreeMap::new(),
             next_id: 0,
             quiet: false,
@@ -142,6 +145,7 @@ impl World {
         self.run_until(START + self.case.trouble);
         self.stop_faults();
         self.settle_jobs();
+        self.settle_stores();
         let end = self.now + self.case.pace.quiet();
         self.run_until(end);
         // Certificates are renewed forever, so an entry may be in flight at any moment.
@@ -177,6 +181,7 @@ impl World {
 
     fn begin(&mut self) {
         let tick = self.case.pace.tick();
+        self.start_stores();
         self.found_cluster();
         for agent in 0..self.agents.len() {
             self.start_agent(agent);
@@ -369,6 +374,7 @@ impl World {
             } => self.deliver_to_executor(agent, &container, connection, event.map(|event| *event)),
             E::RunnerActs { member, life } => self.runner_acts(member, life),
             E::UserActs => self.user_acts(),
+            E::StoresAct => self.stores_act(),
             E::Operate { number, attempt } => self.operate(number, attempt),
             E::Fault { number } => self.begin_fault(number),
             E::Restart { node, life } => self.restart(node, life),

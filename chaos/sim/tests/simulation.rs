@@ -70,6 +70,12 @@ fn instances_keep_their_places_in_a_full_queue() {
 }
 
 #[test]
+fn workspaces_and_results_survive_full_lost_and_replaced_masters() {
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS);
+    (0..seeds).for_each(|seed| run(caprock_sim::jobs::projects::FIRST_SEED + seed));
+}
+
+#[test]
 fn default_schedulers_survive_long_outages_of_masters() {
     let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 4);
     caprock_sim::outages::seeds()

@@ -5,6 +5,8 @@ pub(crate) use caprock_model::faults::is;
 caprock_model::declare_faults! {
     // Simulated clusters (chaos/sim) detect the following faults.
 
+    /// A task succeeds before its results are stored.
+    SucceedUnsaved,
     /// Launches are resent, and the agent does not detect the duplicates.
     LaunchAgain,
     /// A launch whose record was lost in a reboot is started again.

@@ -21,6 +21,7 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::effect::Effect;
 use crate::executor::Executor;
+use crate::faults::{self, Fault};
 use crate::task::Task;
 
 /// How long a task that was asked to stop waits for the store. It outlasts a failover.
@@ -139,6 +140,7 @@ impl Agent {
         let found = self.executor(framework, executor);
         let is_destroyed = found.is_some_and(|it| it.termination.is_some());
         let task = self.task_mut(framework, &id);
+        let task = task.filter(|_| !faults::is(Fault::SucceedUnsaved));
         let Some(task) = task.filter(|it| it.has_results() && (has_exit || has_run(it))) else {
             return self.record_status(framework, executor, status);
         };

@@ -63,6 +63,14 @@ caprock_model::declare_faults! {
     EvictInVain,
     /// Tasks are evicted for a role that has reached its guarantee, from any other role.
     ReclaimBeyondGuarantee,
+    /// A task succeeds before its results are stored.
+    SucceedUnsaved,
+    /// Results never expire.
+    KeepResults,
+    /// Results expire although an unfinished job reads them.
+    ExpireReadResults,
+    /// A task gets the results of only the first task of each input.
+    OmitInputs,
 
     // The simulation of backfill (tests/backfill) detects the following faults.
 

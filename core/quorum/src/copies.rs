@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::faults::{self, Fault};
 use crate::{MemberId, Members, is_majority};
 
 /// What one member has reported about the items that the state needs.
@@ -58,6 +59,9 @@ impl<T: Ord> Copies<T> {
     /// Returns whether the removal of a member could lose an item, or leave it to a single disk
     /// although several voters remain. Items that `is_written_off` selects do not count.
     pub fn may_have_last(&self, id: MemberId, is_written_off: impl Fn(&T) -> bool) -> bool {
+        if faults::is(Fault::RemoveLastCopy) {
+            return false;
+        }
         // Keeping a member that is down protects only what no other member has.
         let responds = self.reports.contains_key(&id);
         let remaining = self.voters.iter().filter(|it| **it != id).count();

@@ -3,6 +3,11 @@
 pub(crate) use caprock_model::faults::is;
 
 caprock_model::declare_faults! {
+    // Simulated clusters (chaos/sim) detect the following fault.
+
+    /// A member is removed although it has the last copy of a workspace or a result.
+    RemoveLastCopy,
+
     // The Raft simulator (chaos/raft-sim) detects the following faults.
 
     /// Every member that answers heartbeats counts as usable.

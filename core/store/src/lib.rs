@@ -11,6 +11,7 @@
 //! Reading order: [`Key`], [`Ledger`], [`changes`], [`is_majority`], [`disk`].
 
 pub mod disk;
+mod faults;
 mod key;
 mod ledger;
 mod majority;

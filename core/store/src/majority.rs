@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::faults::{self, Fault};
+
 /// A member of the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seat {
@@ -18,7 +20,7 @@ pub fn is_majority(seats: &[Seat], holders: &BTreeSet<u64>) -> bool {
     let among = |votes: fn(&Seat) -> bool| {
         let voters = seats.iter().filter(|seat| votes(seat));
         let holding = voters.clone().filter(|it| holders.contains(&it.member));
-        2 * holding.count() > voters.count()
+        2 * holding.count() > voters.count() || faults::is(Fault::MinorityHolds)
     };
     among(|seat| seat.votes) && among(|seat| seat.votes != seat.vote_changes)
 }

@@ -72,6 +72,9 @@ impl World {
         };
         let id = spec.container.clone();
         self.agents[agent].containers.insert(id.clone(), container);
+        if self.awaits_download(agent, spec) {
+            return;
+        }
         let delay = self.rngs.agents.between(1, 30);
         self.change_container(agent, &id, delay, Change::Starts);
     }
@@ -149,7 +152,7 @@ impl World {
     }
 
     /// Notifies the agent's process, if it is still alive by then.
-    pub(super) fn send_container_input(&mut self, agent: usize, input: Input) {
+    pub(crate) fn send_container_input(&mut self, agent: usize, input: Input) {
         if !self.agents[agent].process.alive {
             return;
         }

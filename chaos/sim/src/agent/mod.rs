@@ -241,9 +241,9 @@ impl World {
                 Effect::Wake { at, key } => self.set_agent_timer(agent, at, key),
                 Effect::Exit { error } => exit = Some(error),
                 Effect::TendVolume(work) => self.tend_volume(agent, work),
+                Effect::SaveResults(spec) => self.save_results(agent, spec),
+                Effect::StopSaving(container) => self.stop_saving(agent, &container),
                 Effect::Checkpoint(_)
-                | Effect::SaveResults(_)
-                | Effect::StopSaving(_)
                 | Effect::FollowMasters(_)
                 | Effect::StartChecks { .. }
                 | Effect::StopChecks(_)

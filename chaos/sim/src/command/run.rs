@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use caprock_model::units::parse_duration_or;
 use caprock_model::{DurationMs, marks};
-use caprock_sim::jobs::full_queue;
+use caprock_sim::jobs::{full_queue, projects};
 use caprock_sim::run::{Plan, Summary, replay_command, run_many};
 use caprock_sim::{Cut, Violation};
 use clap::Args;
@@ -25,6 +25,9 @@ pub struct Run {
     /// Run the seeds with services on a cluster whose queue is always full
     #[arg(long)]
     full_queue: bool,
+    /// Run the seeds whose jobs have workspaces, results and inputs
+    #[arg(long, conflicts_with = "full_queue")]
+    store: bool,
     /// Number of threads; by default one per CPU
     #[arg(long)]
     jobs: Option<usize>,
@@ -64,6 +67,7 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
     let plan = Plan {
         from: match args.full_queue {
             true => full_queue::FIRST_SEED + args.from % full_queue::FIRST_SEED,
+            false if args.store => projects::FIRST_SEED + args.from % (projects::SEEDS / 2),
             false => args.from,
         },
         seeds: if limit.is_some() {

@@ -7,6 +7,7 @@ pub mod full_queue;
 mod gangs;
 mod maintenance;
 mod planning;
+pub mod projects;
 mod receipts;
 mod runner;
 mod standby;

@@ -21,6 +21,7 @@ use super::Request;
 use crate::case::Planned;
 use crate::event::Event;
 use crate::oracle::property;
+use crate::store::Recording;
 use crate::world::World;
 
 /// The job runner of one leader.
@@ -33,12 +34,23 @@ pub struct Runner {
     /// Whether the leader has asked for a step since the last one.
     is_woken: bool,
     request: Option<Planned<Request>>,
+    /// The requests of the member's store that wait for a step.
+    recordings: Vec<Recording>,
+    /// Those that wait for the write of their step.
+    recorded: Vec<Recording>,
     write: Option<Write>,
     /// The calls that the leader has not answered yet, with the tasks that they claim.
     calls: BTreeMap<RequestId, Vec<String>>,
     /// Whether the last effects were those of a step, which a reconciliation may follow.
     has_stepped: bool,
     wake_at: Option<i64>,
+}
+
+impl Runner {
+    /// Returns whether a request of the store is unanswered.
+    pub fn has_recordings(&self) -> bool {
+        !self.recordings.is_empty() || !self.recorded.is_empty()
+    }
 }
 
 /// The state of the member that hosts a runner.
@@ -86,6 +98,9 @@ impl World {
             Err(error) => return self.fail(property::JOBS, error),
         };
         jobs.configure("user", None);
+        if self.case.has_store() {
+            jobs.set_store_retention(self.store.retention);
+        }
         let ticks = |count: i64| DurationMs(count * self.case.pace.tick());
         let intervals = Intervals {
             reconcile: ticks(100).min(Intervals::default().reconcile),
@@ -98,6 +113,8 @@ impl World {
             events: VecDeque::new(),
             is_woken: false,
             request: None,
+            recordings: Vec::new(),
+            recorded: Vec::new(),
             write: None,
             calls: BTreeMap::new(),
             has_stepped: false,
@@ -119,6 +136,16 @@ impl World {
             runner.request = Some(request);
             self.wake_runner(member, self.now);
         }
+    }
+
+    /// Hands a request of a member's store to its runner, and returns false if it has none.
+    pub fn send_recording(&mut self, member: usize, recording: Recording) -> bool {
+        let Some(runner) = &mut self.members[member].runner else {
+            return false;
+        };
+        runner.recordings.push(recording);
+        self.wake_runner(member, self.now);
+        true
     }
 
     /// Passes the runner those effects of a leader's step that concern it.
@@ -239,13 +266,23 @@ impl World {
                 (request.number, answer)
             }
         });
+        runner.recorded = std::mem::take(&mut runner.recordings);
+        let recorded = &mut runner.recorded;
+        let has_work = request.is_some() || !recorded.is_empty();
+        let work = has_work.then_some(move |jobs: &mut Jobs, now: Millis| {
+            recorded.iter_mut().for_each(|it| it.apply(jobs, now));
+            request.map(|request| request(jobs, now))
+        });
         let events = std::mem::take(&mut runner.events);
-        let answer = runner.core.step(now, &cluster, request, events).pop();
+        let answer = (runner.core.step(now, &cluster, work, events).pop()).flatten();
         (runner.has_stepped, runner.is_woken) = (true, false);
         let ended = runner.session.take_if(|_| !runner.core.is_subscribed());
         if let (Some(specs), Some((_, answer))) = (new_jobs, &answer) {
             self.judge_job_admission(&specs, &space, answer);
         }
+        let accepted = answer.as_ref();
+        let accepted = accepted.and_then(|(number, ids)| Some((*number, ids.as_deref().ok()?)));
+        self.observe_releases(member, now, accepted);
         // A deposed runner may refuse a request that its successor has accepted. The user has given
         // up on that attempt by then.
         let answer = answer.filter(|(_, answer)| is_in_office || answer.is_ok());
@@ -305,6 +342,7 @@ impl World {
     }
 
     fn complete_write(&mut self, member: usize) {
+        self.judge_needs_of_jobs(member);
         if self.quiet || !self.rngs.jobs.chance(2) {
             return self.finish_step(member);
         }
@@ -330,12 +368,16 @@ impl World {
             .core
             .next_step(now, &Cluster(&state.registry, &state.leader));
         let has_input = runner.request.is_some() || !runner.events.is_empty() || runner.is_woken;
-        let next = match has_input {
+        let next = match has_input || !runner.recordings.is_empty() {
             true => self.now,
             false => state.process.clock.when(next).max(self.now + 1),
         };
         let (session, framework) = (runner.session, runner.core.jobs.framework_id());
+        let recorded = std::mem::take(&mut runner.recorded);
         self.wake_runner(member, next);
+        for recording in recorded {
+            self.recording_answered(recording);
+        }
         if let Some((number, answer)) = write.answer {
             self.user_answered(number, answer);
         }

@@ -32,6 +32,8 @@ pub enum Request {
     CancelTasks(String, IndexSet),
     Retry(String, Option<IndexSet>),
     Promote(String),
+    /// Deletes the stored files of a finished job.
+    Clean(String),
     /// Moves a service to a team.
     Move(String),
     /// Holds, releases or updates a batch job, or restarts or rolls back a service.
@@ -227,6 +229,10 @@ impl Planned<Request> {
                 let id = jobs.find_to_change(name)?;
                 Ok(vec![jobs.act(now, id, Action::Promote, edit)?.id])
             }
+            Request::Clean(name) => {
+                let id = jobs.find_to_change(name)?;
+                Ok(vec![jobs.clean(now, id, &edit.precondition)?.id])
+            }
             Request::Move(name) => {
                 let to = (jobs.find_to_change(name)?, super::full_queue::TEAM);
                 Ok(vec![jobs.move_to(now, to, &edit.precondition)?.id])
@@ -266,6 +272,9 @@ impl World {
             return self.at(START + request.at, Event::UserActs);
         }
         self.at(retry_at, Event::UserActs);
+        if self.awaits_upload(&request) {
+            return;
+        }
         if let Some(leader) = self.quorum.leader {
             self.send_to_runner(leader, request);
         }

@@ -107,6 +107,12 @@ impl JobHistory {
         }
     }
 
+    /// Records that a task's results are not stored, so that it fails whatever its exit status.
+    pub fn note_spoiled(&mut self, task: &str) {
+        self.signalled.insert(task.to_owned());
+        self.undisturbed.retain(|_, (other, _)| other != task);
+    }
+
     /// Records that the process of a task exited with status 0.
     pub fn note_success(&mut self, task: &str) {
         if let Some((name, slot)) = parse(task) {
@@ -128,7 +134,7 @@ impl JobHistory {
 }
 
 impl World {
-    fn planned_job(&self, name: &str) -> Option<&Spec> {
+    pub(super) fn planned_job(&self, name: &str) -> Option<&Spec> {
         let requests = self.case.job_requests.iter();
         let mut specs = requests.flat_map(|request| match &request.what {
             Request::Submit(specs) => &specs[..],
@@ -136,6 +142,7 @@ impl World {
             | Request::CancelTasks(..)
             | Request::Retry(..)
             | Request::Promote(_)
+            | Request::Clean(_)
             | Request::Move(_)
             | Request::Act(..)
             | Request::SetPolicy(_)
@@ -159,7 +166,7 @@ impl World {
                     format!("{request:?} is answered with the jobs {ids:?}"),
                 );
             }
-            (Request::Promote(_) | Request::Move(_), _) => {}
+            (Request::Promote(_) | Request::Clean(_) | Request::Move(_), _) => {}
             (Request::Act(name, action), Ok(_)) => history.note_action(name, *action),
             (Request::Trespass(it), Ok(_)) => {
                 self.fail(

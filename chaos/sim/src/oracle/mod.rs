@@ -19,6 +19,7 @@ mod quota;
 mod reconciliation;
 mod resources;
 mod sizes;
+mod store;
 mod terms;
 mod updates;
 pub mod views;
@@ -57,6 +58,7 @@ pub mod property {
     pub const RESOURCES: &str = "resources";
     pub const SIZES: &str = "sizes";
     pub const SOUND: &str = "sound";
+    pub const STORE: &str = "store";
     pub const TERMS: &str = "terms";
     pub const UPDATES: &str = "updates";
     pub const VIEWS: &str = "views";
@@ -83,6 +85,7 @@ pub struct Oracles {
     pub harm: harm::Harm,
     pub jobs: jobs::JobHistory,
     once: once::Once,
+    pub store: store::Stored,
     pub terms: terms::Terms,
     pub updates: updates::Updates,
     /// The last entry that any member has applied.
@@ -126,6 +129,9 @@ impl World {
                 self.note_forced_stops(member, command);
             }
             self.note_harm(&entry.command);
+            if matches!(entry.command, Some(Command::WriteJobs(_))) {
+                self.observe_records(member);
+            }
             self.judge_places(member);
             self.judge_limits(member);
             self.judge_sizes(member, &entry.command);

@@ -9,6 +9,7 @@ use caprock_model::tree::{Chunk, Digest, Manifest};
 
 use super::{Ledger, charge};
 use crate::Key;
+use crate::faults::{self, Fault};
 
 /// A refusal. It says nothing about the files of other owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,7 +104,7 @@ impl Ledger {
             used: bytes(self.used()),
             limit: bytes(limit),
         };
-        let fits = share.fits(bytes(more), work);
+        let fits = share.fits(bytes(more), work) || faults::is(Fault::IgnoreStoreLimit);
         fits.then_some(()).ok_or(Full { more, own, limit })
     }
 }

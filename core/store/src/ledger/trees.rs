@@ -10,6 +10,7 @@ use caprock_model::{DurationMs, Millis};
 
 use super::{Ledger, set_member};
 use crate::Key;
+use crate::faults::{self, Fault};
 
 /// How long a master keeps a tree that it has confirmed to the leader, without a record.
 pub const HOLD: DurationMs = DurationMs(30_000);
@@ -54,7 +55,8 @@ impl Ledger {
     pub fn end_hold(&mut self, tree: &Key, until: Millis) {
         if let Some(tree) = self.trees.get_mut(tree) {
             tree.holds -= 1;
-            tree.held_until = tree.held_until.max(Some(until));
+            let until = (!faults::is(Fault::DropHolds)).then_some(until);
+            tree.held_until = tree.held_until.max(until);
         }
     }
 
@@ -182,8 +184,9 @@ impl Ledger {
         let is_abandoned = |asked_at: Millis| {
             let active_at = self.accounts.get(key.owner()).and_then(|it| it.active_at);
             let idle_ms = as_of.0 - active_at.unwrap_or(asked_at).0;
+            let is_idle = idle_ms > retention.0.clamp(IDLE_MIN_MS, IDLE_MAX_MS);
             as_of.0 - asked_at.0 > UPLOAD_MAX_MS
-                || idle_ms > retention.0.clamp(IDLE_MIN_MS, IDLE_MAX_MS)
+                || is_idle && !faults::is(Fault::KeepAbandonedChunks)
         };
         entry.asked_at.is_none_or(is_abandoned) && !self.may_be_in_unread_tree(key)
     }

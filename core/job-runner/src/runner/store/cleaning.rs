@@ -10,6 +10,7 @@ use caprock_model::{DurationMs, Millis};
 
 use super::uses::Uses;
 use super::{Store, UPLOAD_TIME};
+use crate::faults::{self, Fault};
 use crate::job::Job;
 use crate::runner::{Jobs, Refusal};
 
@@ -19,10 +20,12 @@ const STEP_RECORDS: usize = 20_000;
 impl Store {
     /// Returns when the next timer ends.
     pub fn next_expiry(&self) -> Option<Millis> {
+        let idle = self.idle.first();
+        let idle = idle.filter(|_| !faults::is(Fault::KeepResults));
         let ends = [
             self.uploads.first().map(|it| it.0 + UPLOAD_TIME),
             self.releases.first().map(|it| it.0 + self.retention()),
-            self.idle.first().map(|it| it.0 + self.retention()),
+            idle.map(|it| it.0 + self.retention()),
         ];
         ends.into_iter().flatten().min()
     }
@@ -53,6 +56,7 @@ impl Jobs {
                 store.edit_tree(&key, changed, |it| it.released_at = None);
             } else if let Some((at, id)) = store.idle.first().copied()
                 && at + retention <= now
+                && !faults::is(Fault::KeepResults)
             {
                 self.delete_results(now, id);
             } else {

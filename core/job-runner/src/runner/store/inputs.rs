@@ -6,6 +6,7 @@ use caprock_model::tree::TreeId;
 
 use super::uses::workspace_of;
 use super::{NotStored, Store, indexes_of};
+use crate::faults::{self, Fault};
 use crate::job::{Job, Phase};
 use crate::runner::{JobTable, Jobs, Refusal};
 
@@ -75,6 +76,7 @@ impl Store {
         let newest = self.results_of(job.id).map(|(_, it)| it.attempt).max();
         // A rank that has stored nothing in the gang's last attempt has only a checkpoint.
         let results = self.results_of(job.id);
+        let results = results.filter(|it| it.0 == Index::MIN || !faults::is(Fault::OmitInputs));
         let results = results.filter(move |(_, it)| !job.spec.gang || Some(it.attempt) == newest);
         results.filter_map(move |(index, result)| {
             let path = match job.spec.has_task_directories() {

@@ -12,6 +12,7 @@ use caprock_proto::mesos::v1::TaskState;
 use caprock_registry::Feature;
 
 use super::{Store, TreeKey};
+use crate::faults::{self, Fault};
 use crate::job::{Job, Live, Run};
 use crate::runner::lifecycle::end::End;
 use crate::runner::{Changed, Jobs};
@@ -65,6 +66,7 @@ impl Store {
         end: &End,
     ) -> Option<End> {
         let is_needed = end.state == TaskState::TaskFinished
+            && !faults::is(Fault::SucceedUnsaved)
             && !job.spec.results.is_empty()
             && !task::are_results_optional(&job.spec, index);
         let key = (job.id, Index(job.spec.task_index(index)));

@@ -9,6 +9,7 @@ use caprock_jobs::spec::Spec;
 use caprock_model::Millis;
 
 use super::{Store, TreeKey, count};
+use crate::faults::{self, Fault};
 use crate::job::Job;
 use crate::runner::recovery::standby::job_of;
 use crate::runner::{Changed, JobTable};
@@ -142,7 +143,8 @@ impl Store {
         }
         let job = jobs.get(&id);
         let is_running = job.is_some_and(|it| !it.phase.is_finished());
-        if !is_running && self.has_results(id) && self.reader_of(id).is_none() {
+        let is_read = self.reader_of(id).is_some() && !faults::is(Fault::ExpireReadResults);
+        if !is_running && self.has_results(id) && !is_read {
             let since = job.and_then(|it| it.ended_at.max(it.read_until));
             let since = since.unwrap_or_default();
             self.idle.insert_mut((since, id));
