@@ -23,13 +23,6 @@ def add_spare(site: Site, name: str) -> Machine:
     return machine
 
 
-def working_voters(site: Site) -> set[str]:
-    """Returns the hosts of the masters that vote and are ready."""
-    rows = site.laptop.json("caprock quorum status -o json")
-    working = (it for it in rows if it["voter"] and it["ready"] and not it["vote_changes"])
-    return {it["address"].removesuffix(":5050") for it in working}
-
-
 @pytest.mark.long
 def test_work_continues_without_commands_while_three_machines_are_lost(package: Path) -> None:
     with site_with_cluster(package) as site:
@@ -49,13 +42,13 @@ def test_work_continues_without_commands_while_three_machines_are_lost(package: 
             del hosts[victim]
             work.wait_for_new_work(time.time(), list(hosts))
             seconds = SPARE_DELAY_SECONDS + DEADLINE_SECONDS
-            wait_until("a spare's vote", lambda: len(working_voters(site)) == 3, seconds, 5)
+            wait_until("a spare's vote", lambda: len(site.working_voters()) == 3, seconds, 5)
             work.wait_for_new_work(time.time(), list(hosts))
             work.check(restarted=victim)
         m1.power_off()
         wait_until("two agents", lambda: site.active_agents().keys() == {"m4", "m5"})
         work.wait_for_new_work(time.time(), spares)
-        assert working_voters(site) == {it.address for it in spares}
+        assert site.working_voters() == {it.address for it in spares}
 
         # While three agents are missing, the leader suspects the network and restarts none of their
         # tasks. Only the operator can know better.
@@ -78,4 +71,4 @@ def test_master_joins_with_a_token_and_an_address_alone(package: Path) -> None:
         token = site.servers[1].run("caprock token create --replace m3")
         machine.run(setup, stdin=token)
         kept = {full_name(it.name) for it in site.servers[:2]}
-        assert working_voters(site) == {*kept, machine.address}
+        assert site.working_voters() == {*kept, machine.address}

@@ -133,6 +133,12 @@ class Site:
         by_host = {row["address"].removesuffix(":5050"): row for row in rows}
         return {it: by_host.get(full_name(it.name)) or by_host[it.address] for it in self.servers}
 
+    def working_voters(self) -> set[str]:
+        """Returns the hosts of the masters that vote and are ready."""
+        rows = self.laptop.json("caprock quorum status -o json")
+        working = (it for it in rows if it["voter"] and it["ready"] and not it["vote_changes"])
+        return {it["address"].removesuffix(":5050") for it in working}
+
     def active_agents(self) -> dict[str, str]:
         """Returns the ID of each active agent by the name of its machine."""
         agents = self.laptop.json("caprock agent list -o json")
