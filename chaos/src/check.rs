@@ -9,6 +9,7 @@ mod long_lived;
 mod processes;
 mod reconciliation;
 mod registers;
+mod results;
 #[cfg(test)]
 mod search;
 mod sets;
@@ -42,6 +43,7 @@ pub fn check(records: &[Record]) -> Verdict {
         reconciliation::check(records),
         views::check(records),
         jobs::check(records),
+        results::check(records),
         sharing::check(records),
         digests::check(records),
         catch_up::check(records),

@@ -240,6 +240,11 @@ pub enum Fact {
         /// Whether the job started before a task of a job that it depends on.
         started_early: bool,
     },
+    /// The results of a pipeline were read back, or were not available in the end.
+    Results {
+        name: String,
+        problem: Option<String>,
+    },
     /// A batch job that competed for the shared agents.
     Competitor(Competitor),
     /// The policy of the job queue, and the number of users with recorded usage.

@@ -88,7 +88,23 @@ impl Http {
         self.exchange(request, String::new()).await
     }
 
+    /// Sends any bytes, and also returns those of the response.
+    pub async fn transfer(
+        &self,
+        method: Method,
+        address: &str,
+        path: &str,
+        body: Bytes,
+    ) -> (Answer, Bytes) {
+        let request = Request::builder().method(method).uri(url(address, path));
+        self.exchange_bytes(request, body).await
+    }
+
     async fn exchange(&self, request: Builder, body: String) -> Answer {
+        self.exchange_bytes(request, body.into()).await.0
+    }
+
+    async fn exchange_bytes(&self, request: Builder, body: Bytes) -> (Answer, Bytes) {
         let whole = async {
             let response = self.send(request, body).await?;
             let status = response.status().as_u16();
@@ -96,15 +112,15 @@ impl Http {
             Ok::<_, anyhow::Error>((status, body))
         };
         match tokio::time::timeout(CALL_TIMEOUT, whole).await {
-            Ok(Ok((status, body))) => answer(status, &body),
-            Ok(Err(error)) => unknown(format!("{error:#}")),
-            Err(_) => unknown("no answer in time".to_owned()),
+            Ok(Ok((status, body))) => (answer(status, &body), body),
+            Ok(Err(error)) => (unknown(format!("{error:#}")), Bytes::new()),
+            Err(_) => (unknown("no answer in time".to_owned()), Bytes::new()),
         }
     }
 
     /// Sends SUBSCRIBE and returns the stream.
     pub async fn subscribe(&self, address: &str, path: &str, call: &Value) -> Result<Stream> {
-        let response = self.send(Request::post(url(address, path)), call.to_string());
+        let response = self.send(Request::post(url(address, path)), call.to_string().into());
         let response = tokio::time::timeout(CALL_TIMEOUT, response).await??;
         let status = response.status();
         if !status.is_success() {
@@ -121,14 +137,14 @@ impl Http {
         })
     }
 
-    async fn send(&self, request: Builder, body: String) -> Result<http::Response<Incoming>> {
+    async fn send(&self, request: Builder, body: Bytes) -> Result<http::Response<Incoming>> {
         let mut request = request
             .header(header::CONTENT_TYPE, JSON)
             .header(header::ACCEPT, JSON);
         if let Some(authorization) = self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
         }
-        let request = request.body(Full::new(Bytes::from(body)))?;
+        let request = request.body(Full::new(body))?;
         self.client.request(request).await.map_err(|error| {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
             anyhow::anyhow!("{error}: {}", cause.unwrap_or_default())

@@ -133,7 +133,7 @@ struct RunFlags {
     /// TLS mode of masters, agents and gateways
     #[arg(long, value_enum, default_value_t = TlsMode::Allow, conflicts_with = "upgrade_to")]
     tls: TlsMode,
-    /// Add batch jobs, services, gangs and evictions to the workload
+    /// Add batch jobs, services, gangs, evictions, workspaces and results to the workload
     #[arg(long)]
     jobs: bool,
     /// Binary under test; by default the `caprock` next to this one

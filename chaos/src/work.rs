@@ -70,6 +70,11 @@ impl Work {
             let jobs = jobs::run(Arc::clone(world), Arc::clone(&stop));
             background.push(tokio::spawn(jobs));
         }
+        // The previous release has no store.
+        if world.settings.jobs && world.settings.upgrade_to.is_none() {
+            let pipelines = jobs::projects::run(Arc::clone(world), Arc::clone(&stop));
+            background.push(tokio::spawn(pipelines));
+        }
         if world.settings.shared_agents() > 0 {
             let rounds = sharing::run(Arc::clone(world), Arc::clone(&stop));
             background.push(tokio::spawn(rounds));

@@ -1,6 +1,7 @@
 //! Batch jobs and services of `caprock job`. Their tasks append a line to a file when they start,
 //! so that the checker does not depend on what the masters report.
 
+pub mod projects;
 pub mod sharing;
 
 use std::collections::BTreeMap;
