@@ -110,6 +110,13 @@ impl Agent {
         self.attachment = None;
     }
 
+    /// Attaches again, because only then does the leader repeat orders that had no effect.
+    pub(crate) fn ask_for_missed_orders(&mut self) {
+        if self.phase == Phase::Ready && self.attachment.take().is_some() {
+            self.try_attach();
+        }
+    }
+
     /// Reports an executor's exit. If an attachment is in progress, the exit is sent once it
     /// completes.
     pub(crate) fn report_executor_exit(&mut self, exited: ExecutorExited) {

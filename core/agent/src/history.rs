@@ -49,12 +49,15 @@ impl Agent {
         if !found.executors.is_empty() || self.has_streams(framework) {
             return;
         }
-        let view = self.framework_view(found);
+        let (view, has_missed_launch) = (self.framework_view(found), found.has_missed_launch);
         self.frameworks.remove(framework);
         self.mark(Key::Framework(framework.clone()));
         self.completed.push_back(view);
         while self.completed.len() > self.config.max_completed_frameworks {
             self.completed.pop_front();
+        }
+        if has_missed_launch {
+            self.ask_for_missed_orders();
         }
     }
 

@@ -103,11 +103,10 @@ impl Agent {
             );
             return;
         }
-        if self
-            .frameworks
-            .get(&framework)
-            .is_some_and(|found| found.terminating)
+        if let Some(found) = self.frameworks.get_mut(&framework)
+            && found.terminating
         {
+            found.has_missed_launch = true;
             self.log(
                 LogLine::info("ignoring launch: the framework is being removed")
                     .framework(&framework),

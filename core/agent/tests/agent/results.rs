@@ -243,6 +243,25 @@ fn retiring_agent_saves_results_before_it_exits() {
 }
 
 #[test]
+fn launch_that_meets_an_interrupted_retirement_is_asked_for_again() {
+    for is_launched in [false, true] {
+        let Job { mut rig, container } = Job::exited(0);
+        rig.step(Input::Retire);
+        assert_eq!(saves(&rig.restart(dead)).len(), 1);
+        rig.attach();
+        if is_launched {
+            assert!(launches(&rig.launch_of(runner(), task("next"), true)).is_empty());
+        }
+        let outcome = stored(&[]);
+        let effects = rig.step(Input::Saved { container, outcome });
+        assert_eq!(attach_requests(&effects), usize::from(is_launched));
+        rig.answer_attach(LINK);
+        let effects = rig.launch_of(runner(), task("next"), true);
+        assert_eq!(launches(&effects).len(), 1);
+    }
+}
+
+#[test]
 fn transfers_do_not_hide_the_output_of_a_check_like_a_secret() {
     let (mut rig, mut task) = (AgentRig::attached(), with_results());
     task.health_check = Some(Default::default());
