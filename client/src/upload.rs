@@ -1,8 +1,8 @@
 //! Uploads a directory as the workspace of jobs, and sends only the chunks that the cluster lacks.
 //!
 //! The files are read twice, so that a large workspace needs neither memory nor a temporary copy.
-//! The first pass finds the missing chunks. The second one sends them, and its list of chunks is
-//! committed, so an edit between the two cannot give an inconsistent tree.
+//! The first pass finds the missing chunks, and the second one sends them. If one of them has been
+//! edited meanwhile, the files are cut again, and that list of chunks is committed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -184,7 +184,7 @@ impl Uploader {
         let missing = self.missing(&workspace.manifest, owner).await?;
         if !missing.is_empty() {
             let chunks = BTreeSet::from_iter(workspace.manifest.chunks.iter().copied());
-            let (needed, mut known): (BTreeSet<Chunk>, _) = chunks
+            let (needed, mut known): (BTreeSet<Chunk>, BTreeSet<Chunk>) = chunks
                 .into_iter()
                 .partition(|chunk| missing.contains(&chunk.digest));
             let expected = *sent + needed.iter().map(|it| u64::from(it.size)).sum::<u64>();
@@ -192,14 +192,19 @@ impl Uploader {
 
             let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
             let selection = Arc::clone(&workspace.selection);
-            let cutting = tokio::task::spawn_blocking(move || {
-                caprock_trees::cut(&selection, |chunk, bytes| {
+            let manifest = workspace.manifest.clone();
+            let cutting = tokio::task::spawn_blocking(move || -> io::Result<Manifest> {
+                let mut pass_on = |chunk: Chunk, bytes: Vec<u8>| -> io::Result<()> {
                     if known.insert(chunk) {
                         let passed = sender.blocking_send(Ok::<_, ClientError>((chunk, bytes)));
                         passed.map_err(|_| io::Error::other("the upload has stopped"))?;
                     }
                     Ok(())
-                })
+                };
+                if caprock_trees::read_again(&selection, &manifest, &needed, &mut pass_on)? {
+                    return Ok(manifest);
+                }
+                caprock_trees::cut(&selection, pass_on)
             });
             let mut sizes = futures::stream::poll_fn(move |context| receiver.poll_recv(context))
                 .map_ok(|(chunk, bytes)| self.put(chunk, bytes, owner))

@@ -24,6 +24,7 @@ mod reader;
 mod root;
 mod rules;
 mod selection;
+mod slicer;
 mod unpack;
 mod workspace;
 
@@ -32,4 +33,5 @@ pub use normalize::normalize;
 pub use pack::{cut, pack};
 pub use reader::{select, top_level};
 pub use selection::Selection;
+pub use slicer::read_again;
 pub use unpack::{unpack, unpack_at, unpack_new};

@@ -31,7 +31,7 @@ pub fn cut(
     chunker.finish()
 }
 
-fn write_entries(selection: &Selection, out: &mut dyn Write) -> io::Result<()> {
+pub fn write_entries(selection: &Selection, out: &mut dyn Write) -> io::Result<()> {
     let mut root = selection.root.duplicate()?;
     for (path, (entry, source)) in &selection.index.entries {
         if !matches!(entry.kind, Kind::File { .. }) {

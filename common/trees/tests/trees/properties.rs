@@ -11,7 +11,7 @@ use std::process::Command;
 
 use caprock_model::SplitMix64;
 use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES};
-use caprock_trees::{Chunker, Selection, chunks, cut, unpack};
+use caprock_trees::{Chunker, Selection, chunks, cut, read_again, unpack};
 use tar::EntryType::{Directory, Link, Regular, Symlink};
 
 use super::{archive, directory, normalized, packed, snapshot, workspace};
@@ -117,6 +117,32 @@ fn inserted_line_changes_few_chunks() {
         assert!((1..5_000_000).contains(&changed), "{changed}");
         before = after;
     }
+}
+
+#[test]
+fn chunk_is_read_again_unless_it_has_changed() {
+    let (project, random) = (directory(&[]), &mut SplitMix64::new(1));
+    let (path, mut content) = (project.path().join("data"), bytes(random, 6 << 20));
+    fs::write(&path, &content).unwrap();
+    let selection = Selection::workspace(project.path(), &[]).unwrap();
+    let manifest = cut(&selection, |_, _| Ok(())).unwrap();
+    let again = |chunk: Chunk| {
+        let mut received = Vec::new();
+        let mut receive = |_: Chunk, bytes: Vec<u8>| -> io::Result<()> {
+            received.push(Digest::of(&bytes));
+            Ok(())
+        };
+        let wanted = BTreeSet::from([chunk]);
+        let is_found = read_again(&selection, &manifest, &wanted, &mut receive).unwrap();
+        assert_eq!(received, Vec::from_iter(is_found.then_some(chunk.digest)));
+        is_found
+    };
+    assert!(manifest.chunks.iter().all(|chunk| again(*chunk)));
+    content[0] ^= 1;
+    fs::write(&path, &content).unwrap();
+    assert!(!again(manifest.chunks[0]) && again(manifest.chunks[1]));
+    fs::write(&path, "short").unwrap();
+    assert!(!again(manifest.chunks[1]));
 }
 
 #[test]
