@@ -31,6 +31,12 @@ impl Store {
         self.shelf.put(&Key::new(owner, digest), data).await
     }
 
+    /// Notes whether a backup is being imported. A task then waits for a chunk that no master has,
+    /// instead of failing, and no tree is marked as lost.
+    pub fn set_importing(&self, is_importing: bool) {
+        self.buckets.lock().is_importing = is_importing;
+    }
+
     /// Notes the size of the workspaces in a directory of backups, which count towards the limit
     /// if they share the store's disk. It blocks.
     pub fn count_backups(&self, dir: &Path, bytes: u64) {

@@ -115,7 +115,9 @@ pub(crate) struct Buckets {
     current: Option<Arc<Bucket>>,
     previous: Vec<Arc<Bucket>>,
     /// Whether they have been listed, so that a chunk that is not found does not exist.
-    pub is_known: bool,
+    is_known: bool,
+    /// Whether chunks are arriving from a backup.
+    pub is_importing: bool,
     pub failure: Option<String>,
     /// The size of the chunks that are not yet where the settings want them.
     moving_bytes: u64,
@@ -174,11 +176,16 @@ impl Buckets {
         Ok(own.or_else(|| self.size_elsewhere(key)))
     }
 
+    /// Returns whether this master has looked everywhere outside the quorum.
+    pub fn is_searched(&self) -> bool {
+        self.is_known && !self.is_importing
+    }
+
     /// Fails unless the absence of a chunk can be trusted.
     fn check_known(&self) -> Result<(), StoreError> {
         match &self.failure {
             Some(failure) => Err(unusable(failure)),
-            None if self.is_known => Ok(()),
+            None if self.is_searched() => Ok(()),
             None => Err(StoreError::Unavailable(
                 "this master is still opening its store: try again".to_owned(),
             )),

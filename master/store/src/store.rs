@@ -133,7 +133,7 @@ impl Store {
                 missing_chunks: ledger.missing().len() as u64,
                 damaged_chunks: shelf.damaged(),
                 applied_index: registry.applied(),
-                knows_buckets: buckets.is_known,
+                knows_buckets: buckets.is_searched(),
                 moving_bytes: buckets.left_to_move(),
                 bucket_failure: buckets.failure.unwrap_or_default(),
             })

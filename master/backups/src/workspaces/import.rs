@@ -45,9 +45,13 @@ pub(crate) fn prepare(catalog: &Catalog, data_dir: &Path) -> io::Result<()> {
 /// Imports and deletes the files that appear, until the task is aborted.
 pub(crate) async fn run(task: Arc<BackupTask>) {
     let dir = task.published.config().data_dir.join(DIRECTORY);
-    let mut reported = BTreeSet::new();
+    let mut reported = BTreeSet::<PathBuf>::new();
     loop {
-        for path in waiting(&dir).await {
+        let paths = waiting(&dir).await;
+        // A file that has failed must not keep tasks waiting for ever.
+        let is_new = paths.iter().any(|path| !reported.contains(path));
+        task.trees.set_importing(is_new);
+        for path in paths {
             match import(&task, &path).await {
                 Ok(()) => tracing::info!(path = %path.display(), "workspaces imported"),
                 Err(error) if reported.insert(path.clone()) => tracing::warn!(
@@ -58,6 +62,7 @@ pub(crate) async fn run(task: Arc<BackupTask>) {
                 Err(_) => {}
             }
         }
+        task.trees.set_importing(false);
         tokio::time::sleep(POLL).await;
     }
 }

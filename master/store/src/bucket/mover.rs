@@ -400,9 +400,12 @@ impl Mover {
 
 /// Returns whether a chunk may not be where it belongs.
 fn is_misplaced(buckets: &Buckets, chunk: &Needed) -> bool {
+    // A chunk that is not listed is left to the fetching, so that a lost one costs no requests.
+    if chunk.place == Place::Nowhere {
+        return buckets.all().any(|it| it.listed(&chunk.key).is_some());
+    }
     let Some(current) = &buckets.current else {
-        let is_listed = buckets.size_elsewhere(&chunk.key).is_some();
-        return chunk.place == Place::Bucket || (chunk.place == Place::Nowhere && is_listed);
+        return chunk.place == Place::Bucket;
     };
     let belongs = if chunk.is_manifest {
         Place::File
