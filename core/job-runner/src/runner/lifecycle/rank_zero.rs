@@ -69,6 +69,10 @@ impl Jobs {
         else {
             return;
         };
+        // Its command has exited, so its terminal status decides, however long that takes.
+        if first.saving().is_some() {
+            return;
+        }
         let since = self.evictions.graces.entry(id).or_insert(running);
         let deadline = *since + GRACE + self.clock.paused();
         if now < deadline {

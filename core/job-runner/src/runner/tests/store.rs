@@ -296,6 +296,20 @@ fn gang_needs_the_results_of_rank_0_only() {
 }
 
 #[test]
+fn rank_0_saves_its_results_although_a_peer_has_failed_after_its_exit() {
+    let mut world = World::new(&[4]);
+    let mut gang = producer("fit");
+    (gang.gang, gang.ends_with_rank_0, gang.count) = (true, true, 2);
+    let id = start(&mut world, gang);
+    world.report("fit.1.0.1", &Saving { obstacle: None }.to_string());
+    world.crash("fit.1.1.1");
+    world.run(600);
+    assert_eq!(world.serving("fit").len(), 1);
+    succeed(&mut world, "fit.1.0.1", "model");
+    assert_eq!(world.state(id), State::Succeeded);
+}
+
+#[test]
 fn waiting_result_is_explained_and_trips_no_time_limit() {
     let mut world = World::new(&[4]);
     let id = start(&mut world, producer("fit"));
