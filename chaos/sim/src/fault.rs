@@ -53,6 +53,10 @@ pub enum Fault {
         member: usize,
         ms: i64,
     },
+    /// A master finds one of its chunks damaged.
+    DamageChunk {
+        member: usize,
+    },
     /// A client sends the chunks of a workspace, and never commits it.
     AbandonUpload {
         owner: usize,
@@ -317,6 +321,7 @@ impl World {
                 self.members_changed();
             }
             Fault::FillStore { member, ms } => self.fill_store(member % count, ms),
+            Fault::DamageChunk { member } => self.damage_chunk(member % count),
             Fault::AbandonUpload { owner } => self.abandon_upload(owner),
             Fault::ReplaceMember { full_ms } => self.plan_replacement(full_ms),
             fault => self.begin_fault_of_agent(fault),

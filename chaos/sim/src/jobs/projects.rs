@@ -40,6 +40,13 @@ impl Case {
         case.operations.retain(|it| !changes_members(it.what));
         case.plan_pipelines(rng);
         case.plan_faults_of_stores(rng);
+        // Damage excuses a missing copy, so most seeds have none.
+        if seed % 4 == 3 {
+            for _ in 0..10 {
+                let (at, member) = (rng.between(100, case.trouble), rng.index(60));
+                case.add_fault(at, Fault::DamageChunk { member });
+            }
+        }
         case
     }
 

@@ -112,6 +112,20 @@ impl World {
         }
     }
 
+    /// Discards one file, if the trees must survive that. It counts like the loss of the disk.
+    pub(crate) fn damage_chunk(&mut self, member: usize) {
+        if !self.members[member].process.is_up() || !self.can_spare_store() {
+            return;
+        }
+        let keys = Vec::from_iter(self.store.files_of(member).map(|it| it.0.clone()));
+        if let Some(key) = self.store.rng.pick(&keys) {
+            let shelf = self.shelf(member);
+            shelf.files.remove(key);
+            shelf.ledger.lost(key);
+            self.oracles.store.note_lost_disk();
+        }
+    }
+
     /// Stores a chunk, and returns false if the disk has reached its floor.
     pub(super) fn put_chunk(&mut self, member: usize, key: &Key, size: u32) -> bool {
         let fits = charge(size.into()) <= self.writable(member);

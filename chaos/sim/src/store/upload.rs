@@ -195,8 +195,13 @@ impl World {
     ) -> Result<(), Refusal> {
         self.check_disks(leader, charge(size.into()))?;
         let now = self.clock_of(leader);
-        let admitted = self.shelf(leader).ledger.admit(key, size, share, now);
-        admitted.map_err(|_| Refusal::Full)?;
+        let ledger = &mut self.shelf(leader).ledger;
+        let before = ledger.used();
+        (ledger.admit(key, size, share, now)).map_err(|_| Refusal::Full)?;
+        // A chunk that the leader has yet to fetch counts already.
+        if ledger.used() > before {
+            self.judge_admission_of_chunk(leader, (key, size), share.1);
+        }
         for member in self.members_near(Node::Member(leader)) {
             if member != leader && self.store.rng.chance(70) {
                 self.put_chunk(member, key, size);
