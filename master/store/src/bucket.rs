@@ -36,6 +36,8 @@ struct Bucket {
     objects: Mutex<BTreeMap<Key, Object>>,
     /// The chunks of this epoch that do not match their digests, and count as absent.
     damaged: Mutex<BTreeSet<Key>>,
+    /// Locked from the decision to delete objects until the server has answered.
+    deleting: tokio::sync::Mutex<()>,
 }
 
 impl Bucket {
@@ -45,6 +47,7 @@ impl Bucket {
             client,
             objects,
             damaged,
+            deleting: tokio::sync::Mutex::new(()),
         })
     }
 
@@ -176,6 +179,11 @@ impl Buckets {
         Ok(own.or_else(|| self.size_elsewhere(key)))
     }
 
+    /// Returns whether any bucket was last seen with this chunk.
+    pub fn lists(&self, key: &Key) -> bool {
+        self.all().any(|it| it.listed(key).is_some())
+    }
+
     /// Returns whether this master has looked everywhere outside the quorum.
     pub fn is_searched(&self) -> bool {
         self.is_known && !self.is_importing
@@ -249,8 +257,11 @@ impl Store {
     /// the leader from deleting any from now on. A chunk that is not confirmed counts as missing,
     /// so the client sends it again, and uploads continue while the bucket is down.
     pub(crate) async fn confirm_in_bucket(&self, mut keys: Vec<Key>) {
-        keys.retain(|key| self.shelf.ledger().is_remote(key));
         let buckets = self.buckets();
+        if let Some(current) = &buckets.current {
+            drop(current.deleting.lock().await);
+        }
+        keys.retain(|key| self.shelf.ledger().is_remote(key));
         let mut has_failed = buckets.failure.is_some();
         for batch in keys.chunks(PARALLEL_CHECKS) {
             let mut checks = Vec::new();

@@ -251,8 +251,12 @@ impl Losses {
         // A bucket that a member has not seen may have anything.
         let reports = store.current_reports();
         let is_sure = |it: &MemberReport| it.knows_buckets && it.bucket_failure.is_empty();
+        // After a restart, the masters take a while to find their chunks in the listings.
+        let missing = store.shelf.ledger().missing().clone();
+        let buckets = store.buckets();
+        let is_final = reports.values().all(is_sure) && !missing.iter().any(|it| buckets.lists(it));
         let mut lacked = copies.lacked();
-        lacked.retain(|key| copies.is_lost(key) && reports.values().all(is_sure));
+        lacked.retain(|key| is_final && copies.is_lost(key));
         for record in self.lost.values() {
             lacked.remove(&key_of_record(record));
         }

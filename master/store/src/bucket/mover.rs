@@ -101,6 +101,7 @@ pub(crate) async fn run(store: Arc<Store>) {
             tokio::time::sleep(TICK).await;
             continue;
         }
+        let started = Instant::now();
         let failure = Box::pin(mover.round()).await.err().map(|it| it.to_string());
         let failure = failure.map(|it| it.trim_start_matches("cannot use the bucket ").to_owned());
         let before = std::mem::replace(&mut store.buckets.lock().failure, failure.clone());
@@ -112,7 +113,9 @@ pub(crate) async fn run(store: Arc<Store>) {
         if failure.is_some() {
             (mover.probed_at, mover.compared) = (None, None);
         }
-        tokio::time::sleep(if failure.is_some() { RETRY } else { TICK }).await;
+        // A round visits every chunk, so a large store that keeps changing needs longer pauses.
+        let pause = (3 * started.elapsed()).clamp(TICK, IDLE_INTERVAL / 2);
+        tokio::time::sleep(if failure.is_some() { RETRY } else { pause }).await;
     }
 }
 
@@ -353,8 +356,8 @@ impl Mover {
 
     /// Deletes the objects of this epoch that two comparisons in a row have found unused.
     ///
-    /// A tree that needs such a chunk again is committed with its file. This task then uploads the
-    /// file after the deletion has finished, and a commit confirms every chunk that it reuses.
+    /// A commit that needs such a chunk again waits until the deletion has finished, so no master
+    /// gives up its file for an object that is about to go.
     async fn delete_unused(&mut self, bucket: &Bucket) -> Result<(), StoreError> {
         let earlier = std::mem::take(&mut self.doomed);
         if !self.store.raft.is_serving() {
@@ -368,6 +371,7 @@ impl Mover {
             if !self.may_delete().await {
                 return Ok(());
             }
+            let _deleting = bucket.deleting.lock().await;
             let mut deletions = Vec::new();
             for key in batch {
                 if self.is_unused(key) {
@@ -402,7 +406,7 @@ impl Mover {
 fn is_misplaced(buckets: &Buckets, chunk: &Needed) -> bool {
     // A chunk that is not listed is left to the fetching, so that a lost one costs no requests.
     if chunk.place == Place::Nowhere {
-        return buckets.all().any(|it| it.listed(&chunk.key).is_some());
+        return buckets.lists(&chunk.key);
     }
     let Some(current) = &buckets.current else {
         return chunk.place == Place::Bucket;
