@@ -166,6 +166,7 @@ impl Jobs {
         self.check_limits(&job.owner(), 1, job.runs.len())?;
         check_team_maximum(&job.spec, &self.teams)?;
         self.require_files(job, &job.spec)?;
+        self.require_unread(job)?;
         let schedule = job.started_by.and_then(|id| self.jobs.get(&id));
         let exclusive = schedule.filter(|it| it.spec.overlap != Some(true));
         if let Some(other) = exclusive.and_then(|it| self.schedules.runs_of(it.id).next()) {

@@ -134,6 +134,19 @@ impl Jobs {
         self.store.lacking(spec, &self.jobs)
     }
 
+    /// Rejects a retry that would replace results under a job that reads them. Results that are
+    /// incomplete or lost are of no use to that job, and only a retry repairs them.
+    pub(crate) fn require_unread(&self, job: &Job) -> Result<(), Refusal> {
+        let is_usable = self.store.lacking_results(job.id, &self.jobs).is_none();
+        match self.store.reader_of(job.id).filter(|_| is_usable) {
+            Some(reader) => Err(job.conflict(&format!(
+                "is an input of job {reader}, which has not finished: wait for that job, or cancel \
+                 it"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Rejects a request that would start tasks which cannot get their files. They can wait for an
     /// input that has not succeeded yet.
     pub(crate) fn require_files(&self, job: &Job, spec: &Spec) -> Result<(), Refusal> {

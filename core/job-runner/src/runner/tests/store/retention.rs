@@ -1,6 +1,6 @@
 //! How long trees and results stay, and what ends that earlier.
 
-use caprock_jobs::spec::Spec;
+use caprock_jobs::spec::{IndexSet, Spec};
 use caprock_jobs::view::State;
 use caprock_jobs::{Index, JobId};
 use caprock_model::DurationMs;
@@ -192,4 +192,18 @@ fn records_are_charged_to_the_owner_of_the_files() {
     super::save(&mut world, "fit.1.0.1", Some("model")).unwrap();
     let after = charged(&world);
     assert!(after[0] > before[0] + 1_000 && after[1] > before[1]);
+}
+
+#[test]
+fn retry_does_not_replace_results_that_an_unfinished_job_reads() {
+    let mut world = World::new(&[4]);
+    let id = start(&mut world, producer("fit"));
+    succeed(&mut world, "fit.1.0.1", "model");
+    let next = start(&mut world, reading("fit", spec("next", "ok 60")));
+    let first = IndexSet::parse("0").unwrap();
+    let refused = world.jobs.retry(id, Some(&first), "");
+    let text = refused.unwrap_err().to_string();
+    assert!(text.contains("is an input of job 2"), "{text}");
+    world.run_until_over(next);
+    world.jobs.retry(id, Some(&first), "").unwrap();
 }
