@@ -56,6 +56,13 @@ impl Shelf {
         self.damaged.load(Relaxed)
     }
 
+    /// Returns whether a tree's manifest is on this disk, but has not been read yet.
+    pub fn has_unread_manifests(&self) -> bool {
+        let ledger = self.ledger();
+        let unread = ledger.unread_trees();
+        unread.iter().any(|tree| ledger.has_file(tree))
+    }
+
     /// Notes the latency of the log's syncs, by which writes are paced.
     pub fn set_log_sync(&self, latency: Duration) {
         self.log_sync_ms.store(latency.as_millis() as i64, Relaxed);
@@ -227,9 +234,11 @@ mod tests {
         shelf.adopt().unwrap();
         shelf.ledger().set_recorded(&key, true);
         assert!(shelf.ledger().missing().is_empty());
+        assert!(shelf.has_unread_manifests());
         shelf.files.remove(&key).unwrap();
         shelf.confirm(vec![key.clone()]).await.unwrap();
         assert!(shelf.ledger().missing().contains(&key));
         assert_eq!(shelf.damaged(), 1);
+        assert!(!shelf.has_unread_manifests());
     }
 }

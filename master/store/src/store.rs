@@ -119,6 +119,9 @@ impl Store {
         let (buckets, registry) = (self.buckets(), self.refresh().await?);
         let report = self.shelf.on_disk(move |shelf| {
             let disk = shelf.files.disk()?;
+            // After a start, a tree counts as incomplete until its manifest has been read. With
+            // many trees that takes long, and the leader must not conclude that they are lost.
+            let is_reading = shelf.has_unread_manifests();
             let mut incomplete = shelf.ledger().incomplete_trees();
             if incomplete.len() > LISTED_TREES_MAX {
                 Self::sort_lost_last(&registry, &mut incomplete);
@@ -133,7 +136,7 @@ impl Store {
                 missing_chunks: ledger.missing().len() as u64,
                 damaged_chunks: shelf.damaged(),
                 applied_index: registry.applied(),
-                knows_buckets: buckets.is_searched(),
+                knows_buckets: buckets.is_searched() && !is_reading,
                 moving_bytes: buckets.left_to_move(),
                 bucket_failure: buckets.failure.unwrap_or_default(),
             })
