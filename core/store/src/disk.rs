@@ -32,10 +32,18 @@ impl Disk {
     }
 }
 
-/// Returns the limit of a cluster that has set none, from the sizes of its masters' disks. Every
-/// master holds every chunk, so the smallest disk decides.
-pub fn default_limit(disks: impl IntoIterator<Item = u64>) -> u64 {
-    disks.into_iter().min().unwrap_or(0) / 4
+/// Returns the limit of a cluster that has set none. It takes the size of each master's disk, and
+/// the space that the store has or may still take there.
+///
+/// Every master holds every chunk, so the smallest disk decides. If other data fills the disks, the
+/// limit shrinks until all owners together fit on a majority. Otherwise one owner could reach the
+/// floor within its share, and leave nothing to the others.
+pub fn default_limit(disks: &[(u64, u64)]) -> u64 {
+    let smallest = disks.iter().map(|(size, _)| *size).min().unwrap_or(0);
+    let mut spaces = Vec::from_iter(disks.iter().map(|(_, space)| *space));
+    spaces.sort_unstable();
+    let of_majority = spaces.iter().rev().nth(disks.len() / 2);
+    (smallest / 4).min(of_majority.map_or(0, |space| space / 3 * 2))
 }
 
 /// Returns how long a writer rests after a write that took this long, given the latency of the
@@ -84,7 +92,13 @@ mod tests {
 
     #[test]
     fn default_limit_follows_the_smallest_disk() {
-        assert_eq!(default_limit([800, 400, 1_200]), 100);
+        assert_eq!(default_limit(&[(800, 700), (400, 300), (900, 800)]), 100);
+    }
+
+    #[test]
+    fn default_limit_fits_into_the_space_that_a_majority_has_left() {
+        assert_eq!(default_limit(&[(400, 0), (400, 300), (400, 300)]), 100);
+        assert_eq!(default_limit(&[(400, 0), (400, 60), (400, 300)]), 40);
     }
 
     #[test]

@@ -154,9 +154,10 @@ impl Store {
         if self.published.config().store.bucket.is_some() {
             return disk::BUCKET_LIMIT;
         }
-        let own = self.last_report.lock().disk_bytes;
+        let disk_of = |it: &MemberReport| (it.disk_bytes, it.stored_bytes + it.writable_bytes);
+        let own = disk_of(&self.last_report.lock());
         let reports = self.peers.all().into_iter().filter_map(|it| it.report);
-        disk::default_limit(reports.map(|it| it.disk_bytes).chain([own]))
+        disk::default_limit(&Vec::from_iter(reports.map(|it| disk_of(&it)).chain([own])))
     }
 
     /// Checks that the cluster can record trees.

@@ -43,13 +43,14 @@ impl Store {
         self.refresh().await?;
         self.shelf.confirm(keys(owner, chunks)).await?;
         let (share, now) = ((self.limit(), work), clock::now());
-        let missing = self
-            .shelf
-            .ledger()
-            .find_missing(owner, chunks, share, now)?;
-        let bytes = missing.iter().map(|it| charge(it.size.into())).sum();
+        let missing = self.shelf.ledger().find_missing(owner, chunks, share, now);
+        let bytes = match &missing {
+            Ok(missing) => missing.iter().map(|it| charge(it.size.into())).sum(),
+            Err(full) => full.more,
+        };
+        // If both are exceeded, raising the limit would not help.
         self.check_disks(bytes).await?;
-        Ok(missing)
+        Ok(missing?)
     }
 
     /// Verifies and stores a chunk, and sends it to the other members.

@@ -27,7 +27,8 @@ pub struct StoreFlags {
     #[arg(long, value_name = "FILE|JSON", help_heading = "Store")]
     pub store_credentials: Option<String>,
     /// Quota of workspaces and results. One owner can fill it with uploads, and all owners together
-    /// half as much again. `auto` is a quarter of the smallest master's disk, or 1TB with a bucket
+    /// half as much again. `auto` is up to a quarter of the smallest master's disk, or 1TB with a
+    /// bucket
     #[arg(long, default_value = "auto", value_parser = store_size)]
     #[arg(value_name = "SIZE", help_heading = "Store")]
     pub max_store_size: StoreSize,
