@@ -1,8 +1,9 @@
 //! The background tasks of every member, including spares: they fetch what the registry records,
 //! delete what it does not, check the files, and collect the reports of the other members.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use caprock_job_runner::quarantine;
 use caprock_master_state::chores::restarting;
@@ -21,6 +22,9 @@ const TICK: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a failure, such as a chunk that no member has.
 const RETRY: Duration = Duration::from_secs(3);
+/// What each absent chunk adds to the pause before all of them are asked for again.
+const ABSENT_PAUSE: Duration = Duration::from_millis(10);
+const ABSENT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PARALLEL_FETCHES: usize = 4;
 /// All files are read after a start and then daily, at about 5 MB per second. Otherwise damage
 /// would be found only when the last good copy is needed.
@@ -38,31 +42,66 @@ pub fn start(chores: &mut JoinSet<()>, store: &Arc<Store>) {
     copies::guard_removals(store);
 }
 
+/// The chunks that no member had. They are asked for less often the more there are, so that the
+/// results that a restore has lost do not keep all masters busy.
+struct Absent {
+    keys: BTreeSet<Key>,
+    since: Instant,
+}
+
+impl Absent {
+    fn expire(&mut self) {
+        let pause = ABSENT_PAUSE.saturating_mul(self.keys.len() as u32);
+        if self.since.elapsed() >= pause.clamp(RETRY, ABSENT_PAUSE_MAX) {
+            self.keys.clear();
+        }
+    }
+
+    fn add(&mut self, key: Key) {
+        self.keys.insert(key);
+        self.since = Instant::now();
+    }
+}
+
 async fn catch_up(store: Arc<Store>) {
-    let mut has_failed = false;
+    let mut has_warned = false;
+    let mut absent = Absent {
+        keys: BTreeSet::new(),
+        since: Instant::now(),
+    };
     loop {
         store.shelf.set_log_sync(store.raft.fsync_p99());
-        let fetched = Box::pin(fetch_missing(&store)).await;
+        absent.expire();
+        let fetched = Box::pin(fetch_missing(&store, &mut absent)).await;
         if let Err(error) = &fetched
-            && !has_failed
+            && !has_warned
         {
             tracing::warn!(%error, "cannot fetch some workspaces or results; still trying");
         }
-        has_failed = fetched.is_err();
-        sleep(if has_failed { RETRY } else { TICK }).await;
+        has_warned = fetched.is_err() || !absent.keys.is_empty();
+        sleep(if fetched.is_err() { RETRY } else { TICK }).await;
     }
 }
 
 /// Tries each missing chunk once, so that a lost one holds up no other.
-async fn fetch_missing(store: &Arc<Store>) -> Result<(), StoreError> {
+async fn fetch_missing(store: &Arc<Store>, absent: &mut Absent) -> Result<(), StoreError> {
     store.refresh().await?;
-    let unread = store.shelf.ledger().unread_trees();
-    let manifests = for_each(store, unread, read_manifest).await;
-    let missing = Vec::from_iter(store.shelf.ledger().missing().iter().cloned());
+    let mut unread = store.shelf.ledger().unread_trees();
+    // An import may have put a manifest back.
+    unread.retain(|tree| !absent.keys.contains(tree) || store.shelf.ledger().has_file(tree));
+    let manifests = for_each(store, unread, read_manifest, absent).await;
+    let missing = Vec::from_iter(
+        store
+            .shelf
+            .ledger()
+            .missing()
+            .difference(&absent.keys)
+            .cloned(),
+    );
     if !missing.is_empty() && store.shelf.disk().await?.writable() == 0 {
         return Err(StoreError::disk_full());
     }
-    manifests.and(for_each(store, missing, fetch_chunk).await)
+    manifests.and(for_each(store, missing, fetch_chunk, absent).await)
 }
 
 /// Runs a step for all keys, and returns the first error.
@@ -70,14 +109,21 @@ async fn for_each<F>(
     store: &Arc<Store>,
     keys: Vec<Key>,
     step: fn(Arc<Store>, Key) -> F,
+    absent: &mut Absent,
 ) -> Result<(), StoreError>
 where
     F: Future<Output = Result<(), StoreError>> + Send + 'static,
 {
     let store = Arc::clone(store);
-    let steps = stream::iter(keys).map(move |key| step(Arc::clone(&store), key));
+    let steps = stream::iter(keys).map(move |key: Key| {
+        let running = step(Arc::clone(&store), key.clone());
+        async move { (key, running.await) }
+    });
     let (mut steps, mut outcome) = (steps.buffer_unordered(PARALLEL_FETCHES).boxed(), Ok(()));
-    while let Some(done) = steps.next().await {
+    while let Some((key, done)) = steps.next().await {
+        if matches!(done, Err(StoreError::Gone(_))) {
+            absent.add(key);
+        }
         outcome = outcome.and(done);
     }
     outcome
