@@ -3,7 +3,7 @@
 //! ```text
 //!   directory ── Selection ── pack ──┐                    ┌── unpack ──► directory
 //!                                    ├─► tar ── Chunker ──┤
-//!   foreign tar ───── normalize ─────┘                    └── select ──► tar of one path
+//!   foreign tar ───── normalize ─────┘                    └── download ──► tar for a user
 //! ```
 //!
 //! A tree is a tar stream of directories, files and symbolic links, sorted by path, without times
@@ -31,7 +31,6 @@ mod workspace;
 pub use chunker::{Chunker, chunks, digest};
 pub use normalize::normalize;
 pub use pack::{cut, pack};
-pub use reader::{select, top_level};
 pub use selection::Selection;
 pub use slicer::read_again;
-pub use unpack::{unpack, unpack_at, unpack_new};
+pub use unpack::unpack_new;

@@ -1,15 +1,14 @@
 //! Reads an untrusted tar stream with bounded memory, and checks each entry.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::io::{self, BufReader, ErrorKind, Read, Write};
+use std::io::{self, BufReader, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use tar::EntryType;
 
-use crate::entry::{BUFFER_BYTES, Entry, Kind, invalid, is_root, joined, quoted, relative};
+use crate::entry::{BUFFER_BYTES, Entry, Kind, invalid, is_root, quoted, relative};
 
 /// The library keeps long names and extended attributes in memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
@@ -160,47 +159,4 @@ fn describe(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<(PathBuf
         _ => return Err(refused("is not a file, a directory or a link")),
     };
     Ok((!is_root(&path)).then(|| (path, Item::Entry(Entry::new(kind, mode)))))
-}
-
-/// Checks that a tree is a whole archive, and returns its top-level paths in sorted order.
-pub fn top_level(mut tree: impl Read) -> io::Result<Vec<PathBuf>> {
-    let mut names = BTreeSet::new();
-    read_tree(&mut tree, |path, _, _| {
-        names.extend(path.iter().next().map(PathBuf::from));
-        Ok(())
-    })?;
-    Ok(names.into_iter().collect())
-}
-
-/// Appends `path` and everything below it to an archive, under the name `prefix`. Returns whether
-/// the tree has that path. An empty `path` or `.` is the whole tree.
-///
-/// With an empty `prefix`, a directory's content is at the top, and a file keeps its last name.
-pub fn select<W: Write>(
-    mut tree: impl Read,
-    path: &Path,
-    prefix: &Path,
-    archive: &mut tar::Builder<W>,
-) -> io::Result<bool> {
-    let (path, prefix) = (relative(path)?, relative(prefix)?);
-    let out = archive.get_mut();
-    let mut is_found = is_root(&path);
-    if is_found && !is_root(&prefix) {
-        Entry::DIRECTORY.write(&prefix, &mut io::empty(), &mut *out)?;
-    }
-    read_tree(&mut tree, |name, entry, content| {
-        let Ok(rest) = name.strip_prefix(&path) else {
-            return Ok(());
-        };
-        is_found = true;
-        let mut renamed = joined(&prefix, rest);
-        if is_root(&renamed) {
-            if entry.kind == Kind::Directory {
-                return Ok(());
-            }
-            renamed.extend(name.file_name());
-        }
-        entry.write(&renamed, content, &mut *out)
-    })?;
-    Ok(is_found)
 }

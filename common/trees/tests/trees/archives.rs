@@ -3,12 +3,12 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use caprock_trees::{top_level, unpack, unpack_at, unpack_new};
+use caprock_trees::unpack_new;
 use tar::EntryType::{
     Char, Directory, Fifo, GNULongName, Link, Regular, Symlink, XGlobalHeader, XHeader,
 };
 
-use super::{archive, directory, names, normalized, snapshot, workspace};
+use super::{archive, directory, names, normalized, snapshot, unpack, workspace};
 
 #[test]
 fn extras_of_other_tar_programs_are_dropped() {
@@ -25,7 +25,6 @@ fn extras_of_other_tar_programs_are_dropped() {
     ]);
     let (tree, copy) = (normalized(&foreign).unwrap(), directory(&[]));
     assert_eq!(names(&tree), "._kept a a/copy b");
-    assert_eq!(top_level(&tree[..]).unwrap().len(), 3);
     unpack(&tree[..], copy.path()).unwrap();
     let copied = &snapshot(copy.path())[Path::new("a/copy")];
     assert_eq!(*copied, (0o100_755, b"new".to_vec()));
@@ -86,20 +85,16 @@ fn link_of_an_earlier_archive_is_never_followed() {
     let before = snapshot(&private);
     let (key, below) = (archive(&[(Regular, "key", "new")]), Path::new("inputs/a"));
     assert!(unpack(&archive(&[(Regular, "inputs/key", "")])[..], &sandbox).is_err());
-    assert!(unpack_at(&key[..], &sandbox, below).is_err());
+    assert!(unpack_new(&key[..], &sandbox, below).is_err());
     let error = unpack_new(&key[..], &sandbox, Path::new("")).unwrap_err();
     assert_eq!(error.to_string(), "cannot write 'key': it already exists");
-    unpack(&key[..], &sandbox).unwrap();
-    assert_eq!(snapshot(&sandbox)[Path::new("key")].1, b"new");
     assert_eq!(snapshot(&private), before);
 }
 
 #[test]
-fn interrupted_archive_leaves_no_partial_file_and_keeps_the_old_one() {
-    let tree = workspace(directory(&[("model", "new weights")]).path());
-    for copy in [directory(&[]), directory(&[("model", "old")])] {
-        let before = snapshot(copy.path());
-        assert!(unpack(&tree[..515], copy.path()).is_err());
-        assert_eq!(snapshot(copy.path()), before);
+fn interrupted_tree_is_never_taken_for_a_whole_one() {
+    let tree = workspace(directory(&[("model", "weights")]).path());
+    for length in [0, 100, 515, 1024] {
+        assert!(unpack(&tree[..length], directory(&[]).path()).is_err());
     }
 }

@@ -9,7 +9,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use caprock_trees::{Selection, normalize, pack};
+use caprock_trees::{Selection, normalize, pack, unpack_new};
 use tempfile::TempDir;
 
 /// Creates a directory. A name that ends with `/` is a directory, and `->x` is a link to `x`.
@@ -36,6 +36,10 @@ fn packed(selection: &Selection) -> Vec<u8> {
 
 fn workspace(directory: &Path) -> Vec<u8> {
     packed(&Selection::workspace(directory, &[]).expect("a workspace"))
+}
+
+fn unpack(tree: &[u8], directory: &Path) -> std::io::Result<()> {
+    unpack_new(tree, directory, Path::new(""))
 }
 
 fn normalized(archive: &[u8]) -> std::io::Result<Vec<u8>> {

@@ -11,10 +11,10 @@ use std::process::Command;
 
 use caprock_model::SplitMix64;
 use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES};
-use caprock_trees::{Chunker, Selection, chunks, cut, read_again, unpack};
+use caprock_trees::{Chunker, Selection, chunks, cut, read_again};
 use tar::EntryType::{Directory, Link, Regular, Symlink};
 
-use super::{archive, directory, normalized, packed, snapshot, workspace};
+use super::{archive, directory, normalized, packed, snapshot, unpack, workspace};
 
 fn pick<T: Copy>(random: &mut SplitMix64, choices: &[T]) -> T {
     choices[random.next_u64() as usize % choices.len()]

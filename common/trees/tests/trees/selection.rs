@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use caprock_trees::{Selection, pack, unpack};
+use caprock_trees::{Selection, pack};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
-use super::{directory, names, packed, workspace};
+use super::{directory, names, packed, unpack, workspace};
 
 fn make_fifo(path: &Path) {
     mknodat(CWD, path, FileType::Fifo, Mode::RWXU, 0).expect("a FIFO");
