@@ -4,7 +4,9 @@
 //! instead with a report that is shorter than its header declares. So `tar` fails too, and leaves
 //! the report among the files.
 
+use std::ffi::OsString;
 use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Component, PathBuf};
 
 use tar::{Archive, Builder, Entries, EntryType, Header};
@@ -13,7 +15,9 @@ const BLOCK_BYTES: usize = 512;
 const REPORT_NAME: &str = "INCOMPLETE.txt";
 /// Only the report has an owner, so no file can pass for it.
 const REPORT_OWNER: &str = "caprock-error";
-const REPORT_BYTES_MAX: u64 = 64 << 20;
+const REPORT_BYTES_MAX: u64 = 4 << 20;
+/// A copy adds an index to a path of Linux, which has at most 4096 bytes.
+const NAME_BYTES_MAX: u64 = 8 << 10;
 
 /// One entry of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -164,14 +168,27 @@ pub fn read(input: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
 /// # Errors
 /// Fails if `visit` fails, or if an entry is invalid.
 pub fn read_entries<R: Read>(entries: Entries<'_, R>, visit: Visit<'_>) -> io::Result<()> {
-    for entry in entries {
+    let (mut long_name, mut long_target) = (None, None);
+    // Unless it is raw, the library reads a name of any size into memory.
+    for entry in entries.raw(true) {
         let entry = entry?;
-        let (header, size) = (entry.header(), entry.size());
+        let (kind, size) = (entry.header().entry_type(), entry.size());
+        if kind.is_gnu_longname() {
+            long_name = Some(read_name(entry, size)?);
+            continue;
+        }
+        if kind.is_gnu_longlink() {
+            long_target = Some(read_name(entry, size)?);
+            continue;
+        }
+        let header = entry.header();
         if header.username_bytes() == Some(REPORT_OWNER.as_bytes()) {
             let report = io::read_to_string(entry.take(REPORT_BYTES_MAX))?;
             return Err(io::Error::other(report.trim_end().to_owned()));
         }
-        let path = entry.path()?.into_owned();
+        let path = long_name.take().unwrap_or(header.path()?.into_owned());
+        let short_target = header.link_name()?.map(|it| it.into_owned());
+        let target = long_target.take().or(short_target);
         let invalid = || {
             let text = format!("the archive has the invalid entry {}", path.display());
             io::Error::new(io::ErrorKind::InvalidData, text)
@@ -180,11 +197,11 @@ pub fn read_entries<R: Read>(entries: Entries<'_, R>, visit: Visit<'_>) -> io::R
         if path.as_os_str().is_empty() || !path.components().all(is_plain) {
             return Err(invalid());
         }
-        let kind = match header.entry_type() {
+        let kind = match kind {
             EntryType::Regular => Kind::File { size },
             EntryType::Directory => Kind::Directory,
             EntryType::Symlink => Kind::Link {
-                target: entry.link_name()?.ok_or_else(invalid)?.into_owned(),
+                target: target.ok_or_else(invalid)?,
             },
             _ => return Err(invalid()),
         };
@@ -197,6 +214,17 @@ pub fn read_entries<R: Read>(entries: Entries<'_, R>, visit: Visit<'_>) -> io::R
         visit(item, &mut Exact(entry.take(size)))?;
     }
     Ok(())
+}
+
+fn read_name(entry: impl Read, size: u64) -> io::Result<PathBuf> {
+    if size > NAME_BYTES_MAX {
+        let text = format!("the archive has a name of {size} bytes");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+    }
+    let mut name = Vec::new();
+    Exact(entry.take(size)).read_to_end(&mut name)?;
+    name.pop_if(|last| *last == 0);
+    Ok(OsString::from_vec(name).into())
 }
 
 /// Fails if its input ends before the limit.
@@ -293,6 +321,16 @@ mod tests {
             assert!(found.is_empty(), "{path}");
             assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::InvalidData);
         }
+    }
+
+    #[test]
+    fn huge_name_is_not_read() {
+        let mut header = Header::new_gnu();
+        header.set_entry_type(EntryType::GNULongName);
+        header.set_size(1 << 32);
+        header.set_cksum();
+        let error = listed(header.as_bytes()).1.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]

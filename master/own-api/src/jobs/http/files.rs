@@ -174,7 +174,8 @@ impl Copier {
                 if status == StatusCode::NOT_FOUND {
                     status = problem.status;
                 }
-                problems.push(format!("task {}: {}", index.0, problem.text));
+                // An agent's report can be long, and each task may have one.
+                problems.push(format!("task {}: {:.2000}", index.0, problem.text));
             }
             writer.output().flush()?;
         }

@@ -51,7 +51,9 @@ impl StoredReader {
             Stream::Stderr => "stderr",
         };
         let (mut position, mut size, mut first) = (0, 0, 0_u64);
-        for entry in tar::Archive::new(self.clone()).entries_with_seek()? {
+        let mut archive = tar::Archive::new(self.clone());
+        // Unless it is raw, the library reads a name of any size into memory.
+        for entry in archive.entries_with_seek()?.raw(true) {
             let entry = entry?;
             let path = entry.path_bytes().into_owned();
             match path.strip_prefix(name.as_bytes()) {
