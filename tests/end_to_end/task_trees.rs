@@ -194,6 +194,21 @@ async fn task_at_its_time_limit_leaves_its_checkpoint_to_the_next_attempt() -> R
     Ok(())
 }
 
+#[tokio::test]
+async fn empty_directory_of_a_failed_attempt_does_not_erase_a_checkpoint() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let command = "mkdir model; mkdir host/first && echo 7 > model/epoch && exit 1; \
+                   mkdir host/second && exit 1; test -e inputs/train/model/epoch";
+    let spec = json!({
+        "name": "train", "results": ["model"], "retries": 2, "backoff": "1s", "command": command,
+        "volumes": {"host_path": cluster.dir.path(), "path": "host"},
+    });
+    submit(&cluster, &spec)?;
+    succeeds(&cluster, "train")?;
+    assert_eq!(copy(&cluster, "train", "model")?.read_dir()?.count(), 0);
+    Ok(())
+}
+
 #[test]
 fn command_of_an_image_starts_in_the_workspace_and_leaves_private_results() -> Result<()> {
     if caprock_process::prerequisites::skip_without_root() {

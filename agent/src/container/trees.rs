@@ -72,6 +72,8 @@ pub struct Packed {
     pub missing: Vec<String>,
     /// Whether none of them exists.
     pub is_empty: bool,
+    /// Whether the tree has anything but directories.
+    pub has_files: bool,
 }
 
 pub fn line_of(message: &impl Serialize) -> io::Result<Vec<u8>> {

@@ -219,8 +219,10 @@ impl Saver {
         let (logs, _) = self.survey(&place, Action::PackLogs).await?;
         let action = Action::PackResults(self.spec.paths.clone());
         let (files, outcome) = match self.survey(&place, action).await {
-            Ok((tree, Packed { missing, is_empty })) => {
-                ((!is_empty).then_some(tree), SaveOutcome::Stored { missing })
+            Ok((tree, packed)) => {
+                let is_result = packed.has_files || (self.spec.has_succeeded && !packed.is_empty);
+                let missing = packed.missing;
+                (is_result.then_some(tree), SaveOutcome::Stored { missing })
             }
             // The logs are still worth having.
             Err(Failure::Final(cause)) => (None, SaveOutcome::Failed(cause)),

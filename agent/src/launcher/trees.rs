@@ -44,7 +44,12 @@ fn work() -> io::Result<()> {
             let selection = Selection::paths(&root.join(&place.inner), &paths)?;
             let missing = selection.missing().to_vec();
             let is_empty = paths.iter().all(|path| missing.contains(path));
-            output.write_all(&line_of(&Packed { missing, is_empty })?)?;
+            let packed = Packed {
+                missing,
+                is_empty,
+                has_files: selection.files() > 0,
+            };
+            output.write_all(&line_of(&packed)?)?;
             caprock_trees::pack(&selection, &mut output)?;
         }
         Action::PackLogs => {

@@ -43,6 +43,9 @@ pub struct SaveSpec {
     pub container_info: Option<ContainerInfo>,
     /// The results, relative to the sandbox.
     pub paths: Vec<String>,
+    /// Whether the command has succeeded. Otherwise empty directories are no result, because they
+    /// would replace the checkpoint of an earlier attempt.
+    pub has_succeeded: bool,
 }
 
 impl SaveSpec {
@@ -193,6 +196,7 @@ impl Agent {
             user: user.unwrap_or(&owner.info.user).clone(),
             container_info: task.info.container.clone(),
             paths: task.transfers.as_ref()?.results.clone(),
+            has_succeeded: task.results.held.as_ref()?.state() == TaskState::TaskFinished,
         })
     }
 

@@ -89,6 +89,7 @@ impl Job {
     fn exit(&mut self, wait_status: i32) {
         let effects = self.rig.exited(&self.container, wait_status);
         assert_eq!(saves(&effects)[0].paths, ["out"]);
+        assert_eq!(saves(&effects)[0].has_succeeded, wait_status == 0);
         assert!(statuses(&effects).is_empty() && !collects(&effects, &self.container));
     }
 
