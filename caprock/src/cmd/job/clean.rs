@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use caprock_jobs::api::Cleaned;
 use http::Method;
-use indicatif::HumanBytes;
 
+use super::workspace::size_text;
 use super::{Client, path_of};
 use crate::block_on;
 use crate::cli::job::ActionTarget;
@@ -24,7 +24,7 @@ pub fn run(target: &ActionTarget) -> anyhow::Result<ExitCode> {
                 bytes => format!(
                     "job {}: cleaned; released {}\n",
                     cleaned.id,
-                    HumanBytes(bytes)
+                    size_text(bytes)
                 ),
             };
             output::write_out(line.as_bytes())?;

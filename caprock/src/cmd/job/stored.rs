@@ -1,8 +1,8 @@
 //! The lines of `caprock job status` about a job's workspace, inputs and results.
 
 use caprock_jobs::view::Detail;
-use indicatif::HumanBytes;
 
+use super::workspace::size_text;
 use crate::output::{self, Fact};
 
 pub(super) fn facts(detail: &Detail) -> Vec<Fact> {
@@ -20,12 +20,12 @@ fn stored(detail: &Detail) -> Option<String> {
     let (first, count) = (detail.results.first()?, detail.spec.count as usize);
     let all = detail.results.iter().filter_map(|it| it.files.as_ref());
     let (lost, files): (Vec<_>, Vec<_>) = all.partition(|it| it.lost);
-    let size = HumanBytes(files.iter().map(|it| it.size).sum());
+    let size = size_text(files.iter().map(|it| it.size).sum());
     let is_excerpt = !detail.details_expired && detail.runs.len() < count;
     let what = match (files.len(), count) {
         (0, _) if !lost.is_empty() => return Some("the results are lost".to_owned()),
         (0, _) => "only logs".to_owned(),
-        (_, 1) => size.to_string(),
+        (_, 1) => size,
         (tasks, _) if is_excerpt => format!("{size} from {tasks} of the tasks below"),
         (tasks, _) => format!("{size} from {tasks} of {count} tasks"),
     };

@@ -152,7 +152,7 @@ pub async fn upload_all(
 }
 
 /// Formats bytes in the units of flags and settings, where 1 MB is 1,024 kB.
-fn size_text(bytes: u64) -> String {
+pub(super) fn size_text(bytes: u64) -> String {
     match bytes {
         0..0x10_0000 => format!("{} kB", bytes.div_ceil(1 << 10)),
         _ => format!("{:.1} MB", bytes as f64 / f64::from(1 << 20)),
