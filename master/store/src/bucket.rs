@@ -250,7 +250,12 @@ impl Store {
             return Err(unusable(failure));
         }
         let size = buckets.size(key).await?;
-        Ok(size.is_some_and(|size| self.shelf.ledger().adopt_remote(key, size)))
+        let mut ledger = self.shelf.ledger();
+        if let Some(size) = size {
+            ledger.adopt_remote(key, size);
+        }
+        // The mover may have found it meanwhile.
+        Ok(ledger.stored_size(key).is_some())
     }
 
     /// Checks that a bucket still has those chunks of a held tree that have no file. The hold keeps
