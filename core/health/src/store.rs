@@ -36,7 +36,9 @@ impl StoreFacts {
         }
         let mut check = Check::new("store", Ok, detail);
         if self.moving > 0 {
-            check.mention(&format!("{} left to move", size(self.moving)));
+            // An operator would take "0.0 MB" for the end of the move, and empty the old bucket.
+            let left = size(self.moving.max(100 << 10));
+            check.mention(&format!("{left} left to move"));
         }
         self.check_space(&mut check, percent);
         self.check_copies(&mut check);

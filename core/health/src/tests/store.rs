@@ -38,3 +38,13 @@ fn bucket_that_any_member_cannot_use_is_a_warning() {
     let failing = with(|it| it.bucket_failures.push((3, "timeout".to_owned())));
     expect(Warning, "bucket_unusable!", failing);
 }
+
+#[test]
+fn unfinished_move_is_never_rounded_to_nothing() {
+    let checks = verdict(with(|it| it.moving = 1)).checks;
+    assert!(
+        checks
+            .iter()
+            .any(|it| it.detail.ends_with("0.1 MB left to move"))
+    );
+}
