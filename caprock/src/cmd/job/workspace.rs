@@ -39,17 +39,23 @@ pub fn select(specs: &[Spec]) -> anyhow::Result<Vec<Directory>> {
         };
         let context = || format!("cannot use the workspace '{name}' of job '{}'", spec.name);
         let identity = identify(name, &spec.results).with_context(context)?;
-        let known = directories.iter().position(|it| it.identity == identity);
-        let index = known.unwrap_or(directories.len());
+        let mut known = directories.iter().position(|it| it.identity == identity);
         if known.is_none() {
-            let selection = Selection::workspace(&identity.0, &identity.1);
-            directories.push(Directory {
-                name: name.clone(),
-                selection: Arc::new(selection.with_context(context)?),
-                identity,
-                jobs: Vec::new(),
+            let selection = Selection::workspace(&identity.0, &identity.1).with_context(context)?;
+            // A downloaded result makes no difference if an ignore file names it too.
+            known = directories.iter().position(|it| {
+                it.identity.0 == identity.0 && it.selection.ignored() == selection.ignored()
             });
+            if known.is_none() {
+                directories.push(Directory {
+                    name: name.clone(),
+                    selection: Arc::new(selection),
+                    identity,
+                    jobs: Vec::new(),
+                });
+            }
         }
+        let index = known.unwrap_or(directories.len() - 1);
         check(spec, &directories[index].selection).with_context(context)?;
         directories[index].jobs.push(position);
     }
@@ -259,10 +265,11 @@ mod tests {
             job("b", &path.join("model/.."), &["report"], &[]),
             Spec::new("without", "true"),
             job("c", path, &["model"], &[]),
+            job("d", path, &["a.log"], &[]),
         ];
         let directories = select(&specs).unwrap();
         let jobs: Vec<_> = directories.iter().map(|it| it.jobs.clone()).collect();
-        assert_eq!(jobs, [vec![0, 1], vec![3]]);
+        assert_eq!(jobs, [vec![0, 1, 4], vec![3]]);
         let summary = directories[1].summary();
         assert!(summary.contains(": 2 files, "), "{summary}");
         assert!(summary.ends_with("; ignored: a.log, model"), "{summary}");
