@@ -1,5 +1,7 @@
 //! Tests that the masters' store is durable, limited and private.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -317,6 +319,32 @@ async fn writes_stop_before_the_log_runs_short_of_space() -> Result<()> {
     expect(answers.pop().context("no answer")?, 507, "for the log")?;
     caprock(&cluster, &["job", "submit", "--command=true"]).await?;
     ensure!(!cluster.masters[0].log().contains("suspend"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn memory_does_not_grow_with_what_a_master_stores_and_serves() -> Result<()> {
+    let mut cluster = Cluster::start(3, 0).await?;
+    let (leader, absent) = (cluster.leader().await, cluster.follower().await);
+    cluster.masters[absent].kill();
+    let directory = cluster.dir.path().join("large");
+    std::fs::create_dir(&directory)?;
+    let mut random = File::open("/dev/urandom")?.take(200 * MB as u64);
+    std::io::copy(&mut random, &mut File::create(directory.join("data"))?)?;
+    let archive = tar(&directory, "-c")?;
+    let before = cluster.masters[leader].usage()?.resident_mb;
+    let uploader = Uploader::new(&cluster.masters[leader], "user=a");
+    expect(uploader.send("POST /trees", &archive).await, 200, "")?;
+    cluster.masters[absent].start_again()?;
+    eventually("the copy of the absent master", async || {
+        let [own, all] = [absent, leader].map(|place| files(&cluster, place).len());
+        (own == all).then_some(()).ok_or(own)
+    })
+    .await;
+    for master in &cluster.masters {
+        let growth = master.usage()?.resident_mb - before;
+        ensure!(growth < 70.0, "{growth} MB");
+    }
     Ok(())
 }
 

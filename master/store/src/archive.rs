@@ -57,8 +57,8 @@ impl Store {
             offset += u64::from(chunk.size);
         }
         let write = |(chunk, offset, sorted): (Chunk, u64, Arc<File>)| async move {
+            let mut data = vec![0; chunk.size as usize];
             let read = self.shelf.on_disk(move |_| {
-                let mut data = vec![0; chunk.size as usize];
                 sorted.read_exact_at(&mut data, offset)?;
                 Ok(Bytes::from(data))
             });

@@ -4,7 +4,7 @@
 //! alone, because the directory may have other uses.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
@@ -73,12 +73,13 @@ impl ChunkFiles {
         atomic_file::replace_concurrently(&self.path(key), data, Survives::PowerFailure)
     }
 
-    /// Reads a chunk, and verifies it.
-    pub fn read(&self, key: &Key) -> io::Result<Found> {
+    /// Reads a chunk into an empty buffer, and verifies it.
+    pub fn read(&self, key: &Key, mut buffer: Vec<u8>) -> io::Result<Found> {
         if self.size(key)? > Some(MAX_MANIFEST_BYTES as u64) {
             return Ok(Found::Damaged);
         }
-        match fs::read(self.path(key)) {
+        let read = File::open(self.path(key)).and_then(|mut it| it.read_to_end(&mut buffer));
+        match read.map(|_| buffer) {
             Ok(data) if caprock_trees::digest(&data) == key.digest => {
                 Ok(Found::Intact(data.into()))
             }
@@ -166,11 +167,14 @@ mod tests {
         let mode = |path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         let paths = [files.root.clone(), files.directory(&key), files.path(&key)];
         assert_eq!(paths.map(mode), [0o700, 0o700, 0o600]);
-        assert_eq!(files.read(&key).unwrap(), Found::Intact("data".into()));
+        assert_eq!(
+            files.read(&key, vec![]).unwrap(),
+            Found::Intact("data".into())
+        );
         let of_another = Key::new("bob", key.digest);
-        assert_eq!(files.read(&of_another).unwrap(), Found::Absent);
+        assert_eq!(files.read(&of_another, vec![]).unwrap(), Found::Absent);
         fs::write(files.path(&key), "date").unwrap();
-        assert_eq!(files.read(&key).unwrap(), Found::Damaged);
+        assert_eq!(files.read(&key, vec![]).unwrap(), Found::Damaged);
     }
 
     #[test]

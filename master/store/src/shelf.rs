@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use caprock_model::tree::MAX_MANIFEST_BYTES;
 use caprock_model::{DurationMs, Millis};
 use caprock_process::clock;
 use caprock_store_core::disk::{self, Disk};
@@ -69,6 +70,10 @@ impl Shelf {
     }
 
     /// Runs `work` on a blocking thread.
+    ///
+    /// The caller allocates the buffer for a chunk that `work` returns. The allocator reuses a
+    /// block that another thread has freed only after many more allocations of the thread that
+    /// took it, so each blocking thread would keep dozens of chunks.
     pub async fn on_disk<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
@@ -92,10 +97,14 @@ impl Shelf {
 
     /// Returns a chunk if this master has it intact.
     pub async fn get(self: &Arc<Self>, key: &Key) -> Result<Option<Bytes>, StoreError> {
-        let key = key.clone();
+        let size = self.ledger().stored_size(key).unwrap_or(0) as usize;
+        let (key, buffer) = (
+            key.clone(),
+            Vec::with_capacity(size.min(MAX_MANIFEST_BYTES)),
+        );
         let read = self.on_disk(move |this| {
             let _lock = this.lock(&key);
-            if let Found::Intact(data) = this.files.read(&key)? {
+            if let Found::Intact(data) = this.files.read(&key, buffer)? {
                 return Ok(Some(data));
             }
             this.discard(&key)?;
