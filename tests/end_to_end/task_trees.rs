@@ -209,6 +209,33 @@ async fn empty_directory_of_a_failed_attempt_does_not_erase_a_checkpoint() -> Re
     Ok(())
 }
 
+#[tokio::test]
+async fn large_result_passes_through_an_agent_without_filling_its_memory() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let pid = cluster.agents[0].pid().expect("the agent runs");
+    let peak_megabytes = || -> Result<u64> {
+        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+        let peak = status.lines().find_map(|it| it.strip_prefix("VmHWM:"));
+        let peak = peak.unwrap_or_default().trim_end_matches("kB").trim();
+        Ok(peak.parse::<u64>()? >> 10)
+    };
+    let mut before = 0;
+    // The first round loads the code.
+    for bytes in [1, 200_000_000] {
+        before = peak_megabytes()?;
+        let command = format!("head -c {bytes} /dev/urandom > out");
+        let spec = json!({"name": "first", "command": command, "results": ["out"]});
+        submit(&cluster, &spec)?;
+        let command = format!("test $(wc -c < inputs/first/out) = {bytes}");
+        let spec = json!({"name": "next", "command": command, "inputs": ["first"]});
+        submit(&cluster, &spec)?;
+        succeeds(&cluster, "next")?;
+    }
+    let added = peak_megabytes()? - before;
+    assert!(added < 100, "{added} MB");
+    Ok(())
+}
+
 #[test]
 fn command_of_an_image_starts_in_the_workspace_and_leaves_private_results() -> Result<()> {
     if caprock_process::prerequisites::skip_without_root() {

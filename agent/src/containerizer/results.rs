@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use caprock_agent_core::{Input, SaveOutcome, SaveSpec};
 use caprock_model::ContainerId;
 use caprock_model::tree::{Chunk, Digest, MAX_CHUNKS, Manifest};
@@ -92,7 +93,7 @@ struct Saver {
 /// A process that packs a tree, and the thread that cuts its output into chunks.
 struct Packing {
     process: TreeProcess,
-    chunks: mpsc::Receiver<(Chunk, Vec<u8>)>,
+    chunks: mpsc::Receiver<(Chunk, Bytes)>,
     cutter: JoinHandle<io::Result<Packed>>,
 }
 
@@ -270,7 +271,7 @@ impl Saver {
             }
             let masters = Arc::clone(&containerizer.shared.store.masters);
             let task = self.task.clone();
-            writes.spawn(async move { masters.write_chunk(task, chunk.digest, data.into()).await });
+            writes.spawn(async move { masters.write_chunk(task, chunk.digest, data).await });
             self.await_writes(&mut writes, WRITES_MAX - 1).await?;
         }
         self.await_writes(&mut writes, 0).await?;
@@ -306,8 +307,15 @@ impl Packing {
         let cutter = spawn_blocking(move || {
             let mut reader = BufReader::new(reader);
             let packed: Option<Packed> = read_line(&mut reader)?;
-            for chunk in caprock_trees::chunks(reader) {
-                if sender.blocking_send(chunk?).is_err() {
+            // This thread frees its own buffers. The allocator would keep a hundred of those that
+            // another thread has freed.
+            let mut lent: Vec<Bytes> = Vec::new();
+            for cut in caprock_trees::chunks(reader) {
+                let (chunk, data) = cut?;
+                let data = Bytes::from(data);
+                lent.retain(|it| !it.is_unique());
+                lent.push(data.clone());
+                if sender.blocking_send((chunk, data)).is_err() {
                     break;
                 }
             }

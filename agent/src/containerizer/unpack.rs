@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::process::Stdio;
 
-use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::io::AsyncWriteExt;
 use tokio::process::ChildStdin;
 
 use super::container_config::Trees;
@@ -15,7 +15,6 @@ use crate::store::Source;
 
 /// How many chunks of a tree are requested before the one that is being unpacked.
 const READ_AHEAD: usize = 6;
-const BUFFER_BYTES: usize = 256 << 10;
 
 impl Containerizer {
     pub(super) async fn unpack_trees(&self, trees: &Trees) -> Result<(), Error> {
@@ -78,9 +77,7 @@ impl Containerizer {
             let Some(next) = requested.pop_front() else {
                 return Ok(());
             };
-            let chunk = downloads.open(source, next).await?;
-            let mut chunk = BufReader::with_capacity(BUFFER_BYTES, chunk);
-            let copied = tokio::io::copy_buf(&mut chunk, &mut *input).await;
+            let copied = downloads.copy(source, next, &mut *input).await?;
             copied.map_err(cannot_unpack)?;
         }
     }

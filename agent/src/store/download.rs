@@ -5,7 +5,8 @@
 //! the others.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use caprock_model::tree::{Digest, Manifest, TreeId};
 use caprock_proto::caprock::store::TaskName;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
@@ -30,6 +31,8 @@ use crate::master_link;
 const DOWNLOADS_MAX: usize = 8;
 /// By how much the cache may exceed its size before it is trimmed.
 const TRIM_AFTER_BYTES: usize = 64 << 20;
+/// How much of a cached chunk each launch holds in memory.
+const PIECE_BYTES: usize = 256 << 10;
 
 /// A tree, and the task that entitles the agent to read it.
 #[derive(Debug, Clone)]
@@ -101,11 +104,9 @@ impl Downloads {
 
     pub async fn manifest(self: &Arc<Self>, source: &Source) -> Result<Manifest, Error> {
         let mut bytes = Vec::new();
-        let mut reader = self
-            .open(source, self.request(source, source.tree.0))
-            .await?;
-        let read = reader.read_to_end(&mut bytes).await;
-        read.map_err(|error| Error::Stalled(error.to_string()))?;
+        let pending = self.request(source, source.tree.0);
+        let copied = self.copy(source, pending, &mut bytes).await?;
+        copied.map_err(|error| Error::Stalled(error.to_string()))?;
         Manifest::decode(&bytes).map_err(|error| Error::Refused(error.to_string()))
     }
 
@@ -116,24 +117,25 @@ impl Downloads {
         Pending { digest, download }
     }
 
-    /// Waits for a chunk, and returns its contents.
-    pub async fn open(
+    /// Waits for a chunk, and writes it to `output`. The inner error is that of the copy.
+    pub async fn copy(
         &self,
         source: &Source,
         mut pending: Pending,
-    ) -> Result<Box<dyn AsyncRead + Send + Unpin>, Error> {
+        output: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<io::Result<()>, Error> {
         let provided = (&mut pending.download).await;
         if let Some(data) = provided.map_err(|error| Error::Stalled(error.to_string()))?? {
-            return Ok(Box::new(io::Cursor::new(data)));
+            return Ok(output.write_all(&data).await);
         }
         if let Some(path) = self.path_of(source, pending.digest)
             && let Ok(Ok(file)) = spawn_blocking(move || cache::open_chunk(&path)).await
         {
-            return Ok(Box::new(tokio::fs::File::from_std(file)));
+            return Ok(copy_file(file, output).await);
         }
         // It was evicted in the meantime.
         let data = self.download(source, pending.digest).await?;
-        Ok(Box::new(io::Cursor::new(data)))
+        Ok(output.write_all(&data).await)
     }
 
     /// Enforces the size of the cache, if it has grown.
@@ -215,6 +217,24 @@ impl Downloads {
             timeout: self.stall_timeout,
             since: None,
             pauses: master_link::CALL_PAUSES.build(),
+        }
+    }
+}
+
+/// Unlike Tokio's files, this allocates its buffer where it is freed. The allocator would keep a
+/// hundred buffers for each blocking thread.
+async fn copy_file(mut file: File, output: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+    let mut buffer = Vec::with_capacity(PIECE_BYTES);
+    loop {
+        let read = move || -> io::Result<(File, Vec<u8>)> {
+            buffer.clear();
+            (&file).take(PIECE_BYTES as u64).read_to_end(&mut buffer)?;
+            Ok((file, buffer))
+        };
+        (file, buffer) = spawn_blocking(read).await??;
+        output.write_all(&buffer).await?;
+        if buffer.len() < PIECE_BYTES {
+            return Ok(());
         }
     }
 }
