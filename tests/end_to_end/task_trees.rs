@@ -236,6 +236,32 @@ async fn large_result_passes_through_an_agent_without_filling_its_memory() -> Re
     Ok(())
 }
 
+#[tokio::test]
+async fn output_file_and_linked_files_in_the_sandbox_outlive_their_machine() -> Result<()> {
+    let mut cluster = Cluster::start(1, 1).await?;
+    let work = "echo $((6 * 7)); echo 7 > real; mkdir out; ln -s $PWD/real out/best";
+    let script = format!("#!/bin/sh\n#SBATCH -J script -o logs/%j.out\n{work}\n");
+    project(&cluster, &[("job.sh", script.as_bytes())])?;
+    let directory = cluster.dir.path().join("project");
+    let (workspace, script) = (directory.to_string_lossy(), directory.join("job.sh"));
+    let script = script.to_string_lossy();
+    let masters = format!("--masters={}", cluster.addresses());
+    let flags: [&str; 4] = [&masters, "--workspace", &workspace, "--result=out"];
+    let submitted = caprock(&[&["job", "submit"][..], &flags, &[&*script]].concat());
+    ensure!(submitted.status.success(), "{}", stderr(&submitted));
+    let spec = json!({"name": "plain", "command": work, "output": "%j.out", "results": ["out"]});
+    submit(&cluster, &spec)?;
+    succeeds(&cluster, "script")?;
+    succeeds(&cluster, "plain")?;
+    cluster.agents[0].kill();
+    for name in ["script", "plain"] {
+        let logs = caprock(&["job", "logs", name, "--masters", &cluster.addresses()]);
+        assert!(logs.stdout.ends_with(b".out\n42\n"), "{logs:?}");
+        assert_eq!(fs::read(copy(&cluster, name, "out")?.join("best"))?, b"7\n");
+    }
+    Ok(())
+}
+
 #[test]
 fn command_of_an_image_starts_in_the_workspace_and_leaves_private_results() -> Result<()> {
     if caprock_process::prerequisites::skip_without_root() {

@@ -24,6 +24,8 @@ pub struct Place {
     pub account: Option<Account>,
     /// Whether the files belong to an image's user, who is unknown here and may be root.
     pub has_image_user: bool,
+    /// The absolute paths by which the task may have named its own sandbox.
+    pub aliases: Vec<PathBuf>,
 }
 
 impl Place {
@@ -35,6 +37,7 @@ impl Place {
             inner: inner.unwrap_or_default(),
             account,
             has_image_user: false,
+            aliases: Vec::new(),
         }
     }
 }
@@ -53,7 +56,8 @@ pub enum Action {
     /// Packs these paths.
     PackResults(Vec<String>),
     /// Packs the end of `stdout` and `stderr`. Beside each of them, a file with the extension
-    /// `offset` has the position of its first byte in the whole log.
+    /// `offset` has the position of its first byte in the whole log. If a log says that the output
+    /// is in a file of the sandbox, the end of that file follows.
     PackLogs,
 }
 

@@ -140,9 +140,12 @@ impl Containerizer {
         );
         let root = root.map_err(|error| Failure::Final(error.to_string()))?;
         let member = spec.parent.as_ref().map(|_| &spec.container);
+        let place = Place::new(root, member, account);
+        let mounted = &self.settings().tools.allowed.defaults.sandbox_directory;
         Ok(Place {
             has_image_user: spec.has_image_user(),
-            ..Place::new(root, member, account)
+            aliases: vec![place.root.join(&place.inner), mounted.clone()],
+            ..place
         })
     }
 }

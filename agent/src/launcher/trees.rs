@@ -2,11 +2,10 @@
 //! an agent that is root, the kernel enforces that too: the sandbox becomes its root directory,
 //! before it switches to the task's user.
 
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
 
 use caprock_trees::Selection;
@@ -18,6 +17,11 @@ use crate::logs;
 /// How much of each log is stored.
 const LOG_MAX_BYTES: u64 = 10 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
+/// How the prologue of a job with `output`, or of a Slurm script, names the file that gets a log.
+const REDIRECTION_NOTES: [&str; 2] = [
+    "caprock: the output is in ",
+    "caprock: the standard error is in ",
+];
 
 pub(super) fn run() -> ExitCode {
     match work() {
@@ -41,7 +45,8 @@ fn work() -> io::Result<()> {
         Action::Unpack => unpack(&mut input, &root, &place.inner)?,
         Action::PackResults(paths) => {
             open_directory(&root, &place.inner)?;
-            let selection = Selection::paths(&root.join(&place.inner), &paths)?;
+            let sandbox = root.join(&place.inner);
+            let selection = Selection::paths_with_aliases(&sandbox, &place.aliases, &paths)?;
             let missing = selection.missing().to_vec();
             let is_empty = paths.iter().all(|path| missing.contains(path));
             let packed = Packed {
@@ -54,7 +59,8 @@ fn work() -> io::Result<()> {
         }
         Action::PackLogs => {
             output.write_all(&line_of(&Packed::default())?)?;
-            pack_logs(&open_directory(&root, &place.inner)?, &mut output)?;
+            let sandbox = open_directory(&root, &place.inner)?;
+            pack_logs(&sandbox, &place.aliases, &mut output)?;
         }
     }
     output.flush()
@@ -98,15 +104,40 @@ fn unpack(input: &mut impl BufRead, root: &Path, inner: &Path) -> io::Result<()>
 
 /// Opens a task's sandbox. In a pod, the other tasks can replace the directories on the way.
 fn open_directory(root: &Path, inner: &Path) -> io::Result<File> {
-    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let open = |parent: File, name: &OsStr| -> io::Result<File> {
-        Ok(File::from(openat(&parent, name, flags, Mode::empty())?))
-    };
-    let opened = File::open(root).and_then(|root| inner.iter().try_fold(root, open));
+    let opened = File::open(root).and_then(|root| open_below(root, inner));
     opened.map_err(|error| explained("cannot open the sandbox", &error))
 }
 
-fn pack_logs(sandbox: &File, output: impl Write) -> io::Result<()> {
+fn open_below(mut directory: File, path: &Path) -> io::Result<File> {
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    for part in path.components() {
+        let Component::Normal(name) = part else {
+            return Err(io::ErrorKind::InvalidInput.into());
+        };
+        directory = File::from(openat(&directory, name, flags, Mode::empty())?);
+    }
+    Ok(directory)
+}
+
+fn pack_logs(sandbox: &File, aliases: &[PathBuf], output: impl Write) -> io::Result<()> {
+    // A task may delete its log or replace it with a link, which must not cost its results.
+    let notice = |error: io::Error| {
+        let notice = format!("caprock: cannot store this log: {error}\n");
+        (0, notice.into_bytes())
+    };
+    let mut logs = ["stdout", "stderr"].map(|name| {
+        let log = end_of_log(sandbox, name, LOG_MAX_BYTES);
+        (name, log.unwrap_or_else(notice))
+    });
+    // Both logs usually name the same file.
+    let mut previous: Option<PathBuf> = None;
+    for (_, (_, data)) in &mut logs {
+        let file = redirection_in(data, aliases).filter(|it| previous.as_ref() != Some(it));
+        if let Some(file) = &file {
+            data.extend(end_of_file(sandbox, file).unwrap_or_else(notice).1);
+        }
+        previous = file;
+    }
     let mut archive = tar::Builder::new(output);
     let mut append = |name: &str, data: &[u8]| {
         let mut header = tar::Header::new_gnu();
@@ -119,16 +150,30 @@ fn pack_logs(sandbox: &File, output: impl Write) -> io::Result<()> {
         archive.append_data(&mut header, name, data)
     };
     // The entries of a tree are sorted.
-    for name in ["stderr", "stdout"] {
-        // A task may delete its log or replace it with a link, which must not cost its results.
-        let (offset, data) = end_of_log(sandbox, name, LOG_MAX_BYTES).unwrap_or_else(|error| {
-            let notice = format!("caprock: cannot store this log: {error}\n");
-            (0, notice.into_bytes())
-        });
+    for (name, (offset, data)) in logs.into_iter().rev() {
         append(name, &data)?;
         append(&format!("{name}.offset"), offset.to_string().as_bytes())?;
     }
     archive.finish()
+}
+
+/// Returns the file in the sandbox that a job's prologue has named as the rest of this log.
+fn redirection_in(log: &[u8], aliases: &[PathBuf]) -> Option<PathBuf> {
+    let start = String::from_utf8_lossy(&log[..log.len().min(BUFFER_BYTES)]);
+    let path = start.lines().find_map(|line| {
+        let mut notes = REDIRECTION_NOTES.iter();
+        notes.find_map(|note| line.strip_prefix(*note))
+    });
+    let path = Path::new(path?);
+    let inner = aliases.iter().find_map(|it| path.strip_prefix(it).ok());
+    inner.map(Path::to_path_buf)
+}
+
+fn end_of_file(sandbox: &File, path: &Path) -> io::Result<(u64, Vec<u8>)> {
+    let name = path.file_name().and_then(|it| it.to_str());
+    let (parent, name) = path.parent().zip(name).ok_or(io::ErrorKind::InvalidInput)?;
+    let directory = open_below(sandbox.try_clone()?, parent)?;
+    end_of_log(&directory, name, LOG_MAX_BYTES)
 }
 
 /// Returns the end of a log across its rotated files, and where that begins in the whole log.
@@ -218,7 +263,7 @@ mod tests {
         symlink(other.path(), sandbox.path().join("containers")).unwrap();
         assert!(open_directory(sandbox.path(), Path::new("containers")).is_err());
         let mut archive = Vec::new();
-        pack_logs(&File::open(sandbox.path()).unwrap(), &mut archive).unwrap();
+        pack_logs(&File::open(sandbox.path()).unwrap(), &[], &mut archive).unwrap();
         let archive = String::from_utf8_lossy(&archive);
         assert!(archive.contains("cannot store this log") && !archive.contains("private"));
     }

@@ -21,6 +21,8 @@ pub struct Selection {
     pub(crate) tail: u64,
     ignored: Vec<PathBuf>,
     missing: Vec<String>,
+    /// The absolute paths by which links can name the root.
+    aliases: Vec<PathBuf>,
 }
 
 impl Selection {
@@ -32,6 +34,7 @@ impl Selection {
             tail: u64::MAX,
             ignored: Vec::new(),
             missing: Vec::new(),
+            aliases: Vec::new(),
         })
     }
 
@@ -75,9 +78,20 @@ impl Selection {
     ///
     /// Nothing outside `root` is ever read. A named path that leads through a link, such as
     /// `latest`, gets the content of its destination, because the link alone would be useless.
-    /// If that destination is outside `root`, the path is missing. Other links stay links.
+    /// If that destination is outside `root`, the path is missing. A link below a named path also
+    /// gets its content, if it leads elsewhere in `root`. Other links stay links.
     pub fn paths(root: &Path, paths: &[String]) -> io::Result<Self> {
+        Self::paths_with_aliases(root, &[], paths)
+    }
+
+    /// Works like [`Selection::paths`], for a root that absolute links name by one of `aliases`.
+    pub fn paths_with_aliases(
+        root: &Path,
+        aliases: &[PathBuf],
+        paths: &[String],
+    ) -> io::Result<Self> {
         let mut selection = Self::new(root, false)?;
+        selection.aliases = aliases.to_vec();
         let mut found = Vec::new();
         for text in paths {
             let path = relative(Path::new(text))?;
@@ -89,7 +103,7 @@ impl Selection {
         found.sort_by(|a, b| a.0.cmp(&b.0));
         found.dedup_by(|later, earlier| later.0.starts_with(&earlier.0));
         for (path, source, entry) in found {
-            selection.add_all(&path, &source, entry)?;
+            selection.add_all(&path, &source, entry, &[])?;
         }
         Ok(selection)
     }
@@ -101,7 +115,7 @@ impl Selection {
 
     fn destination(&mut self, path: &Path) -> io::Result<Option<(PathBuf, Entry)>> {
         let target_of = |path: &Path| match self.entry(path)?.map(|entry| entry.kind) {
-            Some(Kind::Link { target }) => Ok(Some(target)),
+            Some(Kind::Link { target }) => Ok(Some(self.without_alias(path, target))),
             _ => Ok(None),
         };
         let Destination::Inside(source) = links::resolve(path, target_of)? else {
@@ -110,8 +124,28 @@ impl Selection {
         Ok(self.entry(&source)?.map(|entry| (source, entry)))
     }
 
-    /// Adds `source` and everything below it under the name `path`.
-    fn add_all(&mut self, path: &Path, source: &Path, entry: Entry) -> io::Result<()> {
+    /// Makes the target of a link relative, if it begins with an alias of the root.
+    fn without_alias(&self, link: &Path, target: PathBuf) -> PathBuf {
+        let mut aliases = self.aliases.iter();
+        let Some(rest) = aliases.find_map(|it| target.strip_prefix(it).ok()) else {
+            return target;
+        };
+        let to_root: PathBuf = link.iter().skip(1).map(|_| "..").collect();
+        to_root.join(rest)
+    }
+
+    /// Adds `source` and everything below it under the name `path`. `outer` has the sources whose
+    /// links have led here.
+    fn add_all(
+        &mut self,
+        path: &Path,
+        source: &Path,
+        entry: Entry,
+        outer: &[&Path],
+    ) -> io::Result<()> {
+        let mut sources = outer.to_vec();
+        sources.push(source);
+        let mut followed = Vec::new();
         let mut pending = Vec::new();
         if entry.kind == Kind::Directory {
             pending.push(PathBuf::new());
@@ -131,12 +165,25 @@ impl Selection {
                     continue;
                 };
                 let in_tree = path.join(&child);
+                if let Kind::Link { target } = &entry.kind
+                    && let Some((destination, content)) = self.destination(&on_disk)?
+                    // Such a link would dangle in every copy of the tree.
+                    && (target.is_absolute() || !destination.starts_with(source))
+                    // A directory cannot contain a copy of itself.
+                    && !sources.iter().any(|it| it.starts_with(&destination))
+                {
+                    followed.push((in_tree, destination, content));
+                    continue;
+                }
                 if entry.kind == Kind::Directory {
                     pending.push(child);
                 }
                 let place = is_renamed.then_some(on_disk);
                 self.index.insert(&in_tree, entry, place)?;
             }
+        }
+        for (in_tree, destination, content) in followed {
+            self.add_all(&in_tree, &destination, content, &sources)?;
         }
         Ok(())
     }

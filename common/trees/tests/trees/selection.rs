@@ -113,6 +113,30 @@ fn result_has_nothing_from_outside_its_sandbox() {
 }
 
 #[test]
+fn link_from_a_result_to_the_rest_of_its_sandbox_gets_its_content() {
+    let sandbox = directory(&[
+        ("out/absolute", "->/mnt/sandbox/runs/model"),
+        ("out/best", "->../runs/model"),
+        ("out/near", "->best.txt"),
+        ("out/best.txt", "7"),
+        ("out/runs", "->../runs"),
+        ("out/up", "->.."),
+        ("runs/back", "->../out"),
+        ("runs/model", "weights"),
+    ]);
+    let (aliases, paths) = (["/mnt/sandbox".into()], ["out".to_owned()]);
+    let selection = Selection::paths_with_aliases(sandbox.path(), &aliases, &paths).unwrap();
+    let copy = directory(&[]);
+    unpack(&packed(&selection)[..], copy.path()).unwrap();
+    for name in ["out/absolute", "out/best", "out/runs/model"] {
+        assert_eq!(fs::read(copy.path().join(name)).unwrap(), b"weights");
+    }
+    for name in ["out/near", "out/up", "out/runs/back"] {
+        assert!(copy.path().join(name).is_symlink(), "{name}");
+    }
+}
+
+#[test]
 fn files_that_are_swapped_after_the_selection_are_left_out() {
     let outer = directory(&[
         ("private/key", "secret"),
