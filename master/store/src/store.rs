@@ -7,7 +7,7 @@ use std::sync::Arc;
 use caprock_master_access::Access;
 use caprock_master_driver::jobs::JobsHandle;
 use caprock_master_state::config::StoreSize;
-use caprock_master_state::machine::RegistryStore;
+use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::published::Published;
 use caprock_proto::caprock::store::MemberReport;
 use caprock_registry::{Feature, Limits, Registry};
@@ -187,7 +187,12 @@ impl Store {
     /// Returns a registry that has all entries that were committed before this call, and brings the
     /// ledger up to date with it.
     pub(crate) async fn current_registry(&self) -> Result<Arc<Registry>, StoreError> {
-        if self.raft.ensure_current().await.is_err() {
+        let confirmed = if self.raft.leads() {
+            self.raft.ensure_linearizable().await
+        } else {
+            self.raft.ensure_current().await
+        };
+        if confirmed.is_err() {
             return Err(StoreError::not_leader());
         }
         self.refresh().await
