@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use caprock_job_runner::quarantine;
 use caprock_master_state::chores::restarting;
 use caprock_model::DurationMs;
-use caprock_model::tree::Manifest;
 use caprock_process::clock;
 use caprock_registry::Feature;
 use caprock_store_core::Key;
@@ -130,14 +129,7 @@ where
 }
 
 async fn read_manifest(store: Arc<Store>, tree: Key) -> Result<(), StoreError> {
-    let read = Box::pin(store.read(&tree)).await;
-    if matches!(read, Err(StoreError::Gone(_))) {
-        store.shelf.ledger().set_lost(&tree);
-    }
-    let encoded = read?;
-    let manifest = Arc::new(Manifest::decode(&encoded)?);
-    store.shelf.ledger().set_manifest(&tree, manifest);
-    store.shelf.put(&tree, encoded).await
+    store.load_manifest(&tree).await
 }
 
 async fn fetch_chunk(store: Arc<Store>, key: Key) -> Result<(), StoreError> {

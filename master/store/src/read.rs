@@ -77,6 +77,18 @@ impl Store {
         }
     }
 
+    /// Enters the chunks of a tree into the ledger, and keeps its manifest.
+    pub(crate) async fn load_manifest(&self, tree: &Key) -> Result<(), StoreError> {
+        let read = Box::pin(self.read(tree)).await;
+        if matches!(read, Err(StoreError::Gone(_))) {
+            self.shelf.ledger().set_lost(tree);
+        }
+        let encoded = read?;
+        let manifest = Arc::new(Manifest::decode(&encoded)?);
+        self.shelf.ledger().set_manifest(tree, manifest);
+        self.shelf.put(tree, encoded).await
+    }
+
     /// Fetches and stores a chunk, unless this master has it by now.
     pub(crate) async fn obtain(&self, key: &Key, source: Option<u64>) -> Result<(), StoreError> {
         if self.shelf.ledger().stored_size(key).is_some() {

@@ -42,6 +42,8 @@ pub struct Store {
     /// The registry whose records the ledger has. It is `None` until the files have been listed.
     followed: Arc<tokio::sync::Mutex<Option<Arc<Registry>>>>,
     last_report: Mutex<MemberReport>,
+    /// The last term in which this master, as the leader, has counted all recorded trees.
+    pub(crate) counted_term: tokio::sync::Mutex<Option<u64>>,
 }
 
 /// The state of the store, as one master last saw it.
@@ -77,6 +79,7 @@ impl Store {
             buckets: Mutex::default(),
             assessment: Mutex::default(),
             followed: Arc::default(),
+            counted_term: tokio::sync::Mutex::default(),
             last_report: Mutex::new(MemberReport {
                 disk_bytes: disk.total_bytes,
                 writable_bytes: disk.writable(),

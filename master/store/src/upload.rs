@@ -2,17 +2,25 @@
 //! little left to wait for.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_master_state::machine::Leading;
 use caprock_model::account::Work;
 use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES, MAX_CHUNKS, Manifest};
 use caprock_process::clock;
 use caprock_proto::caprock::store::PushChunkRequest;
 use caprock_store_core::{Key, charge};
+use futures::{StreamExt, stream};
+use tokio::time::timeout;
 
 use crate::error::megabytes;
 use crate::peers::{CHUNK_TIMEOUT, describe, name_of, within};
 use crate::{Store, StoreError};
+
+/// A member that is down may have the only copies of some manifests, and must not stop uploads.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
+const PARALLEL_COUNTS: usize = 16;
 
 impl Store {
     /// Checks the size of a workspace.
@@ -40,7 +48,7 @@ impl Store {
         self.check_enabled()?;
         check_list(chunks)?;
         let _slot = self.writes.enter(owner).await;
-        self.refresh().await?;
+        Box::pin(self.count_recorded()).await?;
         self.shelf.confirm(keys(owner, chunks)).await?;
         let (share, now) = ((self.limit(), work), clock::now());
         let missing = self.shelf.ledger().find_missing(owner, chunks, share, now);
@@ -68,7 +76,7 @@ impl Store {
         check_size(data.len())?;
         let _slot = self.writes.enter(owner).await;
         let (key, data) = (Key::new(owner, digest), verified(digest, data).await?);
-        self.refresh().await?;
+        Box::pin(self.count_recorded()).await?;
         // The followers must not store what the leader has to refuse.
         self.check_disks(charge(data.len() as u64)).await?;
         let (share, size) = ((self.limit(), work), data.len() as u32);
@@ -76,6 +84,32 @@ impl Store {
         let pushed = Box::pin(self.push(&key, &data));
         let (written, ()) = tokio::join!(self.shelf.put(&key, data.clone()), pushed);
         written
+    }
+
+    /// Brings the ledger up to date for admission. A master that was elected before it had caught
+    /// up lacks manifests, and would count their trees as almost empty.
+    async fn count_recorded(&self) -> Result<(), StoreError> {
+        let term = self.raft.current_leadership().leading_term();
+        self.refresh().await?;
+        let mut counted = self.counted_term.lock().await;
+        if *counted == term {
+            return Ok(());
+        }
+        let mut unknown = self.shelf.ledger().unread_trees();
+        // The files on this disk count already.
+        unknown.retain(|tree| !self.shelf.ledger().has_file(tree));
+        let load = |tree: Key| async move {
+            if let Err(error) = self.load_manifest(&tree).await {
+                tracing::debug!(%error, "cannot count a tree towards the limit");
+            }
+        };
+        let loads = stream::iter(unknown).map(load);
+        let loads = loads.buffer_unordered(PARALLEL_COUNTS).boxed();
+        if timeout(COUNT_TIMEOUT, loads.count()).await.is_err() {
+            tracing::info!("admitting uploads before all stored trees are counted");
+        }
+        *counted = term;
+        Ok(())
     }
 
     /// Waits for a majority, so that an upload is no faster than its replication. A member that
