@@ -72,6 +72,9 @@ impl StoreError {
 
 /// Formats a size for a message.
 pub(crate) fn megabytes(bytes: u64) -> String {
+    if bytes < 100 << 10 {
+        return format!("{} kB", bytes.div_ceil(1 << 10));
+    }
     format!("{:.1} MB", bytes as f64 / f64::from(1 << 20))
 }
 
@@ -98,9 +101,9 @@ impl From<Full> for StoreError {
     fn from(full: Full) -> Self {
         let [more, own, limit] = [full.more, full.own, full.limit].map(megabytes);
         Self::Full(format!(
-            "the store is full: {more} do not fit beside the owner's {own}, because all owners \
-             share max-store-size, which is {limit}; release files with `caprock job clean`, or \
-             raise that setting"
+            "the store is full: {more} more would exceed the share of this team or user, which \
+             has {own}; max-store-size is {limit}, and a share shrinks as others use the store: \
+             release files with `caprock job clean`, or ask an administrator to raise that setting"
         ))
     }
 }
