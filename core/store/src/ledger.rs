@@ -118,7 +118,7 @@ impl Ledger {
         &self.missing
     }
 
-    /// Notes a file that has been synced, or found at startup. Unless a tree needs it, it is part
+    /// Notes a file that has been synced. Unless a tree needs it, it is part
     /// of an upload.
     pub fn stored(&mut self, key: &Key, size: u32, now: Millis) {
         let mut is_upload = false;

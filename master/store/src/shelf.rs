@@ -86,7 +86,7 @@ impl Shelf {
     pub fn adopt(&self) -> io::Result<()> {
         let (found, now) = (self.files.scan()?, clock::now());
         for (key, size) in found {
-            self.ledger().stored(&key, size, now);
+            self.ledger().adopt(&key, size, now);
         }
         Ok(())
     }

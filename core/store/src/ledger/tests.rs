@@ -120,6 +120,16 @@ fn upload_expires_when_its_owner_is_idle_for_an_hour_or_after_a_day() {
 }
 
 #[test]
+fn file_from_before_a_restart_expires_in_minutes_unless_an_upload_claims_it() {
+    let mut ledger = Ledger::default();
+    ledger.adopt(&chunk("ann", 1), MB, Millis(0));
+    ledger.adopt(&chunk("ann", 2), MB, Millis(0));
+    upload(&mut ledger, "ann", &[2], 0).unwrap();
+    assert!(collect(&mut ledger, 300_000).is_empty());
+    assert_eq!(collect(&mut ledger, 300_001), [chunk("ann", 1)].into());
+}
+
+#[test]
 fn released_tree_frees_its_own_chunks_at_once() {
     let mut ledger = Ledger::default();
     let first = commit(&mut ledger, "ann", &[1, 2], 0);

@@ -18,6 +18,8 @@ pub const HOLD: DurationMs = DurationMs(30_000);
 pub const HOLD_USABLE: DurationMs = DurationMs(10_000);
 /// A chunk of an upload expires after this time, even if its owner keeps uploading.
 const UPLOAD_MAX_MS: i64 = 86_400_000;
+/// The time that a client has to resume an upload after a master has restarted.
+const ADOPTED_MS: i64 = 300_000;
 /// The uploads of an owner that has sent nothing for the retention are abandoned, within these
 /// bounds. They count towards its share, and no command deletes them.
 const IDLE_MIN_MS: i64 = 10_000;
@@ -34,6 +36,14 @@ pub(super) struct Tree {
 }
 
 impl Ledger {
+    /// Notes a file that was found at startup. It may belong to a tree that was released while this
+    /// master was down, so it expires soon unless a tree or an upload claims it.
+    pub fn adopt(&mut self, key: &Key, size: u32, now: Millis) {
+        self.stored(key, size, now);
+        let asked_at = Millis(now.0 + ADOPTED_MS - UPLOAD_MAX_MS);
+        self.update(key, |it| it.asked_at = it.asked_at.and(Some(asked_at)));
+    }
+
     /// Notes whether the registry has a record of a tree.
     pub fn set_recorded(&mut self, tree: &Key, is_recorded: bool) {
         if is_recorded {
