@@ -504,7 +504,7 @@ pub struct CopyFlags {
     /// Job ID or name
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub job: String,
-    /// File or directory, relative to the sandbox; . means all stored results
+    /// File or directory in the sandbox; . means the job's results, or without any the sandbox
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub path: String,
     /// Local file or directory, or - for standard output

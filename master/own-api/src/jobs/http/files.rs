@@ -35,7 +35,8 @@ const REFUSAL_BYTES_MAX: u64 = 1024;
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct FileQuery {
-    /// A file or a directory, relative to the sandbox. By default, all stored results.
+    /// A file or a directory, relative to the sandbox. By default, the job's `results`, or
+    /// without any the whole sandbox.
     path: String,
     /// The index of one task. By default, all tasks are copied.
     index: Option<Index>,
@@ -94,6 +95,7 @@ impl Request {
             runtime: Handle::current(),
             store,
             path,
+            results: detail.spec.results,
             is_indexed,
             silent_agents: BTreeMap::new(),
         };
@@ -151,6 +153,8 @@ struct Copier {
     runtime: Handle,
     store: Arc<Store>,
     path: String,
+    /// The paths that the job declares as its results.
+    results: Vec<String>,
     is_indexed: bool,
     /// A dead agent is waited for once, however many tasks it had.
     silent_agents: BTreeMap<String, Problem>,
@@ -179,7 +183,13 @@ impl Copier {
             }
             writer.output().flush()?;
         }
-        let refusal = || Box::new(reply::text(status, problems.join("\n")));
+        let refusal = || {
+            let mut text = problems.join("\n");
+            if status == StatusCode::NOT_FOUND && !self.results.is_empty() {
+                text += &format!("\nThe job's results are: {}", self.results.join(", "));
+            }
+            Box::new(reply::text(status, text))
+        };
         if !problems.is_empty() && writer.output().refuse(refusal()) {
             return Ok(());
         }
@@ -211,7 +221,12 @@ impl Copier {
             }
         }
         if problems.is_empty() {
-            let text = "it has not started, or has not stored any results";
+            let text = if self.results.is_empty() {
+                "it has not started"
+            } else {
+                "it has no stored results, because it has not exited, has left none, or they have \
+                 expired or were cleaned"
+            };
             return Err(missing(text.to_owned()));
         }
         let mut statuses = problems.iter().map(|it| it.status);
