@@ -194,8 +194,14 @@ impl Uploader {
             let selection = Arc::clone(&workspace.selection);
             let manifest = workspace.manifest.clone();
             let cutting = tokio::task::spawn_blocking(move || -> io::Result<Manifest> {
+                // This thread frees its own buffers. The allocator would keep a hundred of those
+                // that another thread has freed.
+                let mut lent: Vec<Bytes> = Vec::new();
                 let mut pass_on = |chunk: Chunk, bytes: Vec<u8>| -> io::Result<()> {
                     if known.insert(chunk) {
+                        let bytes = Bytes::from(bytes);
+                        lent.retain(|it| !it.is_unique());
+                        lent.push(bytes.clone());
                         let passed = sender.blocking_send(Ok::<_, ClientError>((chunk, bytes)));
                         passed.map_err(|_| io::Error::other("the upload has stopped"))?;
                     }
@@ -245,14 +251,13 @@ impl Uploader {
     fn put<'a>(
         &'a self,
         chunk: Chunk,
-        bytes: Vec<u8>,
+        bytes: Bytes,
         owner: &Owner,
     ) -> BoxFuture<'a, Result<u64, ClientError>> {
         let path = format!("/chunks/{}?{}", chunk.digest, owner.query());
         Box::pin(async move {
             let media_type = "application/octet-stream";
-            self.send(Method::PUT, &path, media_type, bytes.into())
-                .await?;
+            self.send(Method::PUT, &path, media_type, bytes).await?;
             Ok(u64::from(chunk.size))
         })
     }
