@@ -1,7 +1,7 @@
 //! The ignore files that apply to a directory of a workspace.
 //!
 //! Patterns are those of Git. The nearest `.caprockignore` that matches a path decides, and
-//! otherwise the nearest `.gitignore`.
+//! otherwise the nearest `.gitignore`, and last the repository's `.git/info/exclude`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,6 +26,12 @@ impl Rules {
         let ancestors: Vec<&Path> = directory.ancestors().collect();
         let top = ancestors.iter().position(|it| it.join(".git").exists());
         let mut rules = Self::default();
+        if let Some(repository) = top.map(|top| ancestors[top]) {
+            let path = repository.join(".git/info/exclude");
+            if path.is_file() {
+                rules.0[1].push(Rc::new((repository.to_owned(), read(&path)?)));
+            }
+        }
         for [child, parent] in ancestors[..=top.unwrap_or(0)].array_windows().rev() {
             rules = rules.enter(parent)?;
             if rules.ignores(child, true) {

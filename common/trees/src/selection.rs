@@ -64,12 +64,12 @@ impl Selection {
                         }
                         selection.index.insert(&path, entry.for_workspace(), None)?;
                     }
-                    None if is_root(&parent) || is_excluded => selection.ignored.push(path),
-                    None => {}
+                    None => selection.ignored.push(path),
                 }
             }
         }
-        selection.ignored.sort();
+        let ignored = &mut selection.ignored;
+        ignored.sort_by_cached_key(|path| (path.iter().count(), path.clone()));
         workspace::check(&selection.index, "add it to .caprockignore")?;
         Ok(selection)
     }
@@ -225,7 +225,7 @@ impl Selection {
         largest.map(|(path, size)| (path.clone(), size)).collect()
     }
 
-    /// Returns what a workspace leaves out: top-level paths, and the excluded paths that exist.
+    /// Returns what a workspace leaves out, with the top-level paths first.
     pub fn ignored(&self) -> &[PathBuf] {
         &self.ignored
     }

@@ -41,7 +41,9 @@ class Rules:
         """
         ancestors = [directory, *directory.parents]
         top = next((at for at, it in enumerate(ancestors) if (it / ".git").exists()), 0)
-        rules = Rules()
+        repository = ancestors[top]
+        excluded = _read(repository / ".git/info/exclude")
+        rules = Rules((), tuple((repository, lines) for _, lines in excluded))
         for parent, child in itertools.pairwise(ancestors[top::-1]):
             rules = rules.enter(parent)
             if rules.ignores(child, is_directory=True):

@@ -42,8 +42,9 @@ fn caprockignore_overrides_gitignore_at_every_level() {
         ".caprockignore .env.example .gitignore data data/a deep deep/.gitignore deep/kept.tmp \
          deep/notes deep/own.log empty out"
     );
-    let ignored = [".git", "notes", "out/model", "pipe", "token", "{{a}}"];
-    assert_eq!(selection.ignored(), ignored.map(PathBuf::from));
+    let ignored = ".git notes pipe token {{a}} deep/.git deep/a.log deep/a.tmp out/model";
+    let ignored: Vec<PathBuf> = ignored.split(' ').map(PathBuf::from).collect();
+    assert_eq!(selection.ignored(), ignored);
 }
 
 #[test]
@@ -51,7 +52,8 @@ fn subdirectory_follows_its_repository_unless_that_ignores_it() {
     let outer = directory(&[
         (".gitignore", "a"),
         ("plain/a", ""),
-        ("repository/.git/", ""),
+        ("repository/.git/info/exclude", "mine"),
+        ("repository/app/mine", ""),
         ("repository/.gitignore", ".env\n/app/b\ndist\n*.js"),
         ("repository/app/.env", ""),
         ("repository/app/a", ""),
