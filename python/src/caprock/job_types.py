@@ -117,17 +117,17 @@ class Health(TypedDict):
     command: NotRequired[str]
     """A shell command that must exit with 0."""
     failures: NotRequired[int]
-    """The number of consecutive failures after which an instance is replaced. The default is 3."""
+    """The instance is replaced after this many intervals without a success; with 1, at the first failure. The default is 3."""
     grace: NotRequired[Duration]
-    """Failures are ignored for this long after the start, or until the first success. The default is the service's `progress_deadline` if it sets one, and otherwise 10 minutes."""
+    """Failures are ignored for this long after the start, until the first success. Default: an explicit `progress_deadline`, else `10m`."""
     http: NotRequired[str]
     """A path that must respond with 2xx or 3xx."""
     interval: NotRequired[Duration]
-    """The time between two checks. The default is \"10secs\"."""
+    """The time between two checks. A failed check is repeated sooner, and its first success restores traffic. The default is \"10secs\"."""
     port: NotRequired[str | int]
-    """The name or number of the port to check instead of the first port."""
+    """The name or number of the port to check. Default: the first."""
     restart: NotRequired[bool]
-    """Whether an instance that fails the check is replaced. Otherwise it only gets no traffic."""
+    """With `false`, a failing instance gets no traffic but keeps running. Default: `true`."""
     tcp: NotRequired[bool]
     """The port must accept connections."""
     timeout: NotRequired[Duration]
@@ -140,13 +140,13 @@ class Identity(TypedDict):
     """The tokens that each task of a job gets."""
 
     algorithm: NotRequired[Literal["ES256", "RS256"]]
-    """The signature of the tokens for `audiences`. The default is ES256. Azure needs RS256."""
+    """The signature of the tokens for `audiences`. Azure needs RS256. Default: `ES256`."""
     all_teams: NotRequired[bool]
     """Lets the tasks discover the services of all teams. Only an administrator may set it."""
     audiences: NotRequired[dict[str, str]]
     """The audiences of tokens for outside services, each under the name of its file."""
     ttl: NotRequired[Duration]
-    """How long a token is valid. The default is 10 minutes."""
+    """How long a token is valid. Default: `10m`."""
 
 
 class Instance(TypedDict):
@@ -173,35 +173,35 @@ class Job(TypedDict):
     """A batch job, a service or a schedule. It needs `command` or `image`."""
 
     name: str
-    """Letters, digits, '-' and '_'."""
+    """Letters, digits, `-` and `_`."""
     after: NotRequired[list[str]]
-    """Jobs that must succeed first, and services that must be ready. `NAME:started` only has to run, `NAME:any` only has to finish, and `NAME:failed` must not succeed."""
+    """Jobs that must succeed first, and services that must be ready."""
     args: NotRequired[list[str | Template]]
-    """Arguments for the entrypoint of the image: text or templates."""
+    """Text or templates for the image's entrypoint, or for the first word of its `Cmd` if it has no entrypoint."""
     array: NotRequired[str]
-    """The indexes of the tasks of a batch job, such as \"1-10\" or \"1,3,7-20:2\". It sets `count`."""
+    """The indexes of the tasks instead of `count`, such as `1-10`."""
     backoff: NotRequired[Duration]
-    """The delay before the first retry. It doubles with each failure."""
+    """The delay before a retry. It doubles each time, up to an hour (services: 5 minutes). Default: `10s` (services: `1s`)."""
     command: NotRequired[str | list[str]]
-    """A shell command, or a program and its arguments as a list."""
+    """A shell command, or a list of a program and its arguments, which are passed unchanged. Default: the entrypoint of the `image`."""
     constraints: NotRequired[list[str]]
     """Conditions that an agent has to meet, such as `rack == r1`."""
     container_ports: NotRequired[dict[str, int]]
     """The ports in the container that named ports map to."""
     count: NotRequired[int]
-    """The number of tasks of a batch job, or of instances of a service. Without it, a new job has one, and an update keeps the current number."""
+    """The number of tasks. Each has its index in `$CAPROCK_JOB_INDEX`, starting at 0. Without it, an update keeps the current number. Default: `1`."""
     cpus: NotRequired[Amount]
     """CPUs per task, such as 2, 0.5 or 500m. The default is 0.1."""
     disk: NotRequired[Amount]
-    """Disk space per task, in MB or with a unit."""
+    """Disk space per task, in MB or with a unit. Default: `0`."""
     duration: NotRequired[Duration]
-    """The expected run time of a task, used to order the queue."""
+    """The expected run time of a task, used to order the queue, and for backfill if there is no `time_limit`."""
     ends_with_rank_0: NotRequired[bool]
     """The result of task 0 is the result of the gang, and stops the other tasks."""
     env: NotRequired[dict[str, str | Template]]
-    """Environment variables: text or a template."""
+    """Environment variables: text or templates."""
     every_agent: NotRequired[bool]
-    """Runs one instance of a service on each suitable agent."""
+    """Runs one instance of a service on each agent that meets the constraints, including agents that join later."""
     fetch: NotRequired[list[str | Fetch]]
     """URIs to download into the sandbox."""
     files: NotRequired[dict[str, str | SecretFile | Template | TextFile | TemplateFile]]
@@ -211,49 +211,55 @@ class Job(TypedDict):
     gang: NotRequired[bool]
     """The tasks start together or not at all, and are retried together."""
     gpus: NotRequired[int]
-    """GPUs per task."""
+    """GPUs per task. Default: `0`."""
     identity: NotRequired[bool | Identity]
     """Gives each task a short-lived token that names its team, job and task."""
     image: NotRequired[str]
-    """The container image, such as debian:13."""
+    """The container image, such as `debian:13`."""
     image_secret: NotRequired[str]
     """The secret with the Docker configuration for pulling the image."""
     image_user: NotRequired[bool]
-    """The tasks run as the image's `USER`. `user` then only owns the job."""
+    """The tasks run as the image's `USER`. The submitter must be allowed to run jobs as root. Not with `image_secret` or `sidecars`."""
+    inputs: NotRequired[list[str]]
+    """Jobs that must succeed first, and whose `results` are unpacked into `inputs/JOB`. Each task of an array has a subdirectory there, named after its index."""
     labels: NotRequired[dict[str, str]]
     """Labels of the tasks."""
     lost_after: NotRequired[Duration]
-    """A task is replaced after this long without contact with its agent. The default is 10 minutes, or 1 minute for a service, and never with `stop_first` or `overlap: false`."""
+    """A task is replaced after this long without contact with its agent. Default: `10m` (services: `1m`; with `stop_first` or `overlap: false`: never)."""
+    max_failures: NotRequired[int]
+    """An array gives up when this many tasks have failed after all their `retries`. Running tasks finish, but none starts or is retried, and the job fails. `caprock job retry` runs the failed and the skipped tasks, and starts the count again. The default is no limit."""
     max_running: NotRequired[int]
-    """Maximum number of tasks of an array that run concurrently; 0 for no limit."""
+    """Maximum number of tasks of a batch job that run concurrently; 0 for no limit. Default: `0`."""
     mem: NotRequired[Amount]
-    """Memory per task, in MB or with a unit. The default is 128.0."""
+    """Memory per task, in MB or with a unit. A task that exceeds it is killed, if its agent enforces limits. The default is 128.0."""
     named_ports: NotRequired[dict[str, int | Literal["auto"]]]
-    """Additional ports, available as `$PORT_NAME`."""
+    """More ports: `{http: auto, admin: 9000}` sets `$PORT_HTTP` and `$PORT_ADMIN`. A fixed port must be within the agent's `ports` resource."""
     network: NotRequired[str]
-    """`host` (the default), `bridge`, or the name of a CNI network."""
+    """`host`, `bridge`, or the name of a CNI network. Default: `host`."""
     one_per_agent: NotRequired[bool]
     """Never runs two tasks of the job on one agent."""
     output: NotRequired[str]
-    """The file to which standard output and standard error are appended."""
+    """The file to which standard output and standard error are appended. Default: files in the sandbox."""
     overlap: NotRequired[bool]
     """With `true`, a scheduled run starts even if the previous one has not finished. With `false`, a batch job waits for the earlier jobs of its name."""
     port_variables: NotRequired[dict[str, str]]
-    """Further variables for ports, such as {PORT: http}."""
+    """More variables for ports, for programs that no shell starts: `{PORT: http}` or `{PORT: PORT0}`."""
     ports: NotRequired[int]
-    """The number of ports per task, available as `$PORT0`, `$PORT1`."""
+    """The number of agent ports per task, available as `$PORT0`, `$PORT1`. Default: `0`."""
     preemptible: NotRequired[bool]
-    """The tasks may borrow idle resources, and be evicted for a higher priority or a guarantee."""
+    """The tasks of a batch job may borrow idle resources, and be evicted for a higher priority or a guarantee."""
     priority: NotRequired[int]
-    """Jobs with higher priorities start first."""
+    """Jobs with higher priorities start first. Default: `0`."""
     resource_pool: NotRequired[Literal["reserved", "unreserved"]]
-    """Restricts the tasks to reserved or to unreserved resources."""
+    """`reserved` uses only the role's reservations, and `unreserved` leaves them to other jobs. Default: both."""
+    results: NotRequired[list[str]]
+    """Files and directories of the sandbox that are stored when a batch task exits, with the end of its logs. A task fails if one is missing, except above rank 0 of a gang. Its next attempt finds them in `inputs/NAME`."""
     retries: NotRequired[int]
-    """The number of retries for a failed task."""
+    """The number of retries for a failed task. Default: `0`."""
     role: NotRequired[str]
-    """The role whose share and quota the tasks use; by default the team's."""
+    """The role whose share, quota and reservations the tasks use. Default: `jobs`, or the team's first role."""
     schedule: NotRequired[str]
-    """A cron expression, such as '0 3 * * *'."""
+    """A cron expression, such as `0 3 * * *`."""
     secrets: NotRequired[dict[str, str]]
     """Environment variables, each with the name of its secret."""
     service: NotRequired[bool | ServiceSettings]
@@ -263,29 +269,33 @@ class Job(TypedDict):
     slurm: NotRequired[Slurm]
     """Runs the command as Slurm runs a batch script. `caprock job submit SCRIPT` sets it."""
     spread: NotRequired[str]
-    """The agent attribute over whose values the tasks are distributed."""
+    """Distributes the tasks evenly over the values of this agent attribute, as far as capacity allows."""
     stop_grace: NotRequired[Duration]
-    """The time between the stop signal and SIGKILL. The default is 30 seconds."""
+    """The time between the stop signal and SIGKILL. A task that is still `starting` is killed immediately. Default: `30s`."""
     stop_main_only: NotRequired[bool]
-    """Only the main program gets the stop signal, instead of all processes of a task."""
+    """Only the main program gets the stop signal, as with an `image`."""
     stop_signal: NotRequired[str]
-    """The signal that stops a task instead of SIGTERM, such as SIGINT."""
+    """SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH or SIGPWR. Default: `SIGTERM`, or the image's."""
     team: NotRequired[str]
-    """The team that owns the job. The default is the selected team."""
+    """The team that owns the job. Default: the selected team."""
     time_limit: NotRequired[Duration]
-    """A task that runs longer is stopped, and fails. The default is that of the team."""
+    """A task that runs longer is stopped, and fails. Default: the team's."""
     time_zone: NotRequired[str]
-    """The time zone of the schedule. The default is UTC."""
+    """The time zone of the schedule. Default: `UTC`."""
     user: NotRequired[str]
-    """The user that runs the tasks; by default the team's first. Without one, the CLI names the local user, and other clients must name a user."""
+    """The user that runs the tasks. An update without it keeps the current one. Default: the team's first, else the CLI's local user."""
+    values: NotRequired[list[str | float | bool]]
+    """Runs one task for each of these values, which it finds in `$CAPROCK_JOB_VALUE` exactly as it is written. It sets `count`, and `array` may give the tasks their indexes. The HTTP API takes a fraction only in quotes."""
     volumes: NotRequired[list[Volume]]
     """Persistent volumes and directories of the host."""
     warn_before: NotRequired[Duration]
-    """A task gets `warn_signal` this long before its time limit, so that it can save its state."""
+    """A task gets `warn_signal` this long before its time limit."""
     warn_signal: NotRequired[str]
-    """The signal for `warn_before`. The default is SIGUSR1."""
+    """The signal for `warn_before`: any of `stop_signal`. Default: `SIGUSR1`."""
     work_dir: NotRequired[str]
-    """The directory in which the command starts, instead of the sandbox."""
+    """The directory in which the command starts. Default: the sandbox."""
+    workspace: NotRequired[str]
+    """A directory that is uploaded at submission, and unpacked where each task starts. In a job file it is relative to that file. The HTTP API takes the name that `POST /trees` returns."""
 
 
 class JobStatus(TypedDict):
@@ -345,6 +355,8 @@ class JobStatus(TypedDict):
     """Who has submitted its current definition. It is absent without authentication."""
     reason: NotRequired[str]
     """Why it is waiting or has failed, or what else needs attention."""
+    results: NotRequired[list[StoredResult]]
+    """What its tasks have stored, ordered by index. It outlasts the job's other details."""
     revision: NotRequired[str]
     """Identifies the definition, for `If-Match`. Updates and actions change it, and the state of tasks does not."""
     rollout: NotRequired[Rollout]
@@ -440,6 +452,8 @@ class LogPiece(TypedDict):
     """The position of the text in bytes. It is later than requested if log rotation has deleted the bytes before it."""
     text: str
     """The output. Invalid UTF-8 is replaced with U+FFFD."""
+    saved_end: NotRequired[bool]
+    """Whether the output before `offset` is missing because the sandbox is unavailable, and only the end of the log was saved."""
     state_age_ms: NotRequired[int]
     """If no leader was asked, the age of the state from which the attempt was chosen. The output itself is current."""
     task: NotRequired[str]
@@ -505,6 +519,18 @@ class QueueObstacle(TypedDict):
     """The job that is in the way. It is absent if the caller may not see that job."""
     role: NotRequired[str]
     """The role whose quota is in the way. It is absent if the caller may not see that role."""
+
+
+class ResultTree(TypedDict):
+    """A directory in the store."""
+
+    id: str
+    size: int
+    """Its size in bytes, as a tar archive."""
+    task: str
+    """The ID of the task that has stored it."""
+    lost: NotRequired[bool]
+    """Whether no master has its contents. Backups do not contain results."""
 
 
 class Rollout(TypedDict):
@@ -592,6 +618,8 @@ class Run(TypedDict):
     """The same for users, with the cause of a failing check."""
     unready_reason: NotRequired[str]
     """Why it is not: `starting`, `check_failing`, `sidecar_failing`, `no_contact` or `stopping`."""
+    value: NotRequired[str]
+    """Its entry in the job's `values`."""
     version: NotRequired[int]
     """The version of the service that a live task runs."""
 
@@ -627,21 +655,21 @@ class ServiceSettings(TypedDict):
     auto_promote: NotRequired[bool]
     """Promotes the canaries as soon as all of them are ready."""
     canaries: NotRequired[int]
-    """An update starts this many new instances and then waits for `caprock job promote`."""
+    """An update starts this many new instances and then waits for `caprock job promote`. Default: `0`."""
     health: NotRequired[Health]
     """The health check. Without one, a running instance is healthy."""
     keep_count: NotRequired[bool]
     """An update keeps the number of instances, so `count` applies only to the first version."""
     min_healthy_time: NotRequired[Duration]
-    """How long a new instance must stay healthy to count as ready."""
+    """How long a new instance, or one that returns after being cut off, must stay healthy before an update counts it. Default: `10s`."""
     parallel: NotRequired[int]
     """The number of instances that an update replaces at a time. The default is 1."""
     progress_deadline: NotRequired[Duration]
-    """An update without progress for this long is rolled back. The default is 10 minutes, or more if the job's other times allow an instance longer."""
+    """An update is rolled back if no further instance becomes ready for this long. Default: `10m`, or more if the job's other times need it."""
     routes: NotRequired[list[str | Route]]
-    """What proxies send to the service."""
+    """The requests that a proxy sends to the service."""
     stop_delay: NotRequired[Duration]
-    """How long an instance keeps running after it has left service discovery."""
+    """The time between leaving service discovery and being stopped. Default: `2s` with ports, else `0s`."""
     stop_first: NotRequired[bool]
     """An instance starts only after its predecessor has exited, even if that is on an agent without contact, unless `lost_after` is set. This needs no spare capacity, but reduces availability."""
 
@@ -670,15 +698,15 @@ class Sidecar(TypedDict):
     """A container beside each task of a job. Fields mean the same as in the job."""
 
     name: str
-    """A letter, followed by letters, digits, '-' and '_'."""
+    """Starts with a letter. The task ID is the main task's, with `.NAME`."""
     args: NotRequired[list[str | Template]]
-    """Arguments for the entrypoint of the image: text or templates."""
+    """Arguments for the image's entrypoint."""
     command: NotRequired[str | list[str]]
-    """A shell command, or a program and its arguments as a list."""
+    """A shell command, or a list."""
     cpus: NotRequired[Amount]
-    """CPUs, in addition to those of the task. The default is 0.1."""
+    """CPUs, added to the job's. The default is 0.1."""
     env: NotRequired[dict[str, str | Template]]
-    """Environment variables: text or a template."""
+    """Environment variables."""
     files: NotRequired[dict[str, str | SecretFile | Template | TextFile | TemplateFile]]
     """Files by path."""
     health: NotRequired[Health]
@@ -688,9 +716,9 @@ class Sidecar(TypedDict):
     init: NotRequired[bool]
     """The next container starts when this one has exited with 0."""
     mem: NotRequired[Amount]
-    """Memory, in addition to that of the task. The default is 128.0."""
+    """Memory, added to the job's. The default is 128.0."""
     secrets: NotRequired[dict[str, str]]
-    """Environment variables, each with the name of its secret."""
+    """Environment variables from secrets."""
 
 
 class Slurm(TypedDict):
@@ -722,6 +750,23 @@ class Slurm(TypedDict):
     """Replaces `environment` in a submitted job. Only the same principal can submit it again."""
     umask: NotRequired[str]
     """The umask in octal, such as \"0022\"."""
+
+
+class StoredResult(TypedDict):
+    """What the attempts at one index have stored."""
+
+    index: int
+    """The index of a task or an instance."""
+    logs: ResultTree
+    """The end of the logs of the last attempt that was stored."""
+    owner: str
+    """The team or the user whose share of the store it uses."""
+    saved_at: int
+    """A wall-clock time in milliseconds since the Unix epoch, as read by some process."""
+    expires_at: NotRequired[int]
+    """When it is deleted. It is absent while an unfinished job needs it."""
+    files: NotRequired[ResultTree]
+    """The paths in `results`, from the last attempt that has left any of them."""
 
 
 class TaskAgent(TypedDict):
