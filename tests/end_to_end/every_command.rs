@@ -124,6 +124,13 @@ const CASES: &[Case] = &[
     Prints("caprock job submit --name kept --user $ME --result out --command 'touch out' --wait \
             && caprock job status kept", "until"),
     Prints("caprock job clean kept", "cleaned; released"),
+    Prints("caprock job submit --name idle --user $ME --ports 1 --constraint rack==none \
+            --command true", ""),
+    Prints("caprock() { exec timeout 120 \"$0\" \"$@\"; }; \
+            caprock job port-forward idle 0 -o json > forward & \
+            until grep -s address forward; do kill -0 $! || exit; sleep 0.1; done; kill $!",
+           "\"address\":\"127.0.0.1:"),
+    Prints("caprock job cancel idle", ""),
     Prints("caprock job submit --name huge --user $ME --cpus 999 --command true", ""),
     Prints("caprock job hold huge && caprock job list", "on hold until"),
     Prints("caprock job update huge --time-limit 1h && caprock job status huge", " 1h "),

@@ -496,7 +496,7 @@ pub struct PortForwardFlags {
     #[arg(long, value_name = "N")]
     pub index: Option<u32>,
     #[command(flatten)]
-    pub target: Target,
+    pub query: QueryFlags,
 }
 
 #[derive(Debug, Args)]

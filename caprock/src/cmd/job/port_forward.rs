@@ -23,7 +23,7 @@ use tokio::task::{LocalSet, spawn_local};
 use super::Client;
 use crate::block_on;
 use crate::cli::job::PortForwardFlags;
-use crate::output;
+use crate::output::{self, Format};
 
 const PIECE_BYTES: usize = 32 * 1024;
 /// The delay after `accept` fails, for example because no file descriptor is left.
@@ -39,12 +39,12 @@ pub fn run(flags: &PortForwardFlags) -> anyhow::Result<ExitCode> {
 }
 
 async fn listen(flags: &PortForwardFlags) -> anyhow::Result<()> {
-    let detail = Client::new(&flags.target).detail(&flags.job).await?;
+    let detail = Client::new(&flags.query.target).detail(&flags.job).await?;
     let forwarder = Rc::new(Forwarder {
         job: flags.job.clone(),
         index: flags.index,
         port: flags.port.clone(),
-        client: Client::with_failover_timeout(&flags.target),
+        client: Client::with_failover_timeout(&flags.query.target),
         http: Http::default(),
     });
     match select(&detail, flags.index, flags.port.as_deref())? {
@@ -58,7 +58,13 @@ async fn listen(flags: &PortForwardFlags) -> anyhow::Result<()> {
         format!("cannot listen on port {port}; pass another, or 0 for any free port")
     })?;
     let (address, name) = (listener.local_addr()?, super::name_of(&detail.summary));
-    output::write_out(format!("forwarding {address} to job {name}\n").as_bytes())?;
+    let line = match flags.query.output {
+        Format::Json => {
+            serde_json::json!({"job": detail.summary.id, "address": address}).to_string()
+        }
+        Format::Table => format!("forwarding {address} to job {name}"),
+    };
+    output::write_out(format!("{line}\n").as_bytes())?;
     tokio::pin!(stop);
     loop {
         tokio::select! {
