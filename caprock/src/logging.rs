@@ -12,7 +12,7 @@ use tracing_subscriber::{EnvFilter, fmt};
 /// The default filter. The Raft library logs every failed call to a member that is down.
 const DEFAULT_FILTER: &str = "info,openraft=error";
 /// The crates of the master, each without the prefix `caprock_master_`.
-const MASTER_CRATES: [&str; 9] = [
+const MASTER_CRATES: [&str; 10] = [
     "access",
     "backups",
     "driver",
@@ -22,6 +22,7 @@ const MASTER_CRATES: [&str; 9] = [
     "monitoring",
     "own_api",
     "state",
+    "store",
 ];
 
 #[derive(Debug, Args)]
