@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use caprock_agent_core::conditions::Threshold;
 use caprock_jobs::spec::{Megabytes, Span};
+use caprock_master::config::StoreSize;
 use caprock_model::DurationMs;
 use clap::{Arg, ArgMatches, Command};
 
@@ -72,6 +73,10 @@ fn value(flag: &Arg, text: &str) -> Option<f64> {
         get(matches).map(|it: Span| it.0.seconds_f64()),
         get(matches).map(|it: Megabytes| it.0),
         get(matches).map(|it: Threshold| it.at_most as f64),
+        get(matches).and_then(|it| match it {
+            StoreSize::Bytes(bytes) => Some(bytes as f64),
+            StoreSize::Auto => None,
+        }),
         get(matches).map(|it: usize| it as f64),
         get(matches).map(|it: u64| it as f64),
         get::<u32>(matches).map(f64::from),

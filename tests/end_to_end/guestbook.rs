@@ -31,6 +31,8 @@ fn every_example_has_a_test() -> Result<()> {
         let long_tests = include_str!("../../python/tests/batch_examples.py");
         let is_run = is_run || long_tests.contains(&format!("def test_{name}"));
         let is_run = is_run || repository(&format!("tests/examples/test_{name}.py")).exists();
+        let on_site = include_str!("../site/test_drills.py");
+        let is_run = is_run || on_site.contains(&format!("def test_{name}"));
         ensure!(is_run, "add a test module that runs examples/{name}");
     }
     Ok(())

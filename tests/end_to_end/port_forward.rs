@@ -207,7 +207,7 @@ async fn only_the_team_reaches_a_task_and_only_at_its_ports() -> Result<()> {
     }
     for (flags, error) in [
         ("--identity viewer", "launch_nested_container_sessions"),
-        ("--identity stranger", "echo"),
+        ("--identity stranger", "'view_tasks' needs"),
         ("--port ssh", "use web, admin"),
         ("--index 2", "no task with the index 2"),
     ] {

@@ -24,7 +24,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("chdir", "/srv", ""), ("output-file", "%j.out", ""), ("ends-with-rank-0", "", "--gang"),
     ("array", "3-5", ""), ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
     ("env-file", "dotenv", ""), ("workspace", ".", ""), ("result", "out", ""),
-    ("input-from", "b", ""),
+    ("input-from", "b", ""), ("values", "x,y", ""), ("max-failures", "2", ""),
 ];
 
 const BATCH: &str = "name: a\ncommand: x\n";
