@@ -21,9 +21,9 @@ pub(crate) struct Framework {
     is_job_runner: bool,
     /// Whether the framework was removed. Its executors are then shut down and its updates dropped.
     pub terminating: bool,
-    /// Whether a launch has arrived since then. A restart can interrupt the agent's retirement, and
-    /// the leader still has the frameworks that this has shut down.
-    pub has_missed_launch: bool,
+    /// Whether a launch or a question about a task has been ignored since then. A restart can
+    /// interrupt a retirement, and the leader still has the frameworks that this has shut down.
+    pub has_missed_order: bool,
     pub executors: BTreeMap<ExecutorId, Executor>,
     /// The executor of each task in `executors`.
     pub placed: BTreeMap<TaskId, ExecutorId>,
@@ -38,7 +38,7 @@ impl Framework {
             is_job_runner: job_runner::describes(&info),
             info: Arc::new(info),
             terminating: false,
-            has_missed_launch: false,
+            has_missed_order: false,
             executors: BTreeMap::new(),
             placed: BTreeMap::new(),
             completed: VecDeque::new(),

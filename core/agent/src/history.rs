@@ -49,14 +49,14 @@ impl Agent {
         if !found.executors.is_empty() || self.has_streams(framework) {
             return;
         }
-        let (view, has_missed_launch) = (self.framework_view(found), found.has_missed_launch);
+        let (view, has_missed_order) = (self.framework_view(found), found.has_missed_order);
         self.frameworks.remove(framework);
         self.mark(Key::Framework(framework.clone()));
         self.completed.push_back(view);
         while self.completed.len() > self.config.max_completed_frameworks {
             self.completed.pop_front();
         }
-        if has_missed_launch {
+        if has_missed_order {
             self.ask_for_missed_orders();
         }
     }

@@ -106,7 +106,7 @@ impl Agent {
         if let Some(found) = self.frameworks.get_mut(&framework)
             && found.terminating
         {
-            found.has_missed_launch = true;
+            found.has_missed_order = true;
             self.log(
                 LogLine::info("ignoring launch: the framework is being removed")
                     .framework(&framework),

@@ -12,8 +12,13 @@ impl Agent {
         for reference in &order.tasks {
             let framework = FrameworkId::from(reference.framework_id.as_str());
             let task = TaskId::from(reference.task_id.as_str());
-            let owner = self.frameworks.get(&framework);
-            let here = owner.is_some_and(|found| found.task(&task).is_some());
+            let owner = self.frameworks.get_mut(&framework);
+            let owner = owner.filter(|found| found.task(&task).is_some());
+            let here = owner.is_some();
+            if let Some(found) = owner.filter(|found| found.terminating) {
+                // The end of this task will not be reported.
+                found.has_missed_order = true;
+            }
             // A task with a corrupt record may still have pending updates, but possibly no terminal
             // one.
             let reported = here || self.has_pending_terminal_update(&framework, &task);

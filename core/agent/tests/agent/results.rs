@@ -6,7 +6,7 @@ use caprock_core_testing::agent::*;
 use caprock_model::exit::ExitReport;
 use caprock_model::job_task::{Saving, StartOrder, Transfers};
 use caprock_model::{ContainerId, DurationMs, job_runner};
-use caprock_proto::caprock::session::{Kill, LaunchGroup, order::Order};
+use caprock_proto::caprock::session::{Kill, LaunchGroup, Reconcile, TaskReference, order::Order};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
     FrameworkInfo, TaskGroupInfo, TaskInfo, TaskState, TaskStatus, executor_info,
@@ -260,6 +260,29 @@ fn launch_that_meets_an_interrupted_retirement_is_asked_for_again() {
         let effects = rig.launch_of(runner(), task("next"), true);
         assert_eq!(launches(&effects).len(), 1);
     }
+}
+
+#[test]
+fn task_that_ends_after_an_interrupted_retirement_is_reported() {
+    let Job { mut rig, container } = Job::exited(0);
+    rig.step(Input::Retire);
+    rig.restart(dead);
+    rig.attach();
+    let question = || {
+        let tasks = vec![TaskReference {
+            framework_id: job_runner::id(1),
+            task_id: "t".to_owned(),
+            partition_aware: true,
+        }];
+        Order::Reconcile(Reconcile { tasks })
+    };
+    assert_eq!(statuses(&rig.order(question())), []);
+    let outcome = stored(&[]);
+    let effects = rig.step(Input::Saved { container, outcome });
+    assert_eq!(attach_requests(&effects), 1);
+    rig.answer_attach(LINK);
+    let answer = statuses(&rig.order(question()));
+    assert_eq!(states(&answer), [TaskState::TaskFinished]);
 }
 
 #[test]
