@@ -68,6 +68,11 @@ impl Jobs {
             self.schedules.update_next_start(&mut self.jobs[&id]);
             self.wake_service(id);
         }
+        // A standby has noted the jobs of every state that it has followed.
+        self.queue.may_give_up.clear();
+        for job in self.jobs.unfinished() {
+            self.queue.review_failure_limit(job);
+        }
     }
 
     /// Restores the state for a runner that only lists and cancels jobs. It evaluates no
