@@ -22,6 +22,8 @@ pub(super) struct Shelf {
     pub ledger: Ledger,
     /// The life of the process that has the ledger, and the registry whose records it has.
     followed: Option<(u32, Registry)>,
+    /// The term in which it has last counted the recorded trees as the leader.
+    counted_term: Option<u64>,
     /// Until when other files leave only the space that the log needs.
     pub full_until: i64,
 }
@@ -67,7 +69,7 @@ impl World {
             || {
                 shelf.ledger = Ledger::default();
                 for (key, size) in &shelf.files {
-                    shelf.ledger.stored(key, *size, now);
+                    shelf.ledger.adopt(key, *size, now);
                 }
                 Registry::new(Limits::default())
             },
@@ -180,15 +182,32 @@ impl World {
         }
     }
 
+    /// Reads the manifests that a leader lacks, before its first admission in a term.
+    pub(super) fn count_recorded(&mut self, leader: usize) {
+        let term = self.members[leader].office;
+        if std::mem::replace(&mut self.shelf(leader).counted_term, term) == term {
+            return;
+        }
+        for tree in self.shelf(leader).ledger.unread_trees() {
+            if !self.store.has_file(leader, &tree) {
+                self.read_manifest(leader, &tree);
+            }
+        }
+    }
+
+    fn read_manifest(&mut self, member: usize, tree: &Key) {
+        if self.find_chunk(member, tree).is_some() {
+            let manifest = Arc::clone(&self.store.manifests[&tree.digest]);
+            self.shelf(member).ledger.set_manifest(tree, manifest);
+            self.obtain_chunk(member, tree);
+        } else if self.reaches_all_members(member) {
+            self.shelf(member).ledger.set_lost(tree);
+        }
+    }
+
     fn fetch_missing(&mut self, member: usize) {
         for tree in self.shelf(member).ledger.unread_trees() {
-            if self.find_chunk(member, &tree).is_some() {
-                let manifest = Arc::clone(&self.store.manifests[&tree.digest]);
-                self.shelf(member).ledger.set_manifest(&tree, manifest);
-                self.obtain_chunk(member, &tree);
-            } else if self.reaches_all_members(member) {
-                self.shelf(member).ledger.set_lost(&tree);
-            }
+            self.read_manifest(member, &tree);
         }
         for key in self.shelf(member).ledger.missing().clone() {
             if self.store.rng.chance(50) {

@@ -145,6 +145,7 @@ impl World {
             return Ok(false);
         }
         let leader = self.leader_near(client).ok_or(Refusal::Unavailable)?;
+        self.count_recorded(leader);
         let share = (self.store.limit, upload.purpose.work());
         let now = self.clock_of(leader);
         let Some(missing) = &mut upload.missing else {
