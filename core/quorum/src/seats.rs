@@ -292,7 +292,13 @@ impl Seats<'_> {
     /// Returns the members without a vote that could get one now.
     fn candidates(&self) -> impl DoubleEndedIterator<Item = MemberId> {
         let members = self.intents.keys().copied();
-        members.filter(|id| !self.votes(*id) && self.is_eligible(*id))
+        members.filter(|id| !self.votes(*id) && self.is_eligible(*id) && !self.is_leaving(*id))
+    }
+
+    /// Returns whether a member's replacement has its seat. It is still a member only because it
+    /// is kept for its data, and must not get a vote back.
+    fn is_leaving(&self, id: MemberId) -> bool {
+        !self.votes(id) && self.replaced().any(|old| old == id)
     }
 
     fn is_safe(&self, change: Move) -> bool {
@@ -327,7 +333,7 @@ impl Seats<'_> {
 
     fn has_seat(&self, id: MemberId) -> bool {
         match self.intent(id).part {
-            Part::Voter => true,
+            Part::Voter => !self.is_leaving(id),
             Part::Spare | Part::Evicted => false,
             Part::Manual | Part::Joining => self.votes(id),
         }

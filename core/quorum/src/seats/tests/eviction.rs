@@ -138,12 +138,12 @@ fn member_with_a_last_copy_loses_its_vote_but_is_not_evicted() {
 
 #[test]
 fn replaced_member_stays_until_its_last_copy_has_been_fetched() {
-    let mut cluster = Cluster::new("vvv");
+    let mut cluster = Cluster::new("vvvs");
     cluster.kept.insert(3);
-    cluster.enroll(4, Part::Joining, Some(3));
-    cluster.run(DELAY);
-    assert_eq!(cluster.voters, [1, 2, 4].into());
-    assert_eq!(cluster.members(), [1, 2, 3, 4].into());
+    cluster.enroll(5, Part::Joining, Some(3));
+    cluster.run(3 * DELAY);
+    assert_eq!(cluster.history, [[1, 2, 5].into()]);
+    assert_eq!(cluster.members(), [1, 2, 3, 4, 5].into());
     cluster.kept.clear();
     assert_eq!(cluster.run(3), [Step::Remove(3)]);
 }
