@@ -40,19 +40,15 @@ impl Seaweed {
         let identity = json!({"name": "caprock", "credentials": keys, "actions": ["Admin"]});
         let config = json!({"identities": [identity]});
         fs::write(dir.path().join("s3.json"), config.to_string())?;
-        let at = dir.path().display();
-        let flags = format!(
-            "server -dir={at} -ip=127.0.0.1 -master.telemetry=false -master.peers=none \
+        let flags = "server -dir=/tmp -ip=127.0.0.1 -master.telemetry=false -master.peers=none \
              -master.volumeSizeLimitMB=64 -volume.max=20 -volume.minFreeSpace=0 -s3 \
-             -s3.config={at}/s3.json -s3.port.iceberg=0 -s3.localSocket={at}/s3.sock \
-             -filer.localSocket={at}/filer.sock"
-        );
+             -s3.config=/tmp/s3.json -s3.port.iceberg=0";
         let mut arguments = Vec::from_iter(flags.split(' ').map(str::to_owned));
         for (server, [http, grpc]) in SERVERS.iter().zip(ports.as_chunks::<2>().0) {
             arguments.push(format!("-{server}.port={http}"));
             arguments.push(format!("-{server}.port.grpc={grpc}"));
         }
-        let spec = Spec {
+        let mut spec = Spec {
             name: "seaweedfs".to_owned(),
             program: program.into(),
             arguments,
@@ -60,6 +56,10 @@ impl Seaweed {
             log: dir.path().join("seaweedfs.log"),
             own_group: false,
         };
+        // Its sockets are in /tmp and named after its ports, which another test's network has too.
+        let private = r#"mount --bind "$0" /tmp && exec "$@""#;
+        let directory = dir.path().display().to_string();
+        spec.wrap(&["unshare", "--mount", "sh", "-c", private, &directory]);
         let server = Self {
             process: spec.start()?,
             ports,
@@ -114,17 +114,6 @@ impl Seaweed {
         fs::write(&file, credentials.to_string())?;
         succeeds(cluster, &format!("settings set store-credentials {file}")).await;
         Ok(())
-    }
-}
-
-impl Drop for Seaweed {
-    fn drop(&mut self) {
-        // It creates these whatever its flags are. One is absent if it has failed to start.
-        for (server, [_, grpc]) in SERVERS.iter().zip(self.ports.as_chunks::<2>().0) {
-            drop(fs::remove_file(format!(
-                "/tmp/seaweedfs-{server}-grpc-{grpc}.sock"
-            )));
-        }
     }
 }
 
