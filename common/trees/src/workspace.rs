@@ -3,6 +3,8 @@
 use std::io;
 use std::path::Path;
 
+use caprock_model::exit::PrologueFailure;
+
 use crate::entry::{Index, Kind, invalid, quoted};
 use crate::links::{Destination, resolve};
 
@@ -27,7 +29,7 @@ fn is_reserved(path: &Path) -> bool {
             || rotation.is_some_and(|it| it.parse::<u64>().is_ok())
             || hidden.is_some_and(|it| it.starts_with('.'))
     };
-    name == ".caprock-not-started" || ["stdout", "stderr"].iter().any(is_log)
+    name == PrologueFailure::MARK || ["stdout", "stderr"].iter().any(is_log)
 }
 
 /// Refuses a workspace with a link that leaves it, which would mean something else on an agent.
