@@ -152,7 +152,7 @@ impl Store {
         self.shelf.confirm(all).await?;
         let (share, size) = ((self.limit(), work), encoded.len() as u32);
         self.shelf.ledger().check(&key, &manifest)?;
-        self.shelf.ledger().admit(&key, size, share, clock::now())?;
+        (self.shelf.ledger()).admit_tree(&key, size, share, clock::now())?;
         let tree = Held::begin(&self.shelf, key, manifest, encoded);
         Box::pin(self.confirm_in_bucket(keys(owner, &tree.manifest.chunks))).await;
         self.shelf.ledger().check(&tree.key, &tree.manifest)?;

@@ -223,7 +223,7 @@ impl World {
         let ledger = &mut self.shelf(leader).ledger;
         for ((key, manifest), size) in keys.iter().zip(&upload.trees).zip(sizes.clone()) {
             (ledger.check(key, manifest)).map_err(|_| Refusal::Unavailable)?;
-            (ledger.admit(key, size, share, now)).map_err(|_| Refusal::Full)?;
+            (ledger.admit_tree(key, size, share, now)).map_err(|_| Refusal::Full)?;
         }
         for (key, manifest) in keys.iter().zip(&upload.trees) {
             ledger.begin_hold(key, Arc::clone(manifest));

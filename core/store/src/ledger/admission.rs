@@ -76,6 +76,27 @@ impl Ledger {
         Ok(())
     }
 
+    /// Charges the manifest of a tree that is about to be committed.
+    ///
+    /// # Errors
+    /// Fails if it does not fit, or if the tree is new and the store is over its ceiling. A former
+    /// leader can have uploads whose space its successor has given to others.
+    pub fn admit_tree(
+        &mut self,
+        tree: &Key,
+        size: u32,
+        (limit, work): (u64, Work),
+        now: Millis,
+    ) -> Result<(), Full> {
+        let more = self.used().saturating_sub(limit.saturating_add(limit / 2));
+        let is_recorded = self.trees.contains_key(tree) && !self.unrecorded.contains(tree);
+        if more > 0 && !is_recorded && !faults::is(Fault::IgnoreStoreLimit) {
+            let own = self.used_by(tree);
+            return Err(Full { more, own, limit });
+        }
+        self.admit(tree, size, (limit, work), now)
+    }
+
     /// Checks that this master has all chunks of a tree.
     ///
     /// # Errors

@@ -228,3 +228,18 @@ proptest! {
         prop_assert!(ledger.chunks.is_empty() && ledger.accounts.is_empty());
     }
 }
+
+#[test]
+fn upload_is_not_committed_after_another_leader_has_given_its_space_away() {
+    let mut ledger = Ledger::default();
+    let (numbers, now) = ([1, 2, 3, 4, 5, 6, 7, 8], Millis(0));
+    upload(&mut ledger, "a", &numbers, 0).unwrap();
+    let (first, other) = (tree("a", &numbers), tree("b", &numbers));
+    ledger.admit_tree(&first, 100, UPLOAD, now).unwrap();
+
+    ledger.set_recorded(&other, true);
+    ledger.set_manifest(&other, manifest(&numbers));
+    assert!(ledger.admit_tree(&first, 100, UPLOAD, now).is_err());
+    // Committing a recorded tree again adds nothing.
+    ledger.admit_tree(&other, 100, UPLOAD, now).unwrap();
+}
