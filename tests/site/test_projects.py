@@ -1,5 +1,6 @@
 """A project from a laptop, whose results outlive every machine that has had them."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,10 @@ from harness.site import Site, site_with_cluster
 
 PROJECT = CHECKOUT / "examples/project"
 LINE = "y = 3.00x + 2.00"
+
+
+def are_voters(site: Site, addresses: set[str]) -> bool:
+    return site.working_voters() == addresses
 
 
 def copied_model(site: Site, job: str, directory: str) -> str:
@@ -35,7 +40,7 @@ def test_results_outlive_their_agents_and_all_three_masters(package: Path) -> No
             addresses = {it.address for it in masters}
             listed = ",".join(f"{it}:5050" for it in sorted(addresses))
             laptop.run(f"caprock context set site --masters {listed}")
-            wait_until(f"the vote of {name}", lambda want=addresses: site.working_voters() == want)
+            wait_until(f"the vote of {name}", partial(are_voters, site, addresses))
             old.power_off()
             laptop.retry(["caprock", "agent", "gone", "--yes", agents[old.name]])
 

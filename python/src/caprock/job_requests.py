@@ -560,8 +560,10 @@ def _with_text_values(job: Job) -> Job:
     values = job.get("values")
     if not isinstance(values, (list, tuple, range)):
         return job
-    texts = [json.dumps(it) if isinstance(it, (int, float)) else it for it in values]
-    return {**job, "values": texts}
+    return {
+        **job,
+        "values": [json.dumps(it) if isinstance(it, (int, float)) else it for it in values],
+    }
 
 
 def _text(indexes: Indexes) -> str:

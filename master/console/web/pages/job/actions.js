@@ -165,7 +165,7 @@ function retry(job) {
   const again = `Runs ${plural(failed, "failed task")} again${later}.${skipped}`;
   const some = `${again} The others keep their results.`;
   const all = job.spec.gang ? "Runs all tasks of the gang again." : some;
-  const hasRun = job.runs.some((run) => run.id);
+  const hasRun = job.tasks.succeeded > 0;
   const waits = hasRun ? "Runs the skipped tasks." : "The job waits for its dependencies again.";
   return button("Retry", () =>
     confirm({
