@@ -71,8 +71,9 @@ test("the results of a job", async (context) => {
     await editor.fill(text.replace("name: fit", "name: again"));
     await review.click();
     await page.getByRole("dialog").getByRole("button", { name: "Submit" }).click();
-    await page.getByRole("heading", { name: "again" }).waitFor();
-    const again = JSON.parse(await cluster.run("job status again@shop -o json"));
+    await page.getByRole("heading", { name: /^again/ }).waitFor();
+    const again = JSON.parse(await cluster.run(`job status ${Number(id) + 1} -o json`));
+    assert.equal(again.name, "again");
     assert.equal(again.spec.workspace, spec.workspace);
   });
 });
