@@ -232,7 +232,7 @@ impl Seats<'_> {
         let voters = self.voters().len();
         let has_surplus = voters > self.seats() && voters.is_multiple_of(2);
         let spare = self.voting_spare().filter(|_| has_surplus);
-        let holders = self.replaced().chain(spare);
+        let holders = self.replaced().filter(|id| self.votes(*id)).chain(spare);
         let holders = holders.filter(|id| self.survey.check_removal(*id).is_ok());
         holders.map(|from| Move {
             from: Some(from),
