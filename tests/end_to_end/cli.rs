@@ -297,7 +297,9 @@ fn a_data_directory_of_another_member_is_refused() -> Result<()> {
         .await;
         first.stop().await;
     });
-    let output = caprock(&["master", "--id=2", "--listen=127.0.0.1:0", &data]);
+    // The first member may have stopped before the cluster stored its opening.
+    let open = "--open=127.0.0.0/8";
+    let output = caprock(&["master", "--id=2", "--listen=127.0.0.1:0", open, &data]);
     assert!(!output.status.success());
     assert!(stderr(&output).contains("member 1"), "{}", stderr(&output));
     Ok(())

@@ -36,7 +36,8 @@ def serve(peer, name):
 def listen(name):
     port = int(os.environ["PORT_" + name.upper()])
     server = socket.create_server(("127.0.0.1", port), backlog=256)
-    print("listening on", name, os.environ["CAPROCK_JOB_INDEX"], flush=True)
+    # One write keeps the lines of the two threads apart.
+    os.write(1, f"listening on {name} {os.environ['CAPROCK_JOB_INDEX']}\n".encode())
     while True:
         threading.Thread(target=serve, args=(server.accept()[0], name)).start()
 
