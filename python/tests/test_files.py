@@ -32,6 +32,13 @@ def test_caprockignore_includes_a_directory_but_not_what_is_ignored_in_it(tmp_pa
     assert not {"data/debug.log", "notes.md", "model/old"} & names
 
 
+@pytest.mark.parametrize("patterns", [b"key\ntoken\n", b"key\r\ntoken\r\n", b"key\rtoken\r"])
+def test_ignore_file_may_have_any_line_ends(tmp_path: Path, patterns: bytes) -> None:
+    write(tmp_path, {"key": "", "token": ""})
+    (tmp_path / ".gitignore").write_bytes(patterns)
+    assert selected(tmp_path) == {".gitignore"}
+
+
 def test_unusable_workspace_is_refused(tmp_path: Path) -> None:
     write(tmp_path, {".gitignore": "*"})
     with pytest.raises(CaprockError, match=r"all files .* are ignored"):

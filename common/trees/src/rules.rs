@@ -70,7 +70,11 @@ fn read(path: &Path) -> io::Result<Gitignore> {
         let path = quoted(path);
         return Err(invalid(format!("{path} is not UTF-8: save it as UTF-8")));
     }
-    let text = String::from_utf8_lossy(&bytes);
+    let mut text = String::from_utf8_lossy(&bytes).into_owned();
+    // Otherwise a carriage return may be part of a name, as in the usual pattern for macOS' icons.
+    if !text.contains('\n') {
+        text = text.replace('\r', "\n");
+    }
     let mut builder = GitignoreBuilder::new(".");
     for line in text.trim_start_matches('\u{feff}').lines() {
         // In Git, too, a malformed pattern matches nothing.

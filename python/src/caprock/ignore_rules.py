@@ -74,7 +74,9 @@ def _read(path: Path) -> _Levels:
     if END in text:
         raise CaprockError(f"{path} is not UTF-8: save it as UTF-8")
     lines = []
-    for line in reversed(text.replace("\r\n", "\n").split("\n")):
+    # Otherwise a carriage return may be part of a name, as in the usual pattern for macOS' icons.
+    separator = "\n" if "\n" in text else "\r"
+    for line in reversed(text.replace("\r\n", "\n").split(separator)):
         line = line if line.endswith("\\ ") else line.rstrip()
         body = line.removesuffix("/")
         if body.removeprefix("!").rpartition("/")[2] == "**":

@@ -204,3 +204,12 @@ fn result_keeps_its_permissions_and_a_log_its_end() {
     let copied = &super::snapshot(copy.path())[Path::new("stdout")];
     assert_eq!(*copied, (0o100_460, b"last".to_vec()));
 }
+
+#[test]
+fn ignore_file_may_have_any_line_ends() {
+    for patterns in ["key\ntoken\n", "key\r\ntoken\r\n", "key\rtoken\r"] {
+        let files = [(".gitignore", patterns), ("key", ""), ("token", "")];
+        let selection = Selection::workspace(directory(&files).path(), &[]).unwrap();
+        assert_eq!(selection.files(), 1, "{patterns:?}");
+    }
+}
