@@ -65,6 +65,8 @@ fn fault(spec: &Spec, text: &str, path: &Path) -> Option<&'static str> {
         "is the whole sandbox: write the results to a directory, and name that"
     } else if text.contains(['*', '?', '$']) {
         "is not expanded: write the files to a directory, and name that"
+    } else if text.contains(',') {
+        "has a comma: write several results as a list, or repeat --result"
     } else if path.starts_with(INPUTS_DIRECTORY) {
         "is where tasks find the results of others: use another name"
     } else if mounts.any(|it| path.starts_with(it) || it.starts_with(path)) {
@@ -123,6 +125,7 @@ mod tests {
             (json!({"results": "a/../../b"}), "is outside"),
             (json!({"results": "./"}), "whole sandbox"),
             (json!({"results": "*.csv"}), "not expanded"),
+            (json!({"results": "out, model"}), "as a list"),
             (json!({"results": "./inputs/b"}), "another name"),
             (json!({"results": "out", "volumes": volume}), "a volume"),
             (json!({"results": "out", "files": secret}), "a secret"),

@@ -4,7 +4,7 @@ use super::schema::field_names;
 use super::{Service, Spec};
 
 /// A field, and its names elsewhere in lower case without separators.
-const SYNONYMS: [(&str, &[&str]); 20] = [
+const SYNONYMS: [(&str, &[&str]); 22] = [
     ("count", &["replicas", "instances", "scale", "completions"]),
     ("mem", &["memory", "ram", "memlimit", "memorymb"]),
     ("cpus", &["cpu", "cores"]),
@@ -18,6 +18,8 @@ const SYNONYMS: [(&str, &[&str]); 20] = [
     ("max_running", &["parallelism"]),
     ("max_failures", &["maxfailedindexes", "failfast"]),
     ("values", &["withitems", "matrix", "foreach"]),
+    ("inputs", &["inputfrom"]),
+    ("results", &["outputs"]),
     ("constraints", &["nodeselector", "affinity", "placement"]),
     ("fetch", &["uris", "artifact", "artifacts"]),
     (
