@@ -81,6 +81,8 @@ class Ray(Cluster):
         self.masters = [dashboard]
         flags = ["--head", "--block", "--disable-usage-stats", "--node-ip-address=127.0.0.1"]
         flags += [f"--port={port_of(server)}", f"--dashboard-port={port_of(dashboard)}"]
+        # The default range of the workers overlaps that of `free_addresses`.
+        flags += ["--min-worker-port=26000", "--max-worker-port=26999"]
         flags += [f"--temp-dir={self.directory}"]
         self.token = {"RAY_AUTH_MODE": "token", "RAY_AUTH_TOKEN": secrets.token_hex()}
         self.spawn("head", [f"{self.installation}/bin/ray", "start", *flags], **self.token)
