@@ -101,10 +101,11 @@ class Ray(Cluster):
     def submit(self, project: Path) -> tuple[float, str]:
         script = Path(__file__).resolve().with_name("ray_job.py")
         command = [f"{self.installation}/bin/python", "-B", str(script)]
-        command += [f"http://{self.leader()}", str(project), COMMAND]
-        said = subprocess.check_output(command, env=os.environ | self.token, text=True, timeout=300)
-        submitted, output = said.split("\n", 1)
-        return float(submitted), output
+        # Ray's own messages can overwrite the start of a job's log.
+        output = self.directory / "output"
+        command += [f"http://{self.leader()}", str(project), f"({COMMAND}) > '{output}'"]
+        submitted = subprocess.check_output(command, env=os.environ | self.token, timeout=300)
+        return float(submitted), output.read_text()
 
 
 def measure_ray(environment: str, scale: float) -> dict[Row, float]:

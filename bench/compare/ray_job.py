@@ -1,4 +1,4 @@
-"""Runs a command in a directory on Ray, and prints the time of the submission and the output.
+"""Runs a command in a directory on Ray, and prints the time of the submission.
 
 The arguments are the dashboard's URL, the directory and the command. This runs in Ray's own
 environment. The time is taken after the imports, which Ray's CLI would add to every submission.
@@ -19,7 +19,6 @@ def main() -> None:
     job = client.submit_job(entrypoint=command, runtime_env={"working_dir": directory})
     while not client.get_job_status(job).is_terminal():
         time.sleep(0.5)
-    print(client.get_job_logs(job))
 
 
 if __name__ == "__main__":
