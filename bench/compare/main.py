@@ -18,6 +18,7 @@ import preemption
 import projects
 import quorum
 import secured
+import uploads
 from etcd import Etcd, TunedEtcd
 from report import BASELINE, Results, Row, chart, table, two_digits
 from secured import LimitedCaprock, SecuredCaprock
@@ -77,8 +78,8 @@ def main() -> None:
     parser.add_argument(
         "--only",
         action="append",
-        choices=sorted([*DEFAULT_TABLES, "confinement", "overload"]),
-        help="Print only this table; may be repeated. Confinement and overload need this flag",
+        choices=sorted([*DEFAULT_TABLES, "confinement", "overload", "uploads"]),
+        help="Print only this table; may be repeated. Confinement, overload and uploads need it",
     )
     parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
     parser.add_argument("--baseline", metavar="FILE", help="Also measure this other caprock binary")
@@ -183,6 +184,8 @@ def main() -> None:
         )
     if "overload" in tables:
         alternate(of_each(lambda it: overload.measure(flags.load, it, flags.scale)), flags.rounds)
+    if "uploads" in tables:
+        alternate(of_each(partial(uploads.measure, scale=flags.scale)), flags.rounds)
     if flags.svg:
         charted = {row: results[row] for row in CHARTED if row in results}
         for values in charted.values():
