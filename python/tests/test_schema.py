@@ -4,6 +4,7 @@ import json
 import os
 import re
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -60,7 +61,12 @@ def written_examples() -> list[str]:
 def verdicts(text: str) -> tuple[bool, bool]:
     """Whether the parser accepts a job file, and whether the schema does."""
     command = [os.environ["CAPROCK"], "job", "submit", "--dry-run", "-"]
-    parser = subprocess.run(command, input=text, text=True, capture_output=True, timeout=30)
+    with tempfile.TemporaryDirectory() as directory:
+        for workspace in re.findall(r"^workspace: (\S+)", text, re.MULTILINE):
+            Path(directory, workspace).mkdir(exist_ok=True)
+        parser = subprocess.run(
+            command, cwd=directory, input=text, text=True, capture_output=True, timeout=30
+        )
     print(parser.stderr)
     documents = YAML(typ="safe", pure=True).load_all(text)
     return parser.returncode == 0, all(map(Draft7Validator(SCHEMA).is_valid, documents))
