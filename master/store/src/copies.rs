@@ -137,7 +137,7 @@ impl Store {
         (!is_current || !known.dispensable.contains(&member)).then(|| {
             "it may have the last copy of a workspace or a result, or one of the last two. Let it \
              run until the others have fetched them, which `caprock status` shows. If its disk is \
-             lost for good, use --force"
+             lost, use --force"
                 .to_owned()
         })
     }

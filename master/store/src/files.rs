@@ -112,7 +112,7 @@ impl ChunkFiles {
         tempfile::tempfile_in(&self.root)
     }
 
-    /// Measures the file system. It also restores the directory if somebody has deleted it.
+    /// Measures the file system. It also restores the directory if that was deleted.
     pub fn disk(&self) -> io::Result<Disk> {
         create_directory(&self.root)?;
         let disk = rustix::fs::statvfs(&self.root)?;

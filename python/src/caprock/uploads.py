@@ -17,7 +17,7 @@ CHUNK_BYTES = 2 << 20
 CHUNKS_MAX = 100_000
 # The workspace is over the limit, or the store is full.
 TOO_LARGE = (413, 507)
-# How often an upload is started if it takes longer than the client's patience, and then breaks.
+# How often an upload is started if it takes longer than the client's timeout, and then breaks.
 ROUNDS = 3
 
 # Posts a body to a path, and returns the decoded response.

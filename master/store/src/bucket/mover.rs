@@ -144,7 +144,7 @@ impl Mover {
         if let Some(current) = &buckets.current
             && is_due(self.probed_at, IDLE_INTERVAL)
         {
-            // Somebody may have emptied the bucket.
+            // An operator may have emptied the bucket.
             if !current.client.has_probe().await? {
                 self.listed_at = None;
             }

@@ -78,8 +78,8 @@ impl Service {
         Ok(task)
     }
 
-    /// Returns what a task may transfer. An agent gives up a result that is refused for good, so
-    /// only a current registry can say that the task is over.
+    /// Returns what a task may transfer. An agent gives up a result after a final refusal, so
+    /// only a current registry can say that the task has ended.
     async fn transfers(&self, task: &TaskName) -> Result<Transfers, Status> {
         if let Some(transfers) = transfers_of(&self.store.published.registry_to_keep(), task) {
             return Ok(transfers);
