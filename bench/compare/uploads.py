@@ -1,5 +1,6 @@
 """Measures how much the upload of a large workspace delays the quorum's writes."""
 
+import json
 import os
 import statistics
 import tempfile
@@ -32,6 +33,11 @@ def slow_write(cluster: Caprock, leader: str, is_over: Callable[[], bool]) -> fl
     return statistics.quantiles(times, n=100)[-1]
 
 
+def term(cluster: Caprock, leader: str) -> int:
+    status = [cluster.installation, "quorum", "status", f"--masters={leader}", "--output=json"]
+    return max(int(member["term"]) for member in json.loads(cluster.run(status)))
+
+
 def measure(binary: str, scale: float) -> dict[Row, float]:
     megabytes = max(1, round(MEGABYTES * scale))
     with tempfile.TemporaryDirectory() as project, running(Caprock(binary), 0) as cluster:
@@ -39,6 +45,7 @@ def measure(binary: str, scale: float) -> dict[Row, float]:
             file.writelines(os.urandom(1_000_000) for _ in range(megabytes))
         os.sync()
         leader, end = cluster.leader(), time.monotonic() + IDLE_SECONDS
+        first_term = term(cluster, leader)
         idle = slow_write(cluster, leader, lambda: time.monotonic() > end)
 
         def upload() -> float:
@@ -50,6 +57,6 @@ def measure(binary: str, scale: float) -> dict[Row, float]:
         with ThreadPoolExecutor() as pool:
             rate = pool.submit(upload)
             busy = slow_write(cluster, leader, rate.done)
-        if cluster.leader() != leader:
+        if term(cluster, leader) != first_term:
             raise RuntimeError("the upload has caused an election")
         return {IDLE: idle, BUSY: busy, RATE: rate.result()}
