@@ -12,6 +12,7 @@ pub fn launch_spec(container: &str) -> LaunchSpec {
         framework_id: "F0".into(),
         is_job: false,
         batch_job: None,
+        is_short: false,
         transfers: None,
         executor_id: "e1".into(),
         agent_id: "S0".into(),

@@ -64,6 +64,7 @@ impl Agent {
             // Jobs have no custom executors.
             is_job: false,
             batch_job: None,
+            is_short: false,
             transfers: None,
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),

@@ -169,6 +169,9 @@ pub struct LaunchSpec {
     pub is_job: bool,
     /// Identifies the job, unless it is a service or the framework is not the job runner.
     pub batch_job: Option<String>,
+    /// Whether the task is one of a list of short ones. Its launcher may then be reused, and its
+    /// start is reported with its exit, or when it has run for 50 ms.
+    pub is_short: bool,
     /// The workspace, the inputs and the results of a job's task. `command` does not repeat them.
     pub transfers: Option<Box<Transfers>>,
     pub executor_id: String,
