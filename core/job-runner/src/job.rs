@@ -11,6 +11,7 @@
 
 mod live;
 mod record;
+pub mod runs;
 pub mod services;
 mod tasks;
 pub(crate) mod timeline;
@@ -26,6 +27,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::{DurationMs, Millis};
 
 pub use live::{Killed, Live, StopWait};
+pub use runs::{Kind, Runs};
 pub use tasks::RunTasks;
 use timeline::Attempts;
 
@@ -216,7 +218,7 @@ pub struct Job {
     pub expired: Option<Totals>,
     /// The runs, ordered by index. A schedule has no runs of its own. The runs of a service beyond
     /// [`Job::width`] are surplus instances that have not exited yet.
-    pub runs: Vec<Run>,
+    pub runs: Runs,
     /// The most recent versions of a service.
     pub history: BTreeMap<u32, Version>,
     pub timeline: Timeline,
@@ -267,7 +269,7 @@ impl Job {
             is_cleaned: false,
             earlier_failures: 0,
             expired: None,
-            runs: Vec::new(),
+            runs: Runs::default(),
             history: BTreeMap::new(),
             timeline: Timeline::default(),
             deployments: Deployments::default(),
@@ -316,15 +318,24 @@ impl Job {
     /// `every_agent` service.
     pub fn used_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
         let runs = Index::all().zip(&self.runs).take(self.width());
-        runs.filter(|(index, _): &(Index, &Run)| {
-            let pin = self.pins.get(index.position());
-            pin.is_none_or(|agent| !agent.is_empty())
-        })
+        runs.filter(|(index, _)| !self.is_unpinned(*index))
+    }
+
+    /// Returns those of [`Job::used_runs`] that have a task, without reading the others.
+    pub fn placed_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
+        let runs = self.runs.with(Kind::Placed);
+        runs.filter(|(index, _)| !self.is_surplus(*index) && !self.is_unpinned(*index))
+    }
+
+    fn is_unpinned(&self, index: Index) -> bool {
+        self.pins
+            .get(index.position())
+            .is_some_and(String::is_empty)
     }
 
     /// Returns the runs that start no further task.
     pub fn surplus_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
-        Index::all().zip(&self.runs).skip(self.width())
+        (self.width()..self.runs.len()).map(|at| (Index::at(at), &self.runs[at]))
     }
 
     /// Returns whether a run starts no further task.
@@ -435,7 +446,9 @@ impl Job {
 
     /// Returns every task that is not known to be terminal.
     pub fn live(&self) -> impl Iterator<Item = &Live> {
-        self.runs.iter().flat_map(Run::tasks)
+        self.runs
+            .with(Kind::Placed)
+            .flat_map(|(_, run)| run.tasks())
     }
 }
 

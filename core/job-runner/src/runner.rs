@@ -62,7 +62,7 @@ use caprock_proto::mesos::v1::scheduler::Call;
 
 use crate::cluster::Hosts;
 use crate::faults::{self, Fault};
-use crate::job::{Job, Phase};
+use crate::job::{Job, Kind, Phase};
 pub use dry_run::drain::{Availability, Displaced, Fate};
 pub use lifecycle::reconcile::KnownTask;
 pub use limits::sizes::{SUBMISSION_BYTES_MAX, Write, split_write};
@@ -169,9 +169,7 @@ impl Jobs {
 
     /// Returns the numbers of waiting and of running tasks.
     pub fn load(&self) -> (usize, usize) {
-        let (ready, delayed) = (&self.queue.ready, &self.queue.delayed);
-        let only_delayed = delayed.iter().filter(|it| !ready.contains(&(it.1, it.2)));
-        let waiting = ready.len() + only_delayed.count();
+        let waiting = self.queue.ready.len() + self.queue.delayed.outside_gangs();
         (waiting, self.live.len())
     }
 
@@ -241,10 +239,10 @@ impl Jobs {
         if !self.mode.is_enabled() {
             return;
         }
-        while let Some((at, id, index)) = self.queue.delayed.first().copied()
+        while let Some((at, id, index)) = self.queue.delayed.first()
             && at <= now
         {
-            self.queue.delayed.pop_first();
+            self.queue.delayed.remove(&(at, id, index));
             self.make_ready(id, index);
             self.wake_service(id);
         }
@@ -266,7 +264,7 @@ impl Jobs {
     /// Returns when [`Jobs::tick`] has to be called next.
     pub fn next_tick(&self, now: Millis) -> Option<Millis> {
         let times = [
-            self.queue.delayed.first().map(|(at, ..)| *at),
+            self.queue.delayed.first().map(|(at, ..)| at),
             self.schedules
                 .next_start()
                 .map(|at| self.clock.steady_time(at)),
@@ -389,13 +387,13 @@ impl Jobs {
             return;
         };
         let mut ready = Vec::new();
-        for (index, run) in Index::all().zip(&job.runs) {
-            if run.outcome.is_some() || run.live().is_some() || job.is_surplus(index) {
+        for (index, run) in job.runs.with(Kind::Unfinished) {
+            if run.live().is_some() || job.is_surplus(index) {
                 continue;
             }
             match run.not_before {
                 Some(at) => {
-                    self.queue.delayed.insert((at, id, index));
+                    self.queue.delayed.insert(at, job, index);
                     ready.extend(job.spec.gang.then_some(index));
                 }
                 None => ready.push(index),

@@ -12,8 +12,8 @@ use caprock_model::{DurationMs, Millis};
 use caprock_registry::Feature;
 
 use super::{
-    Counted, Dependency, Eviction, Fallback, Job, Outcome, Phase, Readiness, Run, ScheduleLog,
-    Totals, Version,
+    Counted, Dependency, Eviction, Fallback, Job, Outcome, Phase, Readiness, Run, Runs,
+    ScheduleLog, Totals, Version,
 };
 
 impl Stored for Job {
@@ -160,7 +160,7 @@ impl Stored for Job {
             }),
             ..Self::new(spec, Millis(record.submitted_at))
         };
-        job.runs = vec![Run::default(); job.width()];
+        job.runs = Runs::fresh(job.width());
         if record.schema < 2 && job.is_service() {
             migrate_history(&mut job);
         }

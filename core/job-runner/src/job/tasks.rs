@@ -6,7 +6,8 @@ use super::Live;
 /// `remove`, so no other step can lose one.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RunTasks {
-    live: Option<Live>,
+    /// It is boxed, because most runs of a large array have none.
+    live: Option<Box<Live>>,
     previous: Vec<Live>,
     stopping: Vec<Live>,
 }
@@ -14,7 +15,7 @@ pub struct RunTasks {
 impl RunTasks {
     /// Returns the main task. It is absent while the run waits to start one.
     pub fn live(&self) -> Option<&Live> {
-        self.live.as_ref()
+        self.live.as_deref()
     }
 
     /// Returns the instances that keep running beside the main task, or until it starts.
@@ -27,23 +28,32 @@ impl RunTasks {
         &self.stopping
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.live.is_none() && self.previous.is_empty() && self.stopping.is_empty()
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &Live> {
-        self.live.iter().chain(&self.previous).chain(&self.stopping)
+        let serving = self.live().into_iter().chain(&self.previous);
+        serving.chain(&self.stopping)
     }
 
     pub(crate) fn live_mut(&mut self) -> Option<&mut Live> {
-        self.live.as_mut()
+        self.live.as_deref_mut()
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Live> {
-        let serving = self.live.iter_mut().chain(&mut self.previous);
+        let serving = self
+            .live
+            .as_deref_mut()
+            .into_iter()
+            .chain(&mut self.previous);
         serving.chain(&mut self.stopping)
     }
 
     /// Sets the main task of a run that has none.
     pub(crate) fn start(&mut self, task: Live) {
         debug_assert!(self.live.is_none(), "{} would hide a task", task.task);
-        self.live = Some(task);
+        self.live = Some(Box::new(task));
     }
 
     /// Adds a task beside the main one.
@@ -55,13 +65,13 @@ impl RunTasks {
     /// run `starts` a new one. Returns the IDs of the other tasks, which the caller has to stop.
     pub(crate) fn arrange(&mut self, kept: &[u32], starts: bool) -> Vec<String> {
         let mut others = std::mem::take(&mut self.previous);
-        others.extend(self.live.take());
+        others.extend(self.live.take().map(|it| *it));
         for number in kept {
             let found = others.extract_if(.., |it| it.number == *number);
             self.previous.extend(found);
         }
         if !starts && !self.previous.is_empty() {
-            self.live = Some(self.previous.remove(0));
+            self.live = Some(Box::new(self.previous.remove(0)));
         }
         let ids = others.iter().map(|it| it.task.clone()).collect();
         self.previous.extend(others);
@@ -79,7 +89,8 @@ impl RunTasks {
     pub(crate) fn remove(&mut self, id: &str) -> Option<Live> {
         let is_this = |it: &mut Live| it.task == id;
         self.live
-            .take_if(is_this)
+            .take_if(|it| it.task == id)
+            .map(|it| *it)
             .or_else(|| self.previous.extract_if(.., is_this).next())
             .or_else(|| self.stopping.extract_if(.., is_this).next())
     }

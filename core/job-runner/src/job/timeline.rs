@@ -17,7 +17,7 @@ const CRASHES_MIN: usize = 3;
 pub(crate) const CRASH_WINDOW: DurationMs = DurationMs::from_secs(15 * 60);
 
 /// The most recent attempts of one run. The last one explains the run while it has no task.
-/// They are shared, because a job with all its runs is copied when it changes during a read.
+/// They are shared, because a page of runs is copied when it changes during a read.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Attempts(Arc<[Ended]>);
 

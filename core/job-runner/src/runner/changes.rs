@@ -10,7 +10,7 @@ use caprock_jobs::record::Key;
 use caprock_jobs::timeline::Cause;
 
 use super::{Changed, JobTable};
-use crate::job::{Eviction, Job, Outcome, Phase};
+use crate::job::{Eviction, Job, Kind, Phase};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Changes {
@@ -47,9 +47,8 @@ impl Changes {
     }
 
     pub fn failed(&mut self, job: &Job) {
-        let mut runs = job.runs.iter();
-        let run = runs.find(|run| run.outcome == Some(Outcome::Failed));
-        let reason = run.and_then(|run| Some(run.attempts.last()?.cause.reason));
+        let run = job.runs.with(Kind::Failed).next();
+        let reason = run.and_then(|(_, run)| Some(run.attempts.last()?.cause.reason));
         let cause = job.reason.clone();
         self.results
             .push((job.id, Change::Failed { cause, reason }));

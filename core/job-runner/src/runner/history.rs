@@ -106,9 +106,8 @@ impl History {
     /// Adds a finished job, or replaces its entry.
     pub fn add(&mut self, now: Millis, job: &Job) {
         self.remove(job);
-        let runs = job.runs.iter().map(|run| run.encode().len());
         let versions = job.history.values().map(|version| version.encode().len());
-        let bytes = job.encode().len() + runs.chain(versions).sum::<usize>();
+        let bytes = job.encode().len() + job.runs.stored_bytes() + versions.sum::<usize>();
         let size = [1, job.runs.len(), bytes];
         // The clock of the previous leader may have been ahead by any amount.
         let ended_at = job.ended_at.unwrap_or(now).min(now);

@@ -44,7 +44,8 @@ impl Jobs {
             format!("the live runs are {live:?}, not {:?}", self.live)
         });
         let text = || "the queue has a run that does not exist".to_owned();
-        expect(queued == queue.ready.union(&delayed).count(), &text);
+        let only_delayed = delayed.iter().filter(|run| !queue.ready.contains(run));
+        expect(queued == queue.ready.len() + only_delayed.count(), &text);
         let ids = |keep: &dyn Fn(&Job) -> bool| -> BTreeSet<JobId> {
             let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
             unfinished

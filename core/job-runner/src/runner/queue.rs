@@ -9,12 +9,14 @@
 //! | `pace` | spaces out costly rounds |
 //! | `backfill_memory` | keeps those bookings steady between rounds |
 //! | `need` | what the task of a run needs from an agent |
+//! | `ready`, `delayed` | the runs that wait for resources, and for the end of a backoff |
 //! | `lanes`, `classes` | indexes: the waiting jobs in order, and in groups of equal needs |
 //! | `estimates`, `fairness` | the durations and the usage by which the policies sort |
 //! | `outlook` | the position and the expected start that users see |
 
 pub(super) mod backfill_memory;
 mod classes;
+mod delayed;
 pub(super) mod estimates;
 pub(super) mod fairness;
 mod lanes;
@@ -22,6 +24,7 @@ mod launch;
 pub(super) mod need;
 pub(super) mod outlook;
 mod pace;
+mod ready;
 mod requests;
 pub(super) mod round;
 
@@ -41,9 +44,11 @@ use crate::job::{Job, Live};
 use crate::task;
 use backfill_memory::BackfillMemory;
 use classes::{Class, Classes};
+use delayed::Delayed;
 use estimates::Estimates;
 use lanes::Lanes;
 use pace::Pace;
+use ready::Ready;
 use requests::Requests;
 
 /// The resources by which a round tells that an agent is full.
@@ -54,9 +59,9 @@ const BOUNDED: [&str; 2] = ["cpus", "mem"];
 pub(crate) struct Queue {
     /// The runs that wait for resources. Those of a gang are here during its backoff too, so that
     /// it keeps its room.
-    pub ready: BTreeSet<(JobId, Index)>,
+    pub ready: Ready,
     /// The runs that wait for the end of a backoff.
-    pub delayed: BTreeSet<(Millis, JobId, Index)>,
+    pub delayed: Delayed,
     /// The jobs with `max_failures` in which a task has failed or become ready since the last tick.
     pub(crate) may_give_up: BTreeSet<JobId>,
     /// The batch jobs with runs in `ready`, by the role that they name. A view shares them.

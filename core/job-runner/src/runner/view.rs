@@ -21,7 +21,7 @@ use caprock_jobs::view::{
 use caprock_jobs::{Index, JobId};
 use caprock_registry::readiness;
 
-use crate::job::{Job, Live, Outcome, Phase, Readiness, Run, Version};
+use crate::job::{Job, Kind, Live, Outcome, Phase, Readiness, Run, Version};
 use crate::runner::{Explainer, Jobs, Refusal};
 use obstacle::visible_obstacle;
 use reason::{Reader, Reason};
@@ -346,7 +346,7 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
         ));
     }
     let waits_for_agent = |live: &Live| live.has_volumes && live.lost_since().is_some();
-    let mut runs = job.used_runs();
+    let mut runs = job.placed_runs();
     if let Some((index, _)) = runs.find(|(_, run)| run.live().is_some_and(waits_for_agent)) {
         parts.push(format!(
             "instance {index} has its volumes on an agent without contact and waits for it; if \
@@ -373,7 +373,7 @@ fn stuck_task_advice(job: &Job) -> Option<String> {
         return None;
     }
     let stuck = job
-        .used_runs()
+        .placed_runs()
         .filter(|(_, run)| run.stuck_task().is_some());
     let stuck = stuck.map(|(index, _)| job.spec.task_index(index));
     let indexes = IndexSet::of(stuck.take(STUCK_NAMED_MAX).collect())?;
@@ -412,8 +412,7 @@ fn eviction_reason(job: &Job, explainer: &Explainer<'_>) -> Option<String> {
     if !job.spec.preemptible || (job.spec.gang && job.live().next().is_some()) {
         return None;
     }
-    let open = job.runs.iter().filter(|run| run.outcome.is_none());
-    let mut evictions = open.filter_map(|run| {
+    let mut evictions = job.runs.with(Kind::Evicted).filter_map(|(_, run)| {
         run.eviction
             .as_ref()
             .filter(|it| run.next_number() - 1 == it.number)
@@ -427,8 +426,7 @@ fn eviction_reason(job: &Job, explainer: &Explainer<'_>) -> Option<String> {
 }
 
 fn retry_reason(job: &Job) -> Option<String> {
-    let is_delayed = |run: &&Run| run.not_before.is_some() && run.live().is_none();
-    let last = job.runs.iter().rfind(is_delayed)?.attempts.last()?;
+    let last = job.runs.last_with(Kind::Delayed)?.attempts.last()?;
     Some(match last.message.is_empty() {
         true => format!("retrying after {}", last.text()),
         false => format!("retrying after: {}", last.message),
@@ -534,8 +532,7 @@ fn unhealthy(job: &Job) -> Option<usize> {
 
 /// Counts the runs that have tasks, but contact with none of them.
 fn unreachable(job: &Job) -> Option<usize> {
-    let open = job.used_runs().filter(|(_, run)| run.outcome.is_none());
-    let placed = open.filter(|(_, run)| run.tasks().next().is_some());
+    let placed = job.placed_runs().filter(|(_, run)| run.outcome.is_none());
     let lost = placed.filter(|(_, run)| !run.tasks().any(Live::has_contact));
     Some(lost.count()).filter(|count| *count > 0)
 }
@@ -548,6 +545,17 @@ fn counts(job: &Job) -> Counts {
             failed: totals.failed,
             cancelled: totals.cancelled,
             ..counts
+        };
+    }
+    // Only a service can have runs that do not count.
+    if job.spec.is_batch() {
+        let running = job.runs.count(Kind::Running);
+        return Counts {
+            waiting: job.runs.count(Kind::Unfinished) - running,
+            running,
+            succeeded: job.runs.count(Kind::Succeeded),
+            failed: job.runs.count(Kind::Failed),
+            cancelled: job.runs.count(Kind::Cancelled),
         };
     }
     for (_, run) in job.used_runs() {

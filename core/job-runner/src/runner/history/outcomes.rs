@@ -8,7 +8,7 @@ use std::sync::Arc;
 use caprock_jobs::spec::{Service, Sources, Spec};
 use caprock_model::sizes::truncated;
 
-use crate::job::{Job, Outcome, Run, Totals};
+use crate::job::{Job, Outcome, Run, Runs, Totals};
 
 /// A longer reason or message is shortened.
 const TEXT_BYTES: usize = 256;
@@ -44,7 +44,10 @@ impl Job {
             ..Self::new(Arc::new(outline(&self.spec)), self.submitted_at)
         };
         (job.timeline.cancelled_by).clone_from(&self.timeline.cancelled_by);
-        job.runs = Vec::from_iter(self.runs.iter().take(job.width()).map(last_attempt));
+        if let Some(run) = self.runs.first().filter(|_| job.width() > 0) {
+            job.runs = Runs::fresh(1);
+            job.runs[0] = last_attempt(run);
+        }
         job
     }
 }

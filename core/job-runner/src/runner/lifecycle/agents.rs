@@ -14,7 +14,7 @@ use super::end::End;
 use super::live::LiveRuns;
 use crate::cluster::Host;
 use crate::faults::{self, Fault};
-use crate::job::{Job, Live, Outcome, Phase};
+use crate::job::{Job, Kind, Live, Outcome, Phase};
 use crate::runner::services::Services;
 use crate::runner::{JobTable, Jobs};
 
@@ -133,7 +133,7 @@ impl Jobs {
             .chain(self.services.ids().iter().copied())
             .collect();
         for id in ids {
-            for index in self.jobs.indexes(id) {
+            for index in self.jobs[&id].runs.indexes_with(Kind::Placed) {
                 // Writing to a job copies it, if a view shares it.
                 if !(self.jobs[(id, index)].tasks()).all(|it| self.is_undisturbed(it)) {
                     self.review_run(now, id, index);

@@ -13,7 +13,7 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::gangs;
 use crate::faults::{self, Fault};
-use crate::job::{Job, Killed, Live, Outcome, Phase, Run};
+use crate::job::{Job, Killed, Kind, Live, Outcome, Phase, Run};
 use crate::runner::Jobs;
 use crate::task::Place;
 
@@ -206,12 +206,10 @@ impl Job {
     /// may have been ahead by any amount.
     pub(crate) fn limit_backoffs(&mut self, now: Millis) {
         let (spec, is_service) = (&self.spec, self.is_service());
-        let of_gang: u32 = self
-            .runs
-            .iter()
-            .map(|run| run.failures)
-            .fold(0, u32::saturating_add);
-        for run in &mut self.runs {
+        let members = self.runs.iter().take_while(|_| spec.gang);
+        let of_gang = members.map(|run| run.failures).fold(0, u32::saturating_add);
+        for index in self.runs.indexes_with(Kind::Delayed) {
+            let run = &mut self.runs[index.position()];
             let longest = match (is_service, spec.gang) {
                 (true, _) => service_backoff(spec, run.failures),
                 (false, true) => batch_backoff(spec, of_gang),
@@ -453,7 +451,7 @@ impl Jobs {
             self.queue.delayed.remove(&(earlier, id, index));
         }
         if at > now && run.live().is_none() {
-            self.queue.delayed.insert((at, id, index));
+            self.queue.delayed.insert(at, &self.jobs[&id], index);
         }
         if at <= now || self.jobs.get(&id).is_some_and(|job| job.spec.gang) {
             self.make_ready(id, index);

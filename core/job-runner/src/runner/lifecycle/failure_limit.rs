@@ -6,13 +6,12 @@
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 
-use crate::job::{Job, Outcome, Phase, Run};
+use crate::job::{Job, Kind, Outcome, Phase, Run};
 use crate::runner::Jobs;
 
 impl Job {
     fn failed_tasks(&self) -> u32 {
-        let failed = (self.runs.iter()).filter(|run| run.outcome == Some(Outcome::Failed));
-        u32::try_from(failed.count()).unwrap_or(u32::MAX)
+        u32::try_from(self.runs.count(Kind::Failed)).unwrap_or(u32::MAX)
     }
 
     fn has_reached_failure_limit(&self) -> bool {
@@ -32,7 +31,7 @@ impl Job {
     /// Says that the job has given up, and which tasks that has left out.
     pub(crate) fn note_on_failure_limit(&self) -> Option<String> {
         let limit = Some(self.spec.max_failures).filter(|it| *it > 0)?;
-        let skipped = self.runs.iter().filter(|run| run.is_skipped).count();
+        let skipped = self.runs.count(Kind::Skipped);
         let failures = if limit == 1 { "failure" } else { "failures" };
         let reason = format!("gave up after {limit} {failures} (max_failures)");
         match skipped {
@@ -59,9 +58,12 @@ impl Jobs {
 
     fn give_up(&mut self, now: Millis, id: JobId) {
         let is_waiting = |(index, run): &(Index, &Run)| {
-            run.outcome.is_none() && run.live().is_none() && !self.prepared.has_run(id, *index)
+            run.live().is_none() && !self.prepared.has_run(id, *index)
         };
-        let waiting = Index::all().zip(&self.jobs[&id].runs).filter(is_waiting);
+        let waiting = self.jobs[&id]
+            .runs
+            .with(Kind::Unfinished)
+            .filter(is_waiting);
         for index in Vec::from_iter(waiting.map(|(index, _)| index)) {
             let run = &mut self.jobs[(id, index)];
             // A task that waits for a retry keeps its failure.

@@ -8,7 +8,7 @@ use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 
-use crate::job::{Job, Outcome, Phase, Readiness, Run};
+use crate::job::{Job, Kind, Outcome, Phase, Readiness, Run};
 use crate::runner::{JobTable, Jobs, linked};
 
 #[derive(Clone, Debug, Default)]
@@ -75,19 +75,16 @@ impl Jobs {
         if job.phase.is_finished() || job.phase == Phase::Blocked || job.is_updatable() {
             return;
         }
-        // Arrays start in the order of their indexes, so this usually stops at the first run.
-        let is_open = |run: &Run| run.outcome.is_none() || run.tasks().next().is_some();
-        if job.runs.iter().rev().any(is_open) {
+        if job.runs.count(Kind::Unfinished) > 0 || job.runs.count(Kind::Placed) > 0 {
             return;
         }
         let gave_up = job.note_on_failure_limit();
         let job = &mut self.jobs[&id];
-        let first = |outcome| {
-            let mut runs = Index::all().zip(&job.runs);
-            let (index, run) = runs.find(|(_, run)| run.outcome == Some(outcome))?;
+        let first = |kind| {
+            let (index, run) = job.runs.with(kind).next()?;
             Some((job.spec.task_index(index), run))
         };
-        let phase = match (first(Outcome::Failed), first(Outcome::Cancelled)) {
+        let phase = match (first(Kind::Failed), first(Kind::Cancelled)) {
             _ if job.phase == Phase::Cancelling => Phase::Cancelled,
             _ if job.has_rank_0_succeeded() => Phase::Succeeded,
             (Some((index, run)), _) => {

@@ -15,7 +15,7 @@ use caprock_proto::mesos::v1::{TaskInfo, TaskState};
 
 use super::end::End;
 use crate::faults::{self, Fault};
-use crate::job::{Job, Killed, Live, Phase};
+use crate::job::{Job, Killed, Kind, Live, Phase};
 use crate::runner::outbox::Outbox;
 use crate::runner::recovery::prepared_tasks::Prepared;
 use crate::runner::recovery::standby::job_of;
@@ -97,10 +97,7 @@ fn sidecar_resources<'a>(
 pub(crate) fn may_have_to_stop(job: &Job) -> bool {
     job.phase == Phase::Cancelling
         || (job.runs.len() > 1 && job.spec.gang)
-        || job
-            .runs
-            .iter()
-            .any(|run| run.is_cancelled && run.outcome.is_none())
+        || job.runs.count(Kind::Cancelling) > 0
         || job.live().any(|task| task.killed.is_some())
 }
 
@@ -158,7 +155,7 @@ impl JobTable {
     fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
         let mut missing = Vec::new();
         for job in self.unfinished() {
-            for (index, run) in Index::all().zip(&job.runs) {
+            for (index, run) in job.runs.with(Kind::Placed) {
                 let tasks = run.tasks().filter(|task| !seen.contains(&task.task));
                 missing.extend(tasks.map(|task| (job.id, index, task.task.clone())));
             }

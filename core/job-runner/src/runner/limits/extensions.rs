@@ -11,7 +11,7 @@ use caprock_leader::{JobCall, LeaderView};
 use caprock_model::{DurationMs, Millis, TaskId};
 use caprock_proto::mesos::v1::TaskState;
 
-use crate::job::{Live, Run};
+use crate::job::{Kind, Live, Run};
 use crate::runner::{Jobs, runs_of};
 
 /// The runs with an extended task. Each has the time at which its agent had attached, and the state
@@ -32,7 +32,8 @@ impl Jobs {
     pub(crate) fn extend_tasks(&mut self, now: Millis, id: JobId) -> Option<&'static str> {
         let job = &mut self.jobs[&id];
         let (limit, mut warning) = (job.spec.time_limit?.0, None);
-        for (index, run) in Index::all().zip(&mut job.runs) {
+        for index in job.runs.indexes_with(Kind::Placed) {
+            let run = &mut job.runs[index.position()];
             let Some(task) = run.tasks.live_mut() else {
                 continue;
             };

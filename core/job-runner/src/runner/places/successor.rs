@@ -293,7 +293,7 @@ impl Jobs {
         let mut runs = BTreeSet::new();
         for job in self.ready_services() {
             let mut ready = self.queue.ready.range(runs_of(job.id));
-            if !ready.any(|run| self.has_place(*run)) {
+            if !ready.any(|run| self.has_place(run)) {
                 continue;
             }
             for role in BTreeSet::from_iter(job.specs().map(|spec| self.roles.role_of(spec))) {

@@ -140,8 +140,8 @@ impl Jobs {
         let is_movable = !job.spec.every_agent && !job.proven().0.is_stateful();
         let ready = self.queue.ready.range(runs_of(job.id));
         let lacks_room = |run: RunId| !self.has_place(run) || self.is_stranded(job, run.1);
-        for (_, index) in ready.filter(|run| job.fallback.is_some() && lacks_room(**run)) {
-            let is_new = job.target(*index).1 == job.version;
+        for (_, index) in ready.filter(|run| job.fallback.is_some() && lacks_room(*run)) {
+            let is_new = job.target(index).1 == job.version;
             homeless.new |= is_new && !job.spec.every_agent;
             homeless.proven |= !is_new && is_movable && !job.stops_first();
         }

@@ -188,7 +188,10 @@ impl<'a> Need<'a> {
                 .agents_with_kept_ports(&jobs.jobs, job, &need.fixed_ports);
         // A gang starts only when none of its tasks is left.
         if (need.spreads() || spec.one_per_agent) && !spec.gang {
-            for (index, run) in job.used_runs() {
+            // Without volumes, only a run that has a task is on an agent.
+            let all = job.used_runs().take_while(|_| spec.is_stateful());
+            let placed = job.placed_runs().take_while(|_| !spec.is_stateful());
+            for (index, run) in all.chain(placed) {
                 let agent = match (
                     run.live(),
                     jobs.services.volumes.binding(&jobs.hosts, spec, index),

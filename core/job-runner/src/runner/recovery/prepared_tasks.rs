@@ -218,7 +218,9 @@ impl Jobs {
     /// Returns whether a batch job has one run, which lacks nothing but this task.
     fn only_lacks(&self, task: &Prepared) -> bool {
         self.jobs.get(&task.place.job).is_some_and(|job| {
-            let [run] = &job.runs[..] else { return false };
+            let Some(run) = job.runs.first().filter(|_| job.runs.len() == 1) else {
+                return false;
+            };
             job.phase == Phase::Active
                 && job.spec.is_batch()
                 && !job.spec.gang

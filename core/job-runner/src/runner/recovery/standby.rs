@@ -12,7 +12,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 use caprock_registry::{Limits, Registry};
 
-use crate::job::{Job, Phase, Run};
+use crate::job::{Job, Kind, Phase, Run};
 use crate::runner::lifecycle::reconcile::may_have_to_stop;
 use crate::runner::{Jobs, Learnt, RestoreError};
 
@@ -25,7 +25,8 @@ pub struct Standby {
     parts: BTreeSet<(JobId, Key)>,
     /// The records that are loaded at the election. Batch jobs add none, except after a restore.
     unloaded: BTreeSet<Key>,
-    /// The unfinished jobs that are resumed at the election.
+    /// The unfinished jobs that are resumed at the election. An array stays here until its own
+    /// record changes, so that a series of failed tasks has it decoded only once.
     deferred: BTreeSet<JobId>,
     /// The queued arrays whose runs are all independent.
     arrays: BTreeSet<JobId>,
@@ -178,7 +179,7 @@ impl Standby {
                 Arc::make_mut(&mut self.jobs.history).add(now, job);
             }
             Some(job) if only_needs_queueing(job) => {
-                if job.runs.len() > 1 && job.runs.iter().all(is_independent) {
+                if job.runs.len() > 1 {
                     self.arrays.insert(id);
                 }
                 self.jobs.enqueue(id);
@@ -190,15 +191,21 @@ impl Standby {
 
     /// Loads and queues one run again. Returns false if its whole job has to be loaded.
     fn replace_run(&mut self, id: JobId, index: Index) -> bool {
+        let is_array = |job: &Job| job.spec.is_batch() && job.runs.len() > 1;
+        let is_deferred =
+            self.deferred.contains(&id) && self.jobs.jobs.get(&id).is_some_and(is_array);
         let run = self.jobs.jobs.run_mut(id, index);
-        let Some(run) = run.filter(|_| self.arrays.contains(&id)) else {
+        let Some(run) = run.filter(|_| is_deferred || self.arrays.contains(&id)) else {
             return false;
         };
         let record = self.registry.job_record(&Key::Run(id, index).text());
         match record.map(Run::decode) {
             None => {}
-            Some(Ok(changed)) if is_independent(&changed) => *run = changed,
+            Some(Ok(changed)) if is_deferred || is_independent(&changed) => *run = changed,
             Some(_) => return false,
+        }
+        if is_deferred {
+            return true;
         }
         match run.outcome {
             None => self.jobs.make_ready(id, index),
@@ -241,7 +248,8 @@ fn only_needs_queueing(job: &Job) -> bool {
     job.spec.is_batch()
         && job.phase == Phase::Active
         && !may_have_to_stop(job)
-        && job.runs.iter().all(|run| run.not_before.is_none())
+        && job.runs.count(Kind::Delayed) == 0
+        && (job.runs.len() == 1 || job.runs.iter().all(is_independent))
 }
 
 /// Returns whether a run has no influence on how the other runs of its job are queued.

@@ -3,6 +3,7 @@
 mod preconditions;
 mod queued;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_jobs::api::Amendment;
@@ -14,7 +15,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 
 use super::submit::invalid;
-use crate::job::Phase;
+use crate::job::{Kind, Phase};
 use crate::runner::limits::sizes::Change;
 use crate::runner::services::Origin;
 use crate::runner::{JobTable, Jobs, Refusal};
@@ -245,7 +246,11 @@ impl Jobs {
 
     /// Kills the tasks of a cancelled job and finishes the runs that have none.
     pub(crate) fn cancel_runs(&mut self, now: Millis, id: JobId) {
-        for index in self.jobs.indexes(id) {
+        let open = self.jobs.get(&id).into_iter().flat_map(|job| {
+            let runs = job.runs.with(Kind::Unfinished);
+            runs.chain(job.runs.with(Kind::Placed))
+        });
+        for index in BTreeSet::from_iter(open.map(|(index, _)| index)) {
             self.cancel_run(id, index);
         }
         self.settle(now, id);

@@ -7,7 +7,7 @@ use caprock_jobs::spec::IndexSet;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 
-use crate::job::{Job, Killed, Outcome, Phase, Readiness, Run};
+use crate::job::{Job, Killed, Kind, Outcome, Phase, Readiness, Run};
 use crate::runner::limits::time_limits::check_team_maximum;
 use crate::runner::{JobTable, Jobs, Refusal};
 
@@ -53,7 +53,8 @@ impl Jobs {
             return Ok(None);
         }
         let cancelled = job.indexes_of(&runs);
-        let is_whole = runs.len() == job.runs.iter().filter(|run| is_open(run)).count();
+        let is_whole =
+            runs.len() == job.runs.count(Kind::Unfinished) - job.runs.count(Kind::Cancelling);
         let is_blocked = job.phase == Phase::Blocked;
         self.jobs.note_action(id, key, &mut self.changed);
         for index in runs {
@@ -89,8 +90,7 @@ impl Jobs {
         let mut open = Vec::new();
         let jobs = ids.iter().map(|id| &self.jobs[id]);
         for job in jobs.filter(|job| job.phase == Phase::Active) {
-            let runs = Index::all().zip(&job.runs);
-            let runs = runs.filter(|(_, run)| run.is_cancelled && run.outcome.is_none());
+            let runs = job.runs.with(Kind::Cancelling);
             open.extend(runs.map(|(index, _)| (job.id, index)));
         }
         for (id, index) in open {

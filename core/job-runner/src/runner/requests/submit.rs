@@ -13,7 +13,7 @@ use caprock_model::Millis;
 
 use super::after::Siblings;
 use crate::faults::{self, Fault};
-use crate::job::{Job, Phase, Run};
+use crate::job::{Job, Phase, Runs};
 use crate::runner::limits::time_limits::admit_time_limit;
 use crate::runner::services::successors::{Misfit, SuccessorCheck};
 use crate::runner::services::{Origin, Versions};
@@ -268,7 +268,7 @@ impl Jobs {
         self.common.last_id = self.common.last_id.next();
         let id = self.common.last_id;
         job.id = id;
-        job.runs = vec![Run::default(); job.width()];
+        job.runs = Runs::fresh(job.width());
         self.insert(job);
         self.changed.extend([Key::Common, Key::Job(id)]);
         Versions::of(&mut self.jobs[&id], &mut self.changed).record(now);

@@ -21,7 +21,7 @@ use caprock_registry::readiness::Reason;
 
 use super::Services;
 use super::rollout::FAILURES_MAX;
-use crate::job::{Job, Live, Outcome, Phase, Readiness, Run};
+use crate::job::{Job, Kind, Live, Outcome, Phase, Readiness, Run};
 use crate::runner::JobTable;
 
 /// What a job is asked to run at one moment.
@@ -370,9 +370,10 @@ impl Job {
         };
         let has_started =
             |run: &Run| run.outcome == Some(Outcome::Succeeded) || run.kept().any(runs);
-        // Arrays start in the order of their indexes, so the last run usually decides.
+        // The counts spare an array that has waiting runs the scan.
+        let started_max = self.runs.count(Kind::Succeeded) + self.runs.count(Kind::Placed);
         self.phase == Phase::Active
-            && (self.is_service() || self.runs.last().is_some_and(has_started))
+            && (self.is_service() || started_max >= self.runs.len())
             && self.used_runs().next().is_some()
             && self.used_runs().all(|(_, run)| has_started(run))
     }

@@ -42,7 +42,7 @@ impl SecretVersions {
             stamps => !stamps.contains(&stamp(name, secret)),
         };
         let counts = self.used_by(&job.spec).map(|(name, secret)| {
-            let tasks = job.runs.iter().flat_map(|run| run.kept());
+            let tasks = job.live().filter(|task| task.killed.is_none());
             let tasks = tasks.filter(|task| task.version == job.version);
             (
                 name,

@@ -59,7 +59,7 @@ impl Jobs {
         let mut needed = needed_surplus(job);
         if !needed.is_empty()
             && let Some((_, waiting)) = self.queue.ready.range(runs_of(id)).next()
-            && let Room::Behind(obstacle) = Capacity::new(self, job, *waiting).room_beside(&needed)
+            && let Room::Behind(obstacle) = Capacity::new(self, job, waiting).room_beside(&needed)
         {
             needed.remove(&obstacle);
         }
@@ -115,7 +115,9 @@ impl Job {
             counted: Some(Counted::all(self.number_floor)),
             ..Run::default()
         };
-        self.runs.resize(length, fresh);
+        for _ in before..length {
+            self.runs.push(fresh.clone());
+        }
         occupancy.note(self);
         let added = Index::first(length).skip(before);
         changed.extend(added.map(|index| Key::Run(id, index)));

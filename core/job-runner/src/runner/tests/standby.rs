@@ -132,6 +132,20 @@ fn running_array_is_not_decoded_again_for_each_of_its_tasks() {
 }
 
 #[test]
+fn array_is_not_decoded_again_for_each_failed_task() {
+    let (mut world, mut follower) = (World::new(&[4]), Follower::new());
+    let id = world.submit("array", "fail 1", |it| (it.count, it.retries) = (100, 1));
+    world.run(4);
+    let before = follower.follow(&world).unwrap();
+    for _ in 0..10 {
+        world.run(2);
+        let after = follower.follow(&world).unwrap();
+        assert_ne!(before.jobs[&id].runs, after.jobs[&id].runs);
+        assert!(Arc::ptr_eq(&before.jobs[&id].spec, &after.jobs[&id].spec));
+    }
+}
+
+#[test]
 fn corrupt_record_fails_the_promotion_until_it_is_deleted() {
     let (mut world, mut follower) = (World::new(&[]), Follower::new());
     world.submit("first", "ok 1", |_| {});

@@ -5,10 +5,11 @@ use caprock_jobs::view::{Attempt, Task};
 
 use super::task::task;
 use super::timeline::timeline;
-use crate::job::{Job, Outcome, Run};
+use crate::job::{Job, Kind, Outcome, Run};
 use crate::runner::Explainer;
 
-const RANKS: usize = 5;
+/// The kinds among which the runs of each rank are. The last rank is searched among all runs.
+const KINDS: [Kind; 4] = [Kind::Failed, Kind::Placed, Kind::Retried, Kind::Unfinished];
 
 fn rank(run: &Run) -> usize {
     match run.outcome {
@@ -16,7 +17,7 @@ fn rank(run: &Run) -> usize {
         _ if run.live().is_some() => 1,
         _ if run.failures > 0 => 2,
         None => 3,
-        Some(Outcome::Succeeded | Outcome::Cancelled) => 4,
+        Some(Outcome::Succeeded | Outcome::Cancelled) => KINDS.len(),
     }
 }
 
@@ -29,14 +30,13 @@ pub(super) fn of(
     if job.is_service() || job.runs.len() <= max {
         return None;
     }
-    let mut ranked: [Vec<(Index, &Run)>; RANKS] = Default::default();
-    for (index, run) in job.used_runs() {
-        let peers = &mut ranked[rank(run)];
-        if peers.len() < max {
-            peers.push((index, run));
-        }
-    }
-    let mut shown = Vec::from_iter(ranked.into_iter().flatten().take(max));
+    // A rank is searched only if the earlier ones have fewer than `max` runs, so few are skipped.
+    let ranked = KINDS.into_iter().enumerate().flat_map(|(wanted, kind)| {
+        let runs = job.runs.with(kind);
+        runs.filter(move |(_, run)| rank(run) == wanted)
+    });
+    let rest = job.used_runs().filter(|(_, run)| rank(run) == KINDS.len());
+    let mut shown = Vec::from_iter(ranked.chain(rest).take(max));
     shown.sort_by_key(|(index, _)| *index);
     let attempts = shown.iter().flat_map(|(_, run)| run.attempts.iter());
     let tasks = shown.iter().map(|(index, run)| Task {

@@ -132,16 +132,16 @@ impl<'a> Explainer<'a> {
         if let Some(trouble) = self.trouble() {
             return Some(trouble);
         }
-        let spec = job.target(*index).0;
+        let spec = job.target(index).0;
         if spec.is_stand_in() && (job.fallback.is_some() || job.pending.is_some()) {
             let turn = || format!("instance {index} starts when the update reaches it");
             return Some(self.jobs.why_stop_waits(job).unwrap_or_else(turn));
         }
-        if let Some(lacking) = self.jobs.lacking_files(job, *index) {
+        if let Some(lacking) = self.jobs.lacking_files(job, index) {
             return Some(lacking.to_string());
         }
         if let Some(reason) = self.jobs.quarantine.why_instance_is_quarantined(
-            (job, *index),
+            (job, index),
             &self.jobs.services,
             &self.jobs.hosts,
         ) {
@@ -170,13 +170,13 @@ impl<'a> Explainer<'a> {
         {
             return Some(self.say(Reason::Evicting(victims)));
         }
-        if let Some(full) = self.jobs.sizes.lack_of_space(job).of_run(job, *index) {
+        if let Some(full) = self.jobs.sizes.lack_of_space(job).of_run(job, index) {
             return Some(full.to_string());
         }
         if self.jobs.live.free_slots(job) == 0 {
             return Some(format!("max_running allows {} at a time", spec.max_running));
         }
-        if self.jobs.jobs.waits_for_exits(job) || job.waits_for_exit(*index) {
+        if self.jobs.jobs.waits_for_exits(job) || job.waits_for_exit(index) {
             return Some("waiting for an earlier instance to exit (stop_first)".to_owned());
         }
         if let Some(problem) = self.jobs.roles.problem(spec) {
@@ -185,15 +185,15 @@ impl<'a> Explainer<'a> {
         // The supply shows the instance's own place as taken. If the previous version has started
         // there again, the place says nothing about the update.
         let is_down = job.runs[index.position()].kept().next().is_none();
-        let secured = (self.jobs.places.secured_on((job.id, *index))).filter(|_| is_down);
+        let secured = (self.jobs.places.secured_on((job.id, index))).filter(|_| is_down);
         if let Some(host) = secured.and_then(|agent| self.jobs.hosts.get(agent))
             && host.is_usable()
         {
             let hostname = host.hostname();
             return Some(format!("instance {index} is about to start on {hostname}"));
         }
-        let need = Need::new(self.jobs, job, *index);
-        if let Some(reason) = self.why_waiting_at_volumes(job, *index, &need) {
+        let need = Need::new(self.jobs, job, index);
+        if let Some(reason) = self.why_waiting_at_volumes(job, index, &need) {
             return Some(reason);
         }
         if let Some(host) = need.excluded.iter().find_map(|id| self.jobs.hosts.get(id)) {
@@ -204,7 +204,7 @@ impl<'a> Explainer<'a> {
         }
         let is_special = (spec.one_per_agent && !spec.gang)
             || spec.every_agent
-            || self.jobs.places.has_any((job.id, *index));
+            || self.jobs.places.has_any((job.id, index));
         let is_special = is_special || need.may_exceed_limit(self.jobs);
         if is_special || spec.resource_pool.is_some() || !need.without_its_ports.is_empty() {
             return Some(self.describe(job, self.examine(&need)));

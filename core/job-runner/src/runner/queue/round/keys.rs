@@ -102,7 +102,7 @@ impl<'a> Keys<'a> {
         for job in jobs.ready_services() {
             let first = jobs.queue.ready.range(runs_of(job.id)).next();
             let here = first.filter(|(_, index)| jobs.roles.role_of(job.target(*index).0) == role);
-            keys.extend(here.map(|(_, index)| self.of(job, *index).of_job()));
+            keys.extend(here.map(|(_, index)| self.of(job, index).of_job()));
         }
         for lane in jobs
             .queue

@@ -13,7 +13,7 @@ use caprock_model::job_task::{JobTask, JobTaskId};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::TaskState;
 
-use crate::job::{Job, Phase, Run};
+use crate::job::{Job, Phase, Run, Runs};
 use crate::runner::{Jobs, KnownTask};
 use crate::task;
 
@@ -81,7 +81,7 @@ impl Jobs {
             let versions = old.history.keys().map(|number| Key::Version(id, *number));
             self.changed.extend(runs.chain(versions));
         }
-        (job.id, job.runs) = (id, vec![Run::default(); job.width()]);
+        (job.id, job.runs) = (id, Runs::fresh(job.width()));
         self.insert(job);
         self.common.last_id = self.common.last_id.max(id);
         self.changed.extend([Key::Common, Key::Job(id)]);
@@ -138,7 +138,8 @@ impl Jobs {
             self.reopen(id, Phase::Active);
         }
         let job = &mut self.jobs[&id];
-        let mut runs: BTreeMap<u32, Run> = present.into_iter().zip(job.runs.drain(..)).collect();
+        let old = std::mem::take(&mut job.runs);
+        let mut runs: BTreeMap<u32, Run> = present.into_iter().zip(old.iter().cloned()).collect();
         for index in indexes {
             runs.entry(index).or_default();
         }
