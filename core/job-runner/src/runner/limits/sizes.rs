@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use caprock_jobs::changes::JobChange;
-use caprock_jobs::record::Key;
+use caprock_jobs::record::{Key, Stored};
 use caprock_jobs::spec::Spec;
 use caprock_jobs::{Index, JobId, Record};
 use caprock_model::account::{self, Work};
@@ -283,16 +283,13 @@ pub struct Write {
 }
 
 /// Divides records that are too large for one entry, for example when hundreds of large jobs fail
-/// together. The records and changes of a job stay in one write, and the records of no job are in
-/// the first.
+/// together. The records and changes of a job stay in one write if they fit, and the records of no
+/// job are in the first.
 pub fn split_write(records: Vec<Record>, changes: Vec<JobChange>) -> Vec<Write> {
     split_at(records, changes, WRITE_BYTES_MAX)
 }
 
 fn split_at(records: Vec<Record>, changes: Vec<JobChange>, limit: usize) -> Vec<Write> {
-    let size = |records: &[Record]| -> usize {
-        records.iter().map(|it| it.key.len() + it.value.len()).sum()
-    };
     if size(&records) <= limit {
         return vec![Write { records, changes }];
     }
@@ -311,7 +308,7 @@ fn split_at(records: Vec<Record>, changes: Vec<JobChange>, limit: usize) -> Vec<
         write.changes.push(change);
     }
     let (mut writes, mut current, mut bytes) = (Vec::new(), Write::default(), 0);
-    for group in by_job.into_values() {
+    for group in by_job.into_values().flat_map(|it| split_job(it, limit)) {
         if bytes > 0 && bytes + size(&group.records) > limit {
             writes.push(std::mem::take(&mut current));
             bytes = 0;
@@ -324,11 +321,48 @@ fn split_at(records: Vec<Record>, changes: Vec<JobChange>, limit: usize) -> Vec<
     writes
 }
 
+/// Divides the write of an array that is too large by itself, such as the retry of all its tasks.
+///
+/// The record of a finished job comes last, and any other first. After a failover between the
+/// parts, the job is therefore unfinished, and the request can be repeated for the other runs.
+fn split_job(whole: Write, limit: usize) -> Vec<Write> {
+    let is_job = |it: &Record| matches!(Key::parse(&it.key), Some(Key::Job(_)));
+    let is_run = |it: &Record| matches!(Key::parse(&it.key), Some(Key::Run(..)));
+    if size(&whole.records) <= limit || !whole.records.iter().any(is_run) {
+        return vec![whole];
+    }
+    let (runs, own): (Vec<_>, Vec<_>) = whole.records.into_iter().partition(is_run);
+    let is_open = |it: &Record| Job::decode(&it.value).is_ok_and(|job| !job.phase.is_finished());
+    let records = if own.iter().any(|it| is_job(it) && is_open(it)) {
+        own.into_iter().chain(runs)
+    } else {
+        runs.into_iter().chain(own)
+    };
+    let (mut writes, mut current, mut bytes) = (Vec::new(), Write::default(), 0);
+    for record in records {
+        let more = size(std::slice::from_ref(&record));
+        if bytes > 0 && bytes + more > limit {
+            writes.push(std::mem::take(&mut current));
+            bytes = 0;
+        }
+        bytes += more;
+        current.records.push(record);
+    }
+    current.changes = whole.changes;
+    writes.push(current);
+    writes
+}
+
+fn size(records: &[Record]) -> usize {
+    records.iter().map(|it| it.key.len() + it.value.len()).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use caprock_jobs::changes::Change;
 
     use super::*;
+    use crate::job::Phase;
 
     #[test]
     fn oversized_write_is_divided_between_jobs() {
@@ -358,5 +392,27 @@ mod tests {
         );
         let first = vec!["common", "learnt/a", "job/1", "run/1/0", "change/1"];
         assert_eq!(split(637), [first, vec!["job/2", "run/2/0", "change/2"]]);
+    }
+
+    #[test]
+    fn array_is_unfinished_between_the_parts_of_its_write() {
+        for (phase, expected) in [
+            (Phase::Active, ["job/1 run/1/0", "run/1/1", "run/1/2"]),
+            (Phase::Cancelled, ["run/1/0", "run/1/1", "run/1/2 job/1"]),
+        ] {
+            let mut job = Job::new(Spec::new("a", "true").into(), caprock_model::Millis(0));
+            job.phase = phase;
+            let mut records = vec![Record {
+                key: "job/1".to_owned(),
+                value: job.encode(),
+            }];
+            records.extend((0..3).map(|index| Record {
+                key: format!("run/1/{index}"),
+                value: vec![0; 6_000],
+            }));
+            let writes = split_at(records, Vec::new(), 10_000).into_iter();
+            let keys = writes.map(|it| Vec::from_iter(it.records.into_iter().map(|it| it.key)));
+            assert_eq!(Vec::from_iter(keys.map(|it| it.join(" "))), expected);
+        }
     }
 }
