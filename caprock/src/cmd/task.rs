@@ -11,6 +11,7 @@ use caprock_client::{Agent, ClientError, Operator};
 use caprock_jobs::job_of_task;
 use caprock_jobs::timeline::EndReason;
 use caprock_model::job_runner;
+use caprock_model::job_task::JobTaskId;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::{Task, TaskState, TaskStatus};
@@ -243,7 +244,8 @@ async fn ending(task: &Task, target: &Target) -> Vec<(&'static str, String)> {
         return Vec::new();
     };
     let client = super::job::Client::for_cluster(target);
-    let detail = match Box::pin(client.detail(&job.to_string())).await {
+    let index = JobTaskId::parse(task.id()).map(|it| it.index);
+    let detail = match Box::pin(client.detail_of(&job.to_string(), index)).await {
         Ok(detail) => detail,
         Err(error) => {
             let error = format!("{error:#}");

@@ -9,7 +9,7 @@ mod readers;
 mod saved;
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use caprock_client::Operator;
@@ -29,6 +29,8 @@ use readers::Readers;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REFRESH_WAIT: Duration = Duration::from_millis(500);
+/// A larger array is polled less often, so that following it costs the leader no more.
+const RUNS_PER_SECOND: usize = 10_000;
 
 pub fn run(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     if flags.follow {
@@ -41,7 +43,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let client = Client::with_failover_timeout(&flags.target);
     let find = async |operator: &Operator| {
         let client = Client::with_operator(&flags.target, operator.clone());
-        client.detail(&flags.job).await
+        client.detail_of(&flags.job, flags.index).await
     };
     let mut detail = last_known::read(&flags.target, &client.operator, find).await?;
     let job = detail.summary.id.to_string();
@@ -52,7 +54,8 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let open = first.into_iter();
     let mut open = Vec::from_iter(open.map(|it| Log::new(it, &detail, flags, flags.tail)));
     let mut readers = Readers::new(&flags.target, &detail.framework_id);
-    let (mut refresh, mut is_refreshing) = (Box::pin(client.detail(&job)), false);
+    let mut refresh = Box::pin(client.detail_of(&job, flags.index));
+    let (mut refreshed_at, mut is_refreshing) = (Instant::now(), false);
     let (mut reasons, mut is_complete) = (Reasons::default(), true);
     loop {
         let pass = match follows {
@@ -87,6 +90,9 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         // The output of the known tasks must not wait for a leader.
         if !is_refreshing {
             tokio::time::sleep(POLL_INTERVAL).await;
+            if refreshed_at.elapsed().as_secs() < (detail.runs.len() / RUNS_PER_SECOND) as u64 {
+                continue;
+            }
         }
         let answer = tokio::time::timeout(REFRESH_WAIT, &mut refresh).await;
         is_refreshing = answer.is_err();
@@ -112,7 +118,8 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
             Ok(Err(error)) => return Err(error),
             Err(_) => continue,
         }
-        refresh.set(client.detail(&job));
+        refreshed_at = Instant::now();
+        refresh.set(client.detail_of(&job, flags.index));
     }
     if detail.details_expired && detail.runs.is_empty() && !has_output {
         bail!(NoLog::Expired(detail.summary.id));

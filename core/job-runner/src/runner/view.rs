@@ -1,6 +1,6 @@
 //! Builds the responses of `GET /jobs` from the state of the runner, for one reader.
 
-mod excerpt;
+pub(super) mod excerpt;
 pub(super) mod explain;
 mod filter;
 mod log;
@@ -23,6 +23,7 @@ use caprock_registry::readiness;
 
 use crate::job::{Job, Kind, Live, Outcome, Phase, Readiness, Run, Version};
 use crate::runner::{Explainer, Jobs, Refusal};
+use excerpt::Selection;
 use obstacle::visible_obstacle;
 use reason::{Reader, Reason};
 use task::task;
@@ -92,21 +93,21 @@ impl Jobs {
     /// # Errors
     /// There is no such job.
     pub fn detail(&self, text: &str) -> Result<Detail, Refusal> {
-        self.detail_for(Reader::Cluster, text, None)
+        self.detail_for(Reader::Cluster, text, Selection::All)
     }
 
-    /// With `runs_max`, a batch job shows no more runs than that, and only their attempts.
+    /// A batch job shows only the selected runs, and their attempts.
     pub(crate) fn detail_for(
         &self,
         reader: Reader<'_>,
         text: &str,
-        runs_max: Option<usize>,
+        selection: Selection,
     ) -> Result<Detail, Refusal> {
         let id = self.find(text)?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(text.to_owned()))?;
         let explainer = Explainer::new(self).for_reader(reader);
-        let excerpt = runs_max.and_then(|max| excerpt::of(job, max, &explainer));
+        let excerpt = excerpt::of(job, selection, &explainer);
         let results = (self.store).shown(job, excerpt.as_ref().map(|it| it.0.as_slice()));
         let (runs, timeline) = excerpt.unwrap_or_else(|| {
             (

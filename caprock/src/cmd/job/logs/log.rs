@@ -52,7 +52,9 @@ impl Log {
     pub fn new(attempt: Attempt, detail: &Detail, flags: &LogsFlags, tail: Option<usize>) -> Self {
         let (framework, id) = (&detail.framework_id, &attempt.id);
         let tasks = detail.runs.len().max(detail.results.len());
-        let mut output = Output::new(framework, id, tasks > 1);
+        // With an index, the response omits the other tasks of an array.
+        let is_excerpt = flags.index.is_some() && detail.spec.is_batch() && detail.spec.count > 1;
+        let mut output = Output::new(framework, id, tasks > 1 || is_excerpt);
         if attempt.has_sidecars {
             let sidecar = flags.sidecar.as_ref();
             let member = sidecar.map_or_else(|| id.clone(), |name| JobTaskId::of_sidecar(id, name));

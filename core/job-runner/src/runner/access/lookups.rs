@@ -21,6 +21,7 @@ use super::{Forbidden, Guarded, Judge, Rejection};
 use crate::job::Job;
 use crate::runner::dry_run::Simulation;
 use crate::runner::registry::AgentTracker;
+use crate::runner::view::excerpt::Selection;
 use crate::runner::view::reason::Reader;
 use crate::runner::view::{Census, summary_with_outlook};
 use crate::runner::{Displaced, Explainer, Jobs, OwnJobs, Refusal};
@@ -288,7 +289,19 @@ impl Visible<'_> {
     /// # Errors
     /// The job does not exist.
     pub fn excerpt(&self, runs_max: Option<usize>) -> Result<Detail, Refusal> {
-        (self.jobs).detail_for(Reader::Caller(self.rights), &self.id.to_string(), runs_max)
+        self.select(runs_max.map_or(Selection::All, Selection::AtMost))
+    }
+
+    /// Works like [`Self::detail`], but shows only one run of a batch job if there is an index.
+    ///
+    /// # Errors
+    /// The job does not exist.
+    pub fn detail_of(&self, index: Option<Index>) -> Result<Detail, Refusal> {
+        self.select(index.map_or(Selection::All, Selection::Index))
+    }
+
+    fn select(&self, selection: Selection) -> Result<Detail, Refusal> {
+        (self.jobs).detail_for(Reader::Caller(self.rights), &self.id.to_string(), selection)
     }
 
     /// Returns the definition that a rollback would deploy. It may contain old passwords, so show

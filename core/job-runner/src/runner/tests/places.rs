@@ -10,6 +10,7 @@ use super::rollouts::{deploy, web};
 use super::volumes::stateful;
 use super::world::{World, host};
 use crate::runner::Action;
+use crate::runner::view::excerpt::Selection;
 use crate::runner::view::reason::Reader;
 
 pub(super) const LONG: &str = "ok 90000";
@@ -292,7 +293,10 @@ fn job_that_waits_for_kept_resources_is_told_their_holder() {
         assert!(notes.starts_with("the service keeps cpus"), "{notes}");
 
         let stranger = Reader::Team(Some("blog"));
-        let detail = world.jobs.detail_for(stranger, "report", None).unwrap();
+        let detail = world
+            .jobs
+            .detail_for(stranger, "report", Selection::All)
+            .unwrap();
         let reason = detail.summary.reason;
         assert!(reason.ends_with(" for a job of another owner"), "{reason}");
     }

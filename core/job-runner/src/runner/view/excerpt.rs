@@ -8,6 +8,16 @@ use super::timeline::timeline;
 use crate::job::{Job, Kind, Outcome, Run};
 use crate::runner::Explainer;
 
+/// Which runs of a batch job are shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selection {
+    All,
+    /// Failed and running ones are preferred.
+    AtMost(usize),
+    /// The one with this index, as users know it.
+    Index(Index),
+}
+
 /// The kinds among which the runs of each rank are. The last rank is searched among all runs.
 const KINDS: [Kind; 4] = [Kind::Failed, Kind::Placed, Kind::Retried, Kind::Unfinished];
 
@@ -21,15 +31,30 @@ fn rank(run: &Run) -> usize {
     }
 }
 
-/// Returns `max` runs by index with their attempts, or `None` if the job is shown whole.
+/// Returns the selected runs by index with their attempts, or `None` if the job is shown whole.
 pub(super) fn of(
     job: &Job,
-    max: usize,
+    selection: Selection,
     explainer: &Explainer<'_>,
 ) -> Option<(Vec<Task>, Vec<Attempt>)> {
-    if job.is_service() || job.runs.len() <= max {
-        return None;
-    }
+    let shown = match selection {
+        _ if job.is_service() => return None,
+        Selection::AtMost(max) if job.runs.len() > max => most_relevant(job, max),
+        Selection::Index(index) if job.runs.len() > 1 => {
+            let at = job.spec.run_of(index.0);
+            Vec::from_iter(at.and_then(|at| Some((at, job.runs.get(at.position())?))))
+        }
+        Selection::All | Selection::AtMost(_) | Selection::Index(_) => return None,
+    };
+    let attempts = shown.iter().flat_map(|(_, run)| run.attempts.iter());
+    let tasks = shown.iter().map(|(index, run)| Task {
+        value: job.spec.values.get(index.position()).cloned(),
+        ..task(Index(job.spec.task_index(*index)), run, explainer)
+    });
+    Some((tasks.collect(), timeline(attempts, explainer)))
+}
+
+fn most_relevant(job: &Job, max: usize) -> Vec<(Index, &Run)> {
     // A rank is searched only if the earlier ones have fewer than `max` runs, so few are skipped.
     let ranked = KINDS.into_iter().enumerate().flat_map(|(wanted, kind)| {
         let runs = job.runs.with(kind);
@@ -38,10 +63,5 @@ pub(super) fn of(
     let rest = job.used_runs().filter(|(_, run)| rank(run) == KINDS.len());
     let mut shown = Vec::from_iter(ranked.chain(rest).take(max));
     shown.sort_by_key(|(index, _)| *index);
-    let attempts = shown.iter().flat_map(|(_, run)| run.attempts.iter());
-    let tasks = shown.iter().map(|(index, run)| Task {
-        value: job.spec.values.get(index.position()).cloned(),
-        ..task(Index(job.spec.task_index(*index)), run, explainer)
-    });
-    Some((tasks.collect(), timeline(attempts, explainer)))
+    shown
 }

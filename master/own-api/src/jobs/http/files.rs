@@ -73,10 +73,11 @@ impl Request {
         let permit = admission.request(Kind::JobRead, principal.as_deref(), 0);
         let permit = permit.await?;
         let job = self.qualify(job);
+        let index = query.index;
         let detail = self.ask(move |jobs, _| {
             let job = jobs.find(&job)?;
             job.check_sandboxes()?;
-            Ok(job.detail()?)
+            Ok(job.detail_of(index)?)
         });
         let detail = detail.await?;
         drop(permit);

@@ -2,8 +2,8 @@
 
 use std::num::NonZeroUsize;
 
-use caprock_jobs::JobId;
 use caprock_jobs::view::{Detail, Filter, State, Summary};
+use caprock_jobs::{Index, JobId};
 use caprock_model::AgentId;
 use http::header::IF_NONE_MATCH;
 use schemars::JsonSchema;
@@ -42,6 +42,8 @@ pub(crate) struct ListQuery {
 pub(crate) struct ShowQuery {
     /// The maximum number of a batch job's `runs`, of which failed and running ones are preferred.
     runs: Option<usize>,
+    /// Limits a batch job's `runs` to the task with this index instead.
+    index: Option<Index>,
 }
 
 impl Request {
@@ -99,14 +101,17 @@ impl Request {
     pub async fn show(
         self,
         Path(JobName { job }): Path<JobName>,
-        Query(ShowQuery { runs }): Query<ShowQuery>,
+        Query(ShowQuery { runs, index }): Query<ShowQuery>,
     ) -> Answer<Tagged<Detail>> {
         let name = self.qualify(job);
         // The outlook changes with other jobs, and is expensive. Without it in the tag, thousands
         // of clients can wait for their own jobs without waking each other.
         let is_waiting = self.parts.headers.contains_key(IF_NONE_MATCH);
         let read = (self.master.jobs).show_as(&self.caller, self.last_known(), name, move |job| {
-            let detail = job.excerpt(runs)?;
+            let detail = match index {
+                Some(_) => job.detail_of(index)?,
+                None => job.excerpt(runs)?,
+            };
             let summary = (!is_waiting).then(|| job.with_outlook(detail.summary.clone()));
             Ok((detail, summary.filter(|it| it.position.is_some())))
         });
