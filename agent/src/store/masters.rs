@@ -23,6 +23,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// A commit may have to copy a whole result to other masters.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(600);
 const MESSAGE_MAX_BYTES: usize = 9 << 20;
+/// The list of a task's inputs can have the results of a job of the largest size.
+const RESPONSE_MAX_BYTES: usize = 16 << 20;
 
 type Client = StoreClient<Channel>;
 
@@ -191,7 +193,7 @@ impl Masters {
                 channel
             }
         };
-        let client = StoreClient::new(channel).max_decoding_message_size(MESSAGE_MAX_BYTES);
+        let client = StoreClient::new(channel).max_decoding_message_size(RESPONSE_MAX_BYTES);
         Some(client.max_encoding_message_size(MESSAGE_MAX_BYTES))
     }
 }

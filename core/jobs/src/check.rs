@@ -26,7 +26,9 @@ use jiff::tz::TimeZone;
 
 use crate::spec::constraint::Constraint;
 use crate::spec::cron::{self, Timetable};
-use crate::spec::{COUNT_MAX, Health, Span, Spec, port_position, port_variable, signal_name};
+use crate::spec::{
+    COUNT_MAX, Health, INSTANCES_MAX, Span, Spec, port_position, port_variable, signal_name,
+};
 
 pub use paths::check_output_is_kept;
 
@@ -149,9 +151,12 @@ pub fn check_time_limit(spec: &Spec) -> Result<(), Problem> {
 
 /// Checks the only field that scaling changes. A stored job may fail checks that were added later.
 pub fn check_count(spec: &Spec) -> Result<(), Problem> {
-    let least = u32::from(spec.service.is_none());
-    if !(least..=COUNT_MAX).contains(&spec.count) {
-        let text = format!("{} is not between {least} and {COUNT_MAX}", spec.count);
+    let (least, most) = match spec.service {
+        Some(_) => (0, INSTANCES_MAX),
+        None => (1, COUNT_MAX),
+    };
+    if !(least..=most).contains(&spec.count) {
+        let text = format!("{} is not between {least} and {most}", spec.count);
         return problem("count", text);
     }
     Ok(())
@@ -469,7 +474,10 @@ mod tests {
                 |spec| spec.mem = Megabytes(0.0),
                 "mem: 0 MB is out of range",
             ),
-            (|spec| spec.count = 0, "count: 0 is not between 1 and 10000"),
+            (
+                |spec| spec.count = 0,
+                "count: 0 is not between 1 and 100000",
+            ),
             (
                 |spec| spec.time_zone = Some("UTC".to_owned()),
                 "time_zone: there is no",

@@ -58,7 +58,8 @@ impl Default for QueueLimits {
     fn default() -> Self {
         Self {
             jobs: 10_000,
-            tasks: 100_000,
+            // An owner can run one job of the largest size, retry another, and still submit more.
+            tasks: 250_000,
         }
     }
 }

@@ -43,7 +43,7 @@ use fields::{
 pub use fields::{Megabytes, Span};
 pub use file::{Contents, File, FileMode};
 pub use identity::Identity;
-pub use index_set::{COUNT_MAX, IndexSet};
+pub use index_set::{COUNT_MAX, INSTANCES_MAX, IndexSet};
 pub use named_ports::{NamedPorts, placeholder_port, port_position, port_variable};
 pub use options::{Fetch, Pool, Port, Variable, Volume};
 use revision::Since;

@@ -16,6 +16,8 @@ use crate::{Store, StoreError};
 
 /// A commit carries two manifests.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 9 << 20;
+/// The list of a task's inputs can have the results of a job of the largest size.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// Adds the services to the master's routes.
 pub fn add_to(store: &Arc<Store>, routes: Routes) -> Routes {

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
 use crate::StoreError;
-use crate::grpc::MESSAGE_BYTES_MAX;
+use crate::grpc::{MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
 use crate::upload::verified;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -89,7 +89,7 @@ impl Peers {
     pub fn leader(&self) -> Option<StoreClient<Channel>> {
         let leader = self.raft.status().leader?.member_id;
         let peer = self.all().into_iter().find(|peer| peer.id == leader)?;
-        Some(StoreClient::new(peer.channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
+        Some(StoreClient::new(peer.channel).max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
     /// Returns whether these members are a majority of the current voters.

@@ -10,18 +10,21 @@ mod outcomes;
 use std::collections::BTreeMap;
 
 use caprock_jobs::record::{Key, Stored};
+use caprock_jobs::spec::COUNT_MAX;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 
 use super::{Changed, JobTable};
 use crate::job::Job;
 
-/// However short the queue is, this many jobs and tasks can keep their details.
+/// However short the queue is, this many jobs can keep their details.
 pub(crate) const JOBS_MIN: usize = 1_000;
-const RUNS_MIN: usize = 20_000;
+/// A job of the largest size must not lose its details as soon as another one finishes.
+const RUNS_MIN: usize = COUNT_MAX as usize + 50_000;
 const RUNS_PER_JOB: usize = 10;
 /// Finished jobs may take only these fractions of the quota, because no user can delete them.
-const DETAILS_DIVISOR: usize = 16;
+/// An eighth of the default quota is 64 MB, and a task with one attempt takes about 400 bytes.
+const DETAILS_DIVISOR: usize = 8;
 const OUTCOMES_DIVISOR: usize = 12;
 
 /// Numbers of jobs, of runs and of bytes.

@@ -22,6 +22,7 @@ mod forced_updates;
 mod gangs;
 mod interruptions;
 mod kinds;
+mod large_jobs;
 mod lifecycle;
 mod limits;
 mod long_queues;

@@ -44,7 +44,7 @@ impl IndexSet {
     pub fn parse(text: &str) -> Result<Self, Invalid> {
         let list = text.trim();
         let inner = list.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
-        let (mut indexes, mut named) = (BTreeSet::new(), 0_u32);
+        let (mut ranges, mut named) = (Vec::new(), 0_u32);
         for part in inner.unwrap_or(list).split(',') {
             let range = parse_range(part.trim())?;
             named = named.saturating_add(range.count());
@@ -53,9 +53,18 @@ impl IndexSet {
                     "there are more than {COUNT_MAX} indexes: divide them among several jobs"
                 )));
             }
-            indexes.extend(range.iter());
+            ranges.push(range);
         }
-        Ok(Self::compressed(indexes))
+        // Each reader of a job parses its indexes, so the usual single range is not listed.
+        if let [range] = ranges.as_mut_slice()
+            && range.count() > 1
+        {
+            range.last -= (range.last - range.first) % range.step;
+            return Ok(Self { ranges });
+        }
+        Ok(Self::compressed(
+            ranges.into_iter().flat_map(Range::iter).collect(),
+        ))
     }
 
     /// Returns the set of these indexes, unless there are none.
@@ -213,8 +222,10 @@ impl JsonSchema for IndexSet {
     }
 }
 
-/// Maximum number of tasks of one job.
-pub const COUNT_MAX: u32 = 10_000;
+/// Maximum number of tasks of a batch job.
+pub const COUNT_MAX: u32 = 100_000;
+/// Maximum number of instances of a service, whose evaluation reads all of them.
+pub const INSTANCES_MAX: u32 = 10_000;
 
 #[cfg(test)]
 mod tests {
@@ -230,6 +241,8 @@ mod tests {
             ("1,3,7-20:2", "1,3,7-19:2"),
             ("1,5-9", "1,5-9"),
             ("0-15:4", "0-12:4"),
+            ("2-9:5", "2,7"),
+            ("2-4:5", "2"),
             ("0,4294967295", "0,4294967295"),
         ] {
             assert_eq!(IndexSet::parse(text).unwrap().to_string(), normal);
@@ -265,8 +278,8 @@ mod tests {
             ("9-1", "lower number first"),
             ("1-9:0", "at least 1"),
             ("1-9%2", "max_running"),
-            ("0-10000", "more than 10000"),
-            ("0-4294967295", "more than 10000"),
+            ("0-100000", "more than 100000"),
+            ("0-4294967295", "more than 100000"),
         ] {
             let error = IndexSet::parse(text).unwrap_err().0;
             assert!(error.contains(advice), "{text}: {error}");

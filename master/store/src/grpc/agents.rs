@@ -42,7 +42,7 @@ const REMEMBERED_TASKS_MAX: usize = 256;
 pub(super) struct Service {
     store: Arc<Store>,
     /// The inputs that the leader has last named, by task ID.
-    inputs: Mutex<BTreeMap<String, BTreeSet<TreeId>>>,
+    inputs: Mutex<BTreeMap<String, Arc<BTreeSet<TreeId>>>>,
 }
 
 /// Returns what a task of a job transfers, while it is unfinished and on that agent.
@@ -127,6 +127,9 @@ impl Service {
         let trees = inputs.iter().map(|input| digest(&input.tree).map(TreeId));
         let trees = trees.collect::<Result<BTreeSet<_>, _>>()?;
         let mut remembered = self.inputs.lock();
+        // The tasks of a job usually have the same inputs, which a large array makes many.
+        let equal = remembered.values().find(|it| ***it == trees).cloned();
+        let trees = equal.unwrap_or_else(|| Arc::new(trees));
         if remembered.len() >= REMEMBERED_TASKS_MAX {
             remembered.pop_first();
         }

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_jobs::record::Key;
-use caprock_jobs::spec::COUNT_MAX;
+use caprock_jobs::spec::INSTANCES_MAX;
 use caprock_jobs::spec::constraint::Constraints;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::AgentState;
@@ -265,7 +265,7 @@ impl Jobs {
         for pin in pins.iter_mut().filter(|pin| pin.is_empty()) {
             *pin = unpinned.next().unwrap_or_default();
         }
-        let room = (COUNT_MAX as usize).saturating_sub(pins.len());
+        let room = (INSTANCES_MAX as usize).saturating_sub(pins.len());
         pins.extend(unpinned.take(room));
         if pins != job.pins {
             self.repin(id, &pins);

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use caprock_jobs::record::Key;
-use caprock_jobs::spec::COUNT_MAX;
+use caprock_jobs::spec::INSTANCES_MAX;
 use caprock_jobs::{Index, JobId};
 
 use super::capacity::{Capacity, Room};
@@ -42,7 +42,7 @@ impl Jobs {
             .get(&id)
             .filter(|_| self.services.ids().contains(&id));
         // Earlier releases give the old instance beside a canary a run beyond the count.
-        if job.is_some_and(|job| !job.spec.every_agent) && index.0 < 2 * COUNT_MAX {
+        if job.is_some_and(|job| !job.spec.every_agent) && index.0 < 2 * INSTANCES_MAX {
             self.jobs[&id].extend_runs(
                 index.position() + 1,
                 &mut self.occupancy,

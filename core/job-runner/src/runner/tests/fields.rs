@@ -36,7 +36,7 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("disk", "64", "2e12", &[Replaces]),
     ("gpus", "1", ANY, &[Replaces]),
     ("ports", "2", "101", &[Replaces, Sidecar]),
-    ("count", "3", "10001", &[Sidecar]),
+    ("count", "3", "100001", &[Sidecar]),
     ("array", r#""1-2""#, r#""1-2""#, &[Replaces, Sidecar]),
     ("env", r#"{"A":"b"}"#, r#"{"":"b"}"#, &[Replaces]),
     ("fetch", r#""a""#, r#"{"uri":"a","sha256":"0"}"#, &[Replaces]),

@@ -52,11 +52,11 @@ fn full_queue_still_accepts_updates_and_skips_scheduled_runs() {
         service(spec);
         spec.count = 10_000;
     });
-    for _ in 0..9 {
-        world.submit("array", "ok 1", |spec| spec.count = 10_000);
+    for count in [100_000, 100_000, 40_000] {
+        world.submit("array", "ok 1", |spec| spec.count = count);
     }
     let refusal = world.submit_all(vec![spec("more", "ok 1")]);
-    assert!(matches!(refusal, Err(Refusal::Full { runs: 100_000, .. })));
+    assert!(matches!(refusal, Err(Refusal::Full { runs: 250_000, .. })));
     let cron = world.submit("cron", "ok 1", |spec| {
         spec.schedule = Some("* * * * *".into());
     });
@@ -71,9 +71,9 @@ fn full_queue_still_accepts_updates_and_skips_scheduled_runs() {
 }
 
 #[test]
-fn history_keeps_fifty_thousand_tasks() {
+fn history_keeps_the_largest_job_and_fifty_thousand_other_tasks() {
     let mut world = World::new(&[]);
-    for (count, kept) in (1..=5).map(|kept| (10_000, kept)).chain([(1, 5)]) {
+    for (count, kept) in [(100_000, 1), (50_000, 2), (1, 2)] {
         let id = world.submit("array", "ok 1", |spec| spec.count = count);
         world.jobs.cancel(world.now, "array").unwrap();
         world.step();
@@ -87,8 +87,16 @@ fn history_keeps_fifty_thousand_tasks() {
 #[test]
 fn fields_are_accepted_at_their_maximum_and_rejected_above_it() {
     type Set = fn(&mut Spec, usize);
-    let limits: [(Set, usize, &str); 7] = [
-        (|spec, n| spec.count = n as u32, 10_000, "count"),
+    let limits: [(Set, usize, &str); 8] = [
+        (|spec, n| spec.count = n as u32, 100_000, "count"),
+        (
+            |spec, n| {
+                service(spec);
+                spec.count = n as u32;
+            },
+            10_000,
+            "count",
+        ),
         (|spec, n| spec.ports = n as u32, 100, "ports"),
         (|spec, n| spec.name = "n".repeat(n), 64, "name"),
         (|spec, n| spec.command = "x".repeat(n), 131_071, "command"),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use caprock_jobs::record::Key;
 use caprock_jobs::record::quarantine::{Quarantined, Subject};
-use caprock_jobs::spec::{COUNT_MAX, Spec};
+use caprock_jobs::spec::{INSTANCES_MAX, Spec};
 use caprock_jobs::{Index, JobId};
 use caprock_model::task::is_terminal;
 use caprock_model::{Millis, Resource};
@@ -252,7 +252,7 @@ impl Jobs {
     fn make_room_for(&mut self, id: JobId, task: &LostTask<'_>) {
         let (job, index) = (&mut self.jobs[&id], Index(task.id.index));
         let (at, agent) = (index.position(), &task.known.agent.id);
-        if index.0 >= COUNT_MAX || !task.is_kept() {
+        if index.0 >= INSTANCES_MAX || !task.is_kept() {
             return;
         }
         if job.spec.every_agent && job.pins.get(at) != Some(agent) {
