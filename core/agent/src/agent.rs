@@ -63,6 +63,7 @@ pub struct Agent {
     /// The memory that the pending updates of all streams are charged for.
     pub(crate) pending_update_bytes: usize,
     pub(crate) finished: Finished,
+    pub(crate) lists: crate::lists::Lists,
     pub(crate) orphans: BTreeMap<ContainerId, checkpoint::Orphan>,
     pub(crate) operations: BTreeMap<Vec<u8>, PendingOperation>,
     /// The agent's total resources after operations.
@@ -122,6 +123,7 @@ impl Agent {
             streams: BTreeMap::new(),
             pending_update_bytes: 0,
             finished: Finished::default(),
+            lists: Default::default(),
             orphans: BTreeMap::new(),
             operations: BTreeMap::new(),
             total: Resources::default(),
@@ -267,11 +269,14 @@ impl Agent {
                 self.tend_volumes();
             }
             TimerKey::LaunchProbe => self.repeat_launch_probes(),
+            TimerKey::List(framework, first) => self.list_timeout(framework, first),
+            TimerKey::ListReport => self.report_timeout(),
         }
     }
 
     /// Emits the collected effects, starting with the checkpoint of changed records.
     pub fn flush(&mut self, out: &mut Effects) {
+        self.advance_lists();
         self.review_evictions();
         self.announce_updates();
         self.announce_sync();
@@ -283,7 +288,9 @@ impl Agent {
             let writes = dirty.into_iter().map(|key| {
                 let record = self.record_of(&key);
                 let outlasts_power = self.starts_task_of_pod(&key)
-                    || (outlasts_power(&key, record.as_ref()) && !self.is_sync_deferred(&key));
+                    || (outlasts_power(&key, record.as_ref())
+                        && !self.is_sync_deferred(&key)
+                        && !self.lists.defers_sync(&key));
                 let value = record.map(encode);
                 Write {
                     key,

@@ -298,6 +298,8 @@ impl Agent {
     }
 
     fn send_attach(&mut self) {
+        // A report shows the latest statuses, so they have to be synced.
+        self.report_lists();
         let Some(Attachment {
             link,
             leadership,

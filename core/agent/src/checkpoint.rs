@@ -6,6 +6,7 @@ mod key;
 mod record;
 
 use bytes::Bytes;
+use caprock_model::job_task::list;
 use caprock_model::task::is_terminal;
 use caprock_proto::caprock::checkpoint::record::Record;
 use caprock_proto::caprock::checkpoint::run::State;
@@ -38,6 +39,10 @@ pub(crate) fn outlasts_power(key: &Key, record: Option<&Record>) -> bool {
         (Key::Update(..), Some(Record::Update(update))) => {
             let status = update.status.as_ref();
             status.is_some_and(|status| is_terminal(status.state()))
+        }
+        // This write ensures that a task of a list is launched at most once.
+        (Key::Finished(..), Some(Record::Finished(over))) => {
+            over.status.as_ref().and_then(list::of_status).is_some()
         }
         // This record replaces the task's record, which is still on disk if this write is lost.
         (Key::Finished(..), _) => false,

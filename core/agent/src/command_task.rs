@@ -79,7 +79,7 @@ impl Agent {
             framework_id: framework.to_string(),
             is_job: task.job.is_some(),
             batch_job: batch_job.map(|it| format!("{}.{}", it.name, it.job)),
-            is_short: false,
+            is_short: task.job.as_ref().is_some_and(|it| it.list.is_some()),
             transfers: task.transfers.clone(),
             executor_id: executor.to_string(),
             agent_id: found.agent_id.clone(),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_model::job_task::list;
 use caprock_model::{ExecutorId, FrameworkId, TaskId, marks};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::mesos::v1::TaskStatus;
@@ -29,6 +30,11 @@ pub(crate) struct Over {
 impl Over {
     /// The launch index used when the record was corrupt. No real launch has this index.
     pub const UNKNOWN_INDEX: u64 = 0;
+
+    /// Returns the list of a task that has not started in it.
+    pub fn list(&self) -> Option<&str> {
+        list::of_status(self.status.as_ref()?)
+    }
 }
 
 impl Finished {
@@ -90,6 +96,21 @@ impl Finished {
         }
     }
 
+    pub fn remove(&mut self, framework: &FrameworkId, task: &TaskId) {
+        if let Some(over) = self.by_task.remove(&(framework.clone(), task.clone())) {
+            self.by_sequence.remove(&over.sequence);
+        }
+    }
+
+    /// Returns the tasks of lists that have not started, with their statuses.
+    pub fn returns_mut(
+        &mut self,
+    ) -> impl Iterator<Item = (&(FrameworkId, TaskId), &mut TaskStatus)> {
+        let all = self.by_task.iter_mut();
+        all.filter_map(|(key, over)| Some((key, over.status.as_mut()?)))
+            .filter(|(_, status)| list::is_return(status))
+    }
+
     fn pop_oldest(&mut self) -> Option<(FrameworkId, TaskId)> {
         let (_, key) = self.by_sequence.pop_first()?;
         self.by_task.remove(&key);
@@ -134,7 +155,7 @@ impl Agent {
         framework: &FrameworkId,
         task: &TaskId,
     ) -> bool {
-        if self.has_pending_terminal_update(framework, task) {
+        if self.return_task(framework, task) || self.has_pending_terminal_update(framework, task) {
             return true;
         }
         let Some(status) = self

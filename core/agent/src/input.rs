@@ -56,6 +56,10 @@ pub enum TimerKey {
     Volumes,
     /// Repeat the probes of launches that have failed.
     LaunchProbe,
+    /// The list that begins with this task may start no further one.
+    List(FrameworkId, TaskId),
+    /// Send the statuses of lists that are held back.
+    ListReport,
 }
 
 /// One input of [`crate::Agent::step`].

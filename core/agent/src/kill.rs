@@ -67,6 +67,9 @@ impl Agent {
     }
 
     fn kill_of_unknown(&mut self, framework: &FrameworkId, id: &TaskId) {
+        if self.return_task(framework, id) {
+            return;
+        }
         let over = self.finished.get(framework, id).is_some();
         if over || self.stream(framework, id).is_some() {
             self.log(

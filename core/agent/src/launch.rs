@@ -113,20 +113,29 @@ impl Agent {
             );
             return;
         }
-        let index = request.launch_index;
         let mut tasks = std::mem::take(&mut request.tasks);
         tasks.retain(|task| self.is_fresh_launch(&framework, task, &request));
         let executor = ExecutorId::from(&request.executor.executor_id);
         if tasks.is_empty() {
             return self.release_executor(&framework, &executor, &request);
         }
+        request.tasks = tasks;
+        if let Some(request) = self.join_list(&framework, request) {
+            self.begin_launch(&framework, request);
+        }
+    }
+
+    /// Starts or refuses the tasks of a launch that is new.
+    pub(crate) fn begin_launch(&mut self, framework: &FrameworkId, mut request: LaunchRequest) {
+        let (index, tasks) = (request.launch_index, std::mem::take(&mut request.tasks));
+        let executor = ExecutorId::from(&request.executor.executor_id);
         request.executor.framework_id = Some(framework.to_proto());
-        self.know_framework(&framework, &request.framework);
+        self.know_framework(framework, &request.framework);
         let allowed = self
             .check_limits(request.kind, &tasks)
-            .and_then(|()| self.check_executor(&framework, &executor, &request));
+            .and_then(|()| self.check_executor(framework, &executor, &request));
         if let Err(refusal) = allowed {
-            self.refuse_launch(&framework, &executor, &tasks, &request, &refusal);
+            self.refuse_launch(framework, &executor, &tasks, &request, &refusal);
             return;
         }
         let resources = tasks.iter().flat_map(|task| &task.resources);
@@ -137,17 +146,17 @@ impl Agent {
             self.evictions.note_borrower();
         }
         self.evictions.request_review();
-        if self.executor(&framework, &executor).is_none() {
-            self.add_executor(&framework, &executor, &request, &tasks);
+        if self.executor(framework, &executor).is_none() {
+            self.add_executor(framework, &executor, &request, &tasks);
         }
         let group_index = if request.group { index } else { 0 };
         for task in tasks {
             if request.kind == ExecutorKind::Custom {
                 self.recheck_volumes(&task.resources);
             }
-            self.add_task(&framework, &executor, task, index, group_index);
+            self.add_task(framework, &executor, task, index, group_index);
         }
-        self.start_tasks(&framework, &executor);
+        self.start_tasks(framework, &executor);
     }
 
     /// Returns whether a launch is new. Any state from an earlier task with the same ID is

@@ -23,7 +23,7 @@
 //! restarts, and [`view`] exposes it to readers. [`conditions`], `health` and `launch_probes` take
 //! an unhealthy agent out of service, [`collection`] chooses the sandboxes to delete, and
 //! [`shortage`] the task to stop. `results` holds a terminal status back until the task's results
-//! are stored.
+//! are stored, and `lists` runs the short tasks of a job one after another.
 
 pub mod checkpoint;
 pub mod collection;
@@ -63,6 +63,7 @@ mod launch_probes;
 pub mod launch_subject;
 mod lifecycle;
 mod link;
+mod lists;
 mod masters;
 mod messages;
 mod metrics;

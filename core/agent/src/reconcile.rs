@@ -22,7 +22,11 @@ impl Agent {
             // A task with a corrupt record may still have pending updates, but possibly no terminal
             // one.
             let reported = here || self.has_pending_terminal_update(&framework, &task);
-            if !reported && !self.resend_terminal_update(&framework, &task) {
+            // The ID of a task that was returned is used again.
+            let over = self.finished.get(&framework, &task);
+            let is_later = over
+                .is_some_and(|it| it.list().is_some() && it.launch_index != reference.launch_index);
+            if !reported && (is_later || !self.resend_terminal_update(&framework, &task)) {
                 self.report_unknown_task(reference);
             }
         }

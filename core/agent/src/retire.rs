@@ -138,6 +138,7 @@ impl Agent {
         self.savings.clear();
         self.connections.clear();
         self.finished = Default::default();
+        self.lists = Default::default();
         self.orphans.clear();
         self.operations.clear();
         let has_data = self.has_reservations() || self.ledger.volumes().next().is_some();

@@ -1,6 +1,9 @@
 //! The status update manager: one stream per framework and task. The oldest unacknowledged
 //! update is in flight, all others wait for it; it is sent again after 10 s, 20 s, ... 10 min
 //! (Mesos: src/slave/task_status_update_manager.cpp).
+//!
+//! Once a job's task has ended, all its updates are in flight, and an acknowledgement also covers
+//! the earlier ones. The log keeps a terminal state, so no repetition can then make it regress.
 
 use std::collections::VecDeque;
 
@@ -36,8 +39,10 @@ fn charge(status: &TaskStatus) -> usize {
 #[derive(Debug, Clone)]
 pub(crate) struct Stream {
     pub executor: ExecutorId,
-    /// The pending updates, oldest first. The first is in flight.
+    /// The pending updates, oldest first.
     pending: VecDeque<(u64, TaskStatus)>,
+    /// How many of them are in flight.
+    sent: usize,
     acknowledged: VecDeque<(u64, Bytes)>,
     next_sequence: u64,
     pause: DurationMs,
@@ -50,6 +55,7 @@ impl Stream {
         Self {
             executor,
             pending: VecDeque::new(),
+            sent: 0,
             acknowledged: VecDeque::new(),
             next_sequence: 1,
             pause: DurationMs::ZERO,
@@ -127,7 +133,7 @@ impl Agent {
             && (is_terminal(status.state()) || pending < PENDING_PER_TASK_MIN)
     }
 
-    /// Adds an update to its task's stream, and sends it if no other update is pending.
+    /// Adds an update to its task's stream, and sends it unless it has to wait.
     pub(crate) fn enqueue_update(
         &mut self,
         framework: &FrameworkId,
@@ -146,9 +152,26 @@ impl Agent {
         stream.pending.push_back((sequence, status));
         let alone = stream.pending.len() == 1;
         self.mark(Key::Update(framework.clone(), task.clone(), sequence));
-        if alone {
-            self.send_head(framework, &task);
+        if !self.hold_back(framework, &task) && (alone || self.sends_all(framework, &task)) {
+            self.send_next(framework, &task);
         }
+    }
+
+    /// Syncs and sends the updates that a list has held back.
+    pub(crate) fn release_updates(&mut self, framework: &FrameworkId, task: &TaskId) {
+        let last = self
+            .stream(framework, task)
+            .and_then(|it| it.pending.back());
+        if let Some((sequence, _)) = last {
+            self.mark(Key::Update(framework.clone(), task.clone(), *sequence));
+            self.send_next(framework, task);
+        }
+    }
+
+    /// Returns whether the updates of a task do not wait for each other.
+    fn sends_all(&self, framework: &FrameworkId, task: &TaskId) -> bool {
+        let task = self.frameworks.get(framework).and_then(|it| it.task(task));
+        task.is_some_and(|it| it.job.is_some() && it.is_terminal())
     }
 
     pub(crate) fn restore_update(&mut self, mut record: checkpoint::Update) {
@@ -172,40 +195,47 @@ impl Agent {
         self.streams.get(&(framework.clone(), task.clone()))
     }
 
-    /// Sends the oldest update of a task, for the first time or after its back-off was reset.
-    fn send_head(&mut self, framework: &FrameworkId, task: &TaskId) {
+    /// Sends the updates of a task that may be in flight, and are not.
+    fn send_next(&mut self, framework: &FrameworkId, task: &TaskId) {
         let pause = self.config.status_update_retry_min;
         self.send_with_pause(framework, task, pause);
     }
 
+    /// Sends the updates in flight again, and repeats that after a pause.
+    fn resend(&mut self, framework: &FrameworkId, task: &TaskId, pause: DurationMs) {
+        if let Some(stream) = self.streams.get_mut(&(framework.clone(), task.clone())) {
+            stream.sent = 0;
+        }
+        self.send_with_pause(framework, task, pause);
+    }
+
     fn send_with_pause(&mut self, framework: &FrameworkId, task: &TaskId, pause: DurationMs) {
-        let attached = self.is_attached();
-        let again_at = self.after(pause);
+        let may_send = self.is_attached() && !self.lists.is_unreported(framework, task);
+        let (again_at, sends_all) = (self.after(pause), self.sends_all(framework, task));
         let Some(stream) = self.streams.get_mut(&(framework.clone(), task.clone())) else {
             return;
         };
-        stream.resend_at = attached.then_some(again_at);
+        stream.resend_at = may_send.then_some(again_at);
         stream.pause = pause;
-        let Some(status) = stream.head().cloned() else {
-            return;
-        };
-        if !attached {
+        if !may_send || stream.pending.is_empty() {
             return;
         }
         let latest = self
             .frameworks
             .get(framework)
             .and_then(|found| found.task(task));
-        let latest_state = latest.map_or(status.state, |task| task.state as i32);
-        let update = session::StatusUpdate {
+        let window = if sends_all { stream.pending.len() } else { 1 };
+        let unsent = stream.pending.iter().take(window).skip(stream.sent);
+        let updates = Vec::from_iter(unsent.map(|(_, status)| session::StatusUpdate {
             framework_id: framework.to_string(),
-            executor_id: self.streams[&(framework.clone(), task.clone())]
-                .executor
-                .to_string(),
-            status: Some(status),
-            latest_state,
-        };
-        self.send_to_leader(from_agent::Message::Update(update));
+            executor_id: stream.executor.to_string(),
+            status: Some(status.clone()),
+            latest_state: latest.map_or(status.state, |task| task.state as i32),
+        }));
+        stream.sent = window;
+        for update in updates {
+            self.send_to_leader(from_agent::Message::Update(update));
+        }
         let key = TimerKey::RetryUpdate {
             framework: framework.clone(),
             task: task.to_string(),
@@ -227,7 +257,7 @@ impl Agent {
             return;
         }
         let longest = self.config.status_update_retry_max;
-        self.send_with_pause(framework, task, DurationMs((pause.0 * 2).min(longest.0)));
+        self.resend(framework, task, DurationMs((pause.0 * 2).min(longest.0)));
     }
 
     /// Resends the oldest update of every task immediately.
@@ -237,14 +267,14 @@ impl Agent {
         }
         let keys: Vec<_> = self.streams.keys().cloned().collect();
         for (framework, task) in keys {
-            self.send_head(&framework, &task);
+            self.resend(&framework, &task, self.config.status_update_retry_min);
         }
     }
 
     /// Resends the oldest update of each of a framework's tasks immediately.
     pub(crate) fn resend_of(&mut self, framework: &FrameworkId) {
         for task in self.tasks_with_stream(framework) {
-            self.send_head(framework, &task);
+            self.resend(framework, &task, self.config.status_update_retry_min);
         }
     }
 
@@ -266,6 +296,7 @@ impl Agent {
     pub(crate) fn acknowledge(&mut self, order: &Acknowledge) {
         let framework = FrameworkId::from(order.framework_id.as_str());
         let task = TaskId::from(order.task_id.as_str());
+        let sends_all = self.sends_all(&framework, &task);
         let Some(stream) = self.streams.get_mut(&(framework.clone(), task.clone())) else {
             self.log(
                 LogLine::info("ignoring acknowledgement: no update is pending")
@@ -274,39 +305,39 @@ impl Agent {
             );
             return;
         };
-        let expected = stream.head().and_then(|status| status.uuid.clone());
-        if expected.as_ref() != Some(&order.uuid) {
+        let mut pending = stream.pending.iter();
+        let position = pending.position(|(_, status)| status.uuid.as_ref() == Some(&order.uuid));
+        let Some(position) = position.filter(|it| *it == 0 || sends_all) else {
             self.log(
                 LogLine::info("ignoring acknowledgement with an unexpected UUID")
                     .framework(&framework)
                     .task(&task),
             );
             return;
-        }
-        let Some((sequence, status)) = stream.pending.pop_front() else {
-            return;
         };
         if faults::is(Fault::RepeatUpdates) {
-            stream.pending.push_front((sequence, status));
+            let sequence = stream.pending[position].0;
             return self.mark(Key::Update(framework, task, sequence));
         }
-        self.pending_update_bytes -= charge(&status);
-        stream
-            .acknowledged
-            .push_back((sequence, order.uuid.clone()));
-        let forgotten = (stream.acknowledged.len() > MAX_ACKNOWLEDGED)
-            .then(|| stream.acknowledged.pop_front())
-            .flatten();
-        stream.resend_at = None;
-        let idle = stream.pending.is_empty();
-        self.mark(Key::Update(framework.clone(), task.clone(), sequence));
-        if let Some((old, _)) = forgotten {
-            self.mark(Key::Update(framework.clone(), task.clone(), old));
+        let (mut changed, mut last) = (Vec::new(), None);
+        for (sequence, status) in stream.pending.drain(..=position) {
+            self.pending_update_bytes -= charge(&status);
+            let uuid = status.uuid.clone().unwrap_or_default();
+            stream.acknowledged.push_back((sequence, uuid));
+            changed.push(sequence);
+            last = Some(status);
         }
-        if is_terminal(status.state()) {
+        let excess = stream.acknowledged.len().saturating_sub(MAX_ACKNOWLEDGED);
+        changed.extend(stream.acknowledged.drain(..excess).map(|(old, _)| old));
+        (stream.sent, stream.resend_at) = (stream.sent.saturating_sub(position + 1), None);
+        let idle = stream.pending.is_empty();
+        for sequence in changed {
+            self.mark(Key::Update(framework.clone(), task.clone(), sequence));
+        }
+        if let Some(status) = last.filter(|it| is_terminal(it.state())) {
             self.finish_task(&framework, &task, Some(status));
         } else if !idle {
-            self.send_head(&framework, &task);
+            self.send_next(&framework, &task);
         } else if !self.has_task(&framework, &task) {
             // No executor owns this task, so no further updates will follow.
             self.drop_stream(&framework, &task);

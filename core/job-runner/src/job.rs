@@ -532,6 +532,11 @@ impl Run {
         self.tasks.live()
     }
 
+    /// Returns whether its task is behind another one of a list, so that it still counts as queued.
+    pub fn waits_in_list(&self) -> bool {
+        self.live().is_some_and(|task| task.is_waiting)
+    }
+
     /// Returns the instances that keep running beside the main task, or until it starts.
     pub fn previous(&self) -> &[Live] {
         self.tasks.previous()

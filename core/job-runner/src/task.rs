@@ -47,7 +47,7 @@ pub(crate) struct Place {
 }
 
 /// Returns the ID of an attempt's main task.
-fn id<'a>(spec: &'a Spec, place: &Place) -> JobTaskId<'a> {
+pub(crate) fn id<'a>(spec: &'a Spec, place: &Place) -> JobTaskId<'a> {
     JobTaskId {
         name: &spec.name,
         job: place.job.0,
@@ -159,6 +159,8 @@ pub(crate) fn live(
         secrets: facts.secret_stamps.into(),
         payer: facts.payer.map(Into::into),
         seen_whole: true,
+        list: facts.list.map(Into::into),
+        is_waiting: false,
     }
 }
 

@@ -108,6 +108,7 @@ pub(crate) const QUEUE_FULL: &str = "caprock/limits/queue_full";
 /// New work that was refused because of the quota of the state.
 pub(crate) const STATE_FULL: &str = "caprock/state/refusals";
 pub(crate) const TASKS_LAUNCHED: &str = "caprock/tasks_launched";
+pub(crate) const TASKS_RETURNED: &str = "caprock/tasks_returned";
 pub(crate) const VALID_UPDATES: &str = "master/valid_status_updates";
 pub(crate) const INVALID_UPDATES: &str = "master/invalid_status_updates";
 pub(crate) const VALID_ACKNOWLEDGEMENTS: &str = "master/valid_status_update_acknowledgements";

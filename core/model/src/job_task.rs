@@ -9,6 +9,7 @@
 //! | [`JobTaskId`] | the task ID |
 //! | [`JobVolumeId`] | the persistence ID of a volume |
 //! | [`JobTask`], [`StartOrder`] | the labels of the task and of its executor |
+//! | [`list`] | a label of the task, and of the status with which an agent returns it |
 //! | [`Signals`] | environment variables |
 //! | [`PseudoSecret`], [`Setting`], [`Transfers`] | references to secrets that cannot exist |
 //! | [`is_free_of_secrets`] | the form of a file's contents |
@@ -19,6 +20,7 @@
 
 mod ids;
 mod labels;
+pub mod list;
 mod pseudo_secrets;
 mod signals;
 pub mod slurm;

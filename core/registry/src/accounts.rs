@@ -141,13 +141,14 @@ impl Registry {
         })
     }
 
-    /// Releases the resources of a task or executor, which must already be removed or terminal.
-    pub(crate) fn release(
-        &mut self,
-        agent_id: &AgentId,
-        framework_id: &FrameworkId,
-        resources: &Resources,
-    ) {
+    /// Releases the resources of a task, which must already be removed or terminal.
+    pub(crate) fn release_task(&mut self, task: &Task) {
+        if let Some(resources) = self.leave_list(task) {
+            self.release(&task.agent_id, &task.framework_id, &resources);
+        }
+    }
+
+    fn release(&mut self, agent_id: &AgentId, framework_id: &FrameworkId, resources: &Resources) {
         let exact = self
             .agent_mut(agent_id)
             .is_none_or(|agent| agent.release(framework_id, resources));
@@ -181,9 +182,9 @@ impl Registry {
         let tasks = agent
             .tasks
             .iter()
-            .filter_map(|(framework, task)| self.task(framework, task))
-            .filter(|task| !task.has_ended())
-            .map(|task| (&task.framework_id, &task.resources));
+            .filter_map(|(framework, task)| self.task(framework, task));
+        let tasks = self.holders(tasks.map(Arc::as_ref));
+        let tasks = tasks.map(|task| (&task.framework_id, &task.resources));
         let executors = agent.executors.values();
         tasks.chain(executors.map(|executor| (&executor.framework_id, &executor.resources)))
     }
@@ -199,7 +200,7 @@ impl Registry {
         }
         self.journal.note_task(&task.framework_id, &task.id);
         self.ledger.exchange_task(&task, 0, task.size());
-        if !task.has_ended() {
+        if !task.has_ended() && self.join_list(&task) {
             self.charge(&task.agent_id, &task.framework_id, &task.resources);
         }
         if let Some(agent) = self.agent_mut(&task.agent_id) {
@@ -240,7 +241,7 @@ impl Registry {
                 .remove_mut(&(framework_id.clone(), task_id.clone()));
         }
         if !task.has_ended() {
-            self.release(&task.agent_id, framework_id, &task.resources);
+            self.release_task(&task);
         }
         Some(task)
     }

@@ -9,6 +9,7 @@ use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::{AgentDescription, AgentReachability, AgentRecord};
 use caprock_proto::mesos::v1::{AgentInfo, Resource};
 
+use crate::lists::{List, ListKey};
 use crate::outcome::Rejection;
 use crate::{Drain, Executor, FreedPorts, Map, Operation, OperationUuid, Set};
 
@@ -48,6 +49,8 @@ pub struct Agent {
     /// Whether two consumers claim the same port or set item, which only an agent's report can
     /// cause. Subtraction is then not the inverse of addition.
     pub(crate) overlapping: bool,
+    /// The lists with tasks that have not ended.
+    pub(crate) lists: Map<ListKey, List>,
 }
 
 /// Whether the agent is believed to be running.
@@ -81,6 +84,7 @@ impl Agent {
             registered_at: now,
             reregistered_at: None,
             overlapping: false,
+            lists: Map::new_sync(),
         };
         agent.describe(description)?;
         Ok(agent)

@@ -57,5 +57,9 @@ features! {
         TokenAuthority,
         /// Jobs have workspaces, results and inputs, and the job runner records their trees.
         Store,
+        /// A write of the job runner completes the tasks whose ends it records.
+        WritesAcknowledge,
+        /// The tasks of a list share their resources, and their agent can return them.
+        Lists,
     }
 }

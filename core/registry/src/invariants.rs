@@ -216,7 +216,7 @@ impl Registry {
             expected.charge(&resources.filter(is_first));
             *of_agent += resources;
         };
-        for task in framework.tasks.values().filter(|task| !task.has_ended()) {
+        for task in self.holders(framework.tasks.values().map(|task| &**task)) {
             charge(&task.agent_id, &task.resources);
         }
         for (agent_id, executor_id) in &framework.executors {

@@ -50,6 +50,7 @@ mod jobs;
 mod journal;
 mod ledger;
 mod limits;
+mod lists;
 mod logouts;
 mod maintenance;
 mod migration;

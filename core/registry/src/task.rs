@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use caprock_model::job_task::list;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Millis, Resources, TaskId};
 use caprock_proto::caprock::registry::TaskRecord;
@@ -40,6 +41,8 @@ pub struct Task {
     pub group: bool,
     /// Whether the task is run by the built-in command executor.
     pub is_command: bool,
+    /// Whether its labels name a list, so that other tasks need not decode theirs.
+    has_list: bool,
 }
 
 /// A pending request to kill a task.
@@ -82,8 +85,15 @@ impl Task {
             kill: None,
             group,
             is_command: info.executor.is_none() && !group,
+            has_list: list::named_by(info.labels.as_ref()).is_some(),
             info: PackedTaskInfo::new(info),
         })
+    }
+
+    /// Returns the [`list`] that its labels name, which means something only for the job runner.
+    pub fn list(&self) -> Option<TaskId> {
+        let labels = self.has_list.then(|| self.info.labels())?;
+        list::named_by(labels.as_ref()).map(TaskId::from)
     }
 
     /// Returns the principal of the operator who has asked to kill the task.

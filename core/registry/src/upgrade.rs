@@ -61,6 +61,12 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
     {
         token.authority.clear();
     }
+    // The runner's ACKNOWLEDGE calls then complete the tasks.
+    if !Feature::WritesAcknowledge.is_in(revision)
+        && let Some(Command::WriteJobs(write)) = &mut entry.command
+    {
+        write.acknowledged.clear();
+    }
 }
 
 /// Returns the revision that all members need for an entry of the leader's state machine, because

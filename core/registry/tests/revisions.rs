@@ -60,6 +60,7 @@ const ADDED: &[(Feature, &str)] = &[
     (Feature::ReusableTokens, "TokenClaim.claimant = 1"),
     (Feature::ReusableTokens, "TokenClaim.member_id = 2"),
     (Feature::TokenAuthority, "JoinTokenRecord.authority = 231"),
+    (Feature::WritesAcknowledge, "WriteJobs.acknowledged = 2"),
 ];
 
 /// A field of a message, or a value of an enum.

@@ -177,7 +177,13 @@ impl ClusterRig {
             value: value.clone().into(),
         };
         let records = self.records.iter().map(record).collect();
-        let entry = caprock_registry::entry(self.now(), Command::WriteJobs(WriteJobs { records }));
+        let entry = caprock_registry::entry(
+            self.now(),
+            Command::WriteJobs(WriteJobs {
+                records,
+                ..WriteJobs::default()
+            }),
+        );
         registry.apply(registry.applied(), &entry).unwrap();
         registry
     }

@@ -138,6 +138,7 @@ fn costs_by_size(entry: &Entry) -> bool {
                 | Command::RecordUpdates(_)
                 | Command::AcknowledgeTask(_)
                 | Command::RequestKill(_)
+                | Command::WriteJobs(_)
                 | Command::ReviveRoles(_)
                 | Command::UpdateWeights(_)
         )

@@ -335,7 +335,10 @@ impl World {
             value: record.value.into(),
         });
         let records = records.collect();
-        let command = Command::WriteJobs(WriteJobs { records });
+        let command = Command::WriteJobs(WriteJobs {
+            records,
+            ..WriteJobs::default()
+        });
         let mut entry = caprock_registry::entry(now, command);
         entry.receipts.extend(receipt);
         self.append(member, entry);

@@ -136,6 +136,7 @@ impl Agent {
         self.follow_masters();
         if rebooted {
             self.note_reboot();
+            self.lose_waiting_tasks();
         }
         self.resume(&Probes::new(rebooted, recovered.containers));
     }

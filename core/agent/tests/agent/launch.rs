@@ -28,6 +28,7 @@ fn reconcile_for(rig: &mut AgentRig, task: &str, partition_aware: bool) -> Effec
         partition_aware,
         framework_id: FRAMEWORK.to_string(),
         task_id: task.to_string(),
+        launch_index: 0,
     };
     rig.order(order::Order::Reconcile(Reconcile {
         tasks: vec![reference],

@@ -398,6 +398,7 @@ fn task_with_a_lost_record_is_reported_despite_leftover_updates() {
         framework_id: FRAMEWORK.to_string(),
         task_id: "t".to_string(),
         partition_aware: true,
+        launch_index: 0,
     };
     let effects = rig.order(order::Order::Reconcile(Reconcile { tasks: vec![task] }));
     let reported = updates(&effects);

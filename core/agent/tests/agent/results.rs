@@ -273,6 +273,7 @@ fn task_that_ends_after_an_interrupted_retirement_is_reported() {
             framework_id: job_runner::id(1),
             task_id: "t".to_owned(),
             partition_aware: true,
+            launch_index: 0,
         }];
         Order::Reconcile(Reconcile { tasks })
     };

@@ -83,6 +83,7 @@ fn erased_task_is_gone_and_not_dropped() {
         framework_id: FRAMEWORK.to_owned(),
         task_id: "t".to_owned(),
         partition_aware: true,
+        launch_index: 0,
     }];
     let answer = rig.order(Order::Reconcile(Reconcile { tasks }));
     assert_eq!(states(&statuses(&answer)), [TaskState::TaskGone]);

@@ -19,7 +19,10 @@ fn set_silent(world: &mut World, agent: &str, is_silent: bool) {
         key: format!("silent/{agent}"),
         value: if is_silent { "{}" } else { "" }.into(),
     }];
-    world.apply(Command::WriteJobs(WriteJobs { records }));
+    world.apply(Command::WriteJobs(WriteJobs {
+        records,
+        ..WriteJobs::default()
+    }));
 }
 
 #[test]

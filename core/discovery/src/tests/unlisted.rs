@@ -18,7 +18,10 @@ impl World {
             value: value.to_string().into_bytes().into(),
         };
         let records = records.iter().map(record).collect();
-        self.apply(Command::WriteJobs(WriteJobs { records }));
+        self.apply(Command::WriteJobs(WriteJobs {
+            records,
+            ..WriteJobs::default()
+        }));
     }
 
     /// Writes the records of the service `db`, which is job 7.

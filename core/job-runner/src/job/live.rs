@@ -90,6 +90,10 @@ pub struct Live {
     /// Whether this leader launched the task, in which case its whole duration was measured with
     /// one clock.
     pub seen_whole: bool,
+    /// The ID of the first task of its list, unless it was launched alone.
+    pub list: Option<Box<str>>,
+    /// Whether an earlier task of its list still holds the resources.
+    pub is_waiting: bool,
 }
 
 impl Live {
@@ -107,6 +111,11 @@ impl Live {
     /// Returns the value of `saving` after a status with this message.
     pub(crate) fn saving_of(message: &str) -> Option<Box<str>> {
         Saving::parse(message).map(|_| message.into())
+    }
+
+    /// Returns whether it was launched behind another task of a list.
+    pub fn is_follower(&self) -> bool {
+        self.list.as_deref().is_some_and(|first| first != self.task)
     }
 
     /// Returns whether the task uses revocable resources.

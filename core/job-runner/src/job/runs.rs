@@ -29,7 +29,7 @@ pub enum Kind {
     Unfinished,
     /// It has a task.
     Placed,
-    /// It has a task, and no outcome.
+    /// It has a task that does not wait in a list, and no outcome.
     Running,
     /// It has a backoff, and no main task.
     Delayed,
@@ -64,7 +64,7 @@ impl Kind {
             Self::Skipped => run.is_skipped,
             Self::Unfinished => run.outcome.is_none(),
             Self::Placed => !run.tasks.is_empty(),
-            Self::Running => run.outcome.is_none() && !run.tasks.is_empty(),
+            Self::Running => run.outcome.is_none() && !run.tasks.is_empty() && !run.waits_in_list(),
             Self::Delayed => run.not_before.is_some() && run.live().is_none(),
             Self::Evicted => run.outcome.is_none() && run.eviction.is_some(),
             Self::Cancelling => run.outcome.is_none() && run.is_cancelled,

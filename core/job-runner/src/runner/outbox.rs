@@ -3,6 +3,7 @@
 use caprock_jobs::Record;
 use caprock_jobs::changes::JobChange;
 use caprock_leader::JobCall;
+use caprock_proto::caprock::registry::AcknowledgeTask;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskStatus};
 
@@ -68,6 +69,22 @@ impl Outbox {
             claims,
             calls,
         }
+    }
+}
+
+impl Effects {
+    /// Returns the acknowledgements among the calls. In the write of the records, they complete
+    /// their tasks, so that the calls need no commits of their own.
+    pub fn acknowledged(&self) -> Vec<AcknowledgeTask> {
+        let of_call = |call: &Call| {
+            let acknowledge = call.acknowledge.as_ref()?;
+            Some(AcknowledgeTask {
+                framework_id: call.framework_id.as_ref()?.value.clone(),
+                task_id: acknowledge.task_id.value.clone(),
+                uuid: acknowledge.uuid.clone(),
+            })
+        };
+        self.calls.iter().filter_map(of_call).collect()
     }
 }
 

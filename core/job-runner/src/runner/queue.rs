@@ -4,6 +4,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | `launch` | runs a round when one is due, and carries out its decisions |
+//! | `lists` | the short tasks that follow one another in the resources of one |
 //! | `round` | one pass over the queue: it starts runs, books later starts, and chooses victims |
 //! | `requests` | the successors that need room before their predecessors may stop |
 //! | `pace` | spaces out costly rounds |
@@ -21,6 +22,7 @@ pub(super) mod estimates;
 pub(super) mod fairness;
 mod lanes;
 mod launch;
+mod lists;
 pub(super) mod need;
 pub(super) mod outlook;
 mod pace;
@@ -68,6 +70,7 @@ pub(crate) struct Queue {
     pub(crate) batch: BTreeMap<Option<String>, Arc<BatchJobs>>,
     pub(crate) requests: Requests,
     pub(crate) estimates: Estimates,
+    pub(crate) lists: lists::Lists,
     pub(crate) backfill_memory: BackfillMemory,
     /// Whether the runner is subscribed and knows its tasks.
     is_open: bool,

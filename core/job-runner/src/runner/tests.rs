@@ -25,6 +25,7 @@ mod kinds;
 mod large_jobs;
 mod lifecycle;
 mod limits;
+mod lists;
 mod long_queues;
 mod losses;
 mod names;

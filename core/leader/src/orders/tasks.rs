@@ -45,6 +45,7 @@ impl TaskOrders {
             framework_id: framework.id.to_string(),
             task_id: task.to_string(),
             partition_aware: framework.capabilities.partition_aware,
+            launch_index: framework.task(task).map_or(0, |task| task.launch_index),
         });
     }
 

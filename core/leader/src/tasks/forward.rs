@@ -5,6 +5,9 @@
 //! terminal update, the scheduler would consider the task running forever. Mesos forwards all
 //! updates (Master::statusUpdate), and relies on reconciliation.
 
+use std::sync::Arc;
+
+use caprock_model::job_task::list;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
@@ -33,6 +36,14 @@ impl TaskHandler<'_> {
             None => is_present(cx, agent) && !is_terminal(latest_state) && !had(known, &task),
         };
         let known = cx.registry.framework(framework);
+        // The runner launches a returned task again, so its ID has to be free.
+        let is_taken = |known: &Arc<Framework>| {
+            known.is_job_runner
+                && (known.task(&task).is_some() || known.unreachable_tasks.contains_key(&task))
+        };
+        if list::is_return(&status) && known.is_some_and(is_taken) {
+            return;
+        }
         if is_terminal(status.state()) || known.is_some_and(|known| is_tracked(known)) {
             return self.sessions.send(cx, framework, event::update(status));
         }

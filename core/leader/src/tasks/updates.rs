@@ -4,8 +4,9 @@
 //! framework was told before any agent reports. One batch is in flight at a time, and later updates
 //! wait for the next, so that a busy leader writes few entries.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
+use caprock_model::job_task::list;
 use caprock_model::log_line::LogLine;
 use caprock_model::sizes::{self, LARGE_BYTES, SHORT_TEXT_BYTES};
 use caprock_model::task::is_terminal;
@@ -192,7 +193,7 @@ impl TaskHandler<'_> {
         self.updates.bytes -= batch.iter().map(Message::encoded_len).sum::<usize>();
         match verdict {
             Verdict::Applied(..) => {
-                for record in batch {
+                for record in without_overtaken(cx, batch) {
                     self.update_logged(cx, record);
                 }
             }
@@ -231,7 +232,10 @@ impl TaskHandler<'_> {
         }
         let latest_state = record.latest_state();
         if let Some(status) = record.status {
-            count_end(cx, &framework, &status);
+            match list::is_return(&status) && cx.registry.is_job_runner(&framework) {
+                true => cx.metrics.count(metrics::TASKS_RETURNED),
+                false => count_end(cx, &framework, &status),
+            }
             self.forward(cx, (&agent, &framework), status, latest_state);
         }
     }
@@ -254,6 +258,28 @@ impl TaskHandler<'_> {
         self.sessions
             .send(cx, &FrameworkId::from(message.framework_id), event);
     }
+}
+
+/// Omits the updates of jobs' tasks whose terminal update is in the same batch. The runner needs
+/// only that one, and its acknowledgement covers the others.
+fn without_overtaken(cx: &StepContext<'_>, mut batch: Batch) -> Batch {
+    let mut ended = BTreeSet::new();
+    batch.reverse();
+    batch.retain(|record| {
+        let status = record.status.as_ref().filter(|it| it.uuid.is_some());
+        let framework = || FrameworkId::from(record.framework_id.as_str());
+        let Some(status) = status.filter(|_| cx.registry.is_job_runner(&framework())) else {
+            return true;
+        };
+        let task = TaskId::from(&status.task_id);
+        if !is_terminal(status.state()) {
+            return !ended.contains(&task);
+        }
+        ended.insert(task);
+        true
+    });
+    batch.reverse();
+    batch
 }
 
 /// Counts a task's terminal state.

@@ -432,7 +432,10 @@ fn leader_that_knows_no_places_yet_withholds_the_agent_of_an_instance_that_is_do
             value: "{}".into(),
         };
         let records = keys.into_iter().map(record).collect();
-        let command = Command::WriteJobs(WriteJobs { records });
+        let command = Command::WriteJobs(WriteJobs {
+            records,
+            ..WriteJobs::default()
+        });
         let entry = caprock_registry::entry(cluster.harness.now, command);
         let registry = &mut cluster.harness.registry;
         registry.apply(registry.applied(), &entry).unwrap();

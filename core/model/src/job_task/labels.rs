@@ -16,6 +16,7 @@ const PRIORITY: &str = "caprock_priority";
 const STOP_DELAY: &str = "caprock_stop_delay";
 const SECRETS: &str = "caprock_job_secrets";
 const ROUTES: &str = "caprock_job_routes";
+pub(super) const LIST: &str = "caprock_list";
 const START_ORDER: &str = "caprock_start_order";
 
 /// What the job runner states about one of its tasks.
@@ -44,6 +45,8 @@ pub struct JobTask {
     pub secret_stamps: Vec<String>,
     /// The routes of an instance at its launch, as JSON, for masters that have lost its job.
     pub routes: Option<String>,
+    /// The ID of the first task of its [list](super::list), unless it was launched alone.
+    pub list: Option<String>,
 }
 
 impl JobTask {
@@ -71,6 +74,7 @@ impl JobTask {
             stop_delay: get(STOP_DELAY).and_then(|it| parse_duration(it).ok()),
             secret_stamps: list(get(SECRETS)).map(str::to_owned).collect(),
             routes: get(ROUTES).map(str::to_owned),
+            list: get(LIST).map(str::to_owned),
         }
     }
 
@@ -101,7 +105,7 @@ impl JobTask {
     }
 
     /// Returns every label of this type, with its value if it is set.
-    fn fields(self) -> [Field; 11] {
+    fn fields(self) -> [Field; 12] {
         let Self {
             team,
             version,
@@ -114,6 +118,7 @@ impl JobTask {
             stop_delay,
             secret_stamps,
             routes,
+            list,
         } = self;
         let flag = |is_set: bool| is_set.then(|| "true".to_owned());
         let stamps = (!secret_stamps.is_empty()).then(|| secret_stamps.join(","));
@@ -129,6 +134,7 @@ impl JobTask {
             (STOP_DELAY, stop_delay.map(|it| format!("{}ms", it.0))),
             (SECRETS, stamps),
             (ROUTES, routes),
+            (LIST, list),
         ]
     }
 }
@@ -178,12 +184,12 @@ fn present<const N: usize>(fields: [Field; N]) -> impl Iterator<Item = Label> {
     fields.filter_map(|(key, value)| Some(label(key, value?)))
 }
 
-fn label(key: &str, value: String) -> Label {
+pub(super) fn label(key: &str, value: String) -> Label {
     let (key, value) = (key.to_owned(), Some(value));
     Label { key, value }
 }
 
-fn find<'a>(labels: Option<&'a Labels>, key: &str) -> Option<&'a str> {
+pub(super) fn find<'a>(labels: Option<&'a Labels>, key: &str) -> Option<&'a str> {
     Some(labels?.labels.iter().find(|it| it.key == key)?.value())
 }
 

@@ -26,6 +26,7 @@ fn full() -> JobTask {
         stop_delay: Some(DurationMs(2000)),
         secret_stamps: vec!["a".to_owned(), "b".to_owned()],
         routes: Some("[]".to_owned()),
+        list: Some("a.1.0.1".to_owned()),
     }
 }
 
@@ -82,7 +83,7 @@ fn labels_keep_their_released_spelling_and_order() {
         "tier=1 caprock_team=shop caprock_job_version=3 caprock_job_payer=ann caprock_job_index=2 \
          caprock_init=true caprock_drain_last=true caprock_warn_before_ms=4000 \
          caprock_priority=-5 caprock_stop_delay=2000ms caprock_job_secrets=a,b \
-         caprock_job_routes=[]"
+         caprock_job_routes=[] caprock_list=a.1.0.1"
     );
     assert_eq!(JobTask::default().encode(&BTreeMap::new()), None);
 

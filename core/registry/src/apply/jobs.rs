@@ -5,7 +5,7 @@ use caprock_proto::caprock::registry::WriteJobs;
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
 
-/// Writes records atomically.
+/// Writes records atomically, and completes the tasks whose ends they hold.
 pub(super) fn write(registry: &mut Registry, write: &WriteJobs) -> Result<Outcome, Rejection> {
     if write.records.iter().any(|record| record.key.is_empty()) {
         let text = "record of a job without a key".to_owned();
@@ -13,6 +13,10 @@ pub(super) fn write(registry: &mut Registry, write: &WriteJobs) -> Result<Outcom
     }
     for record in &write.records {
         registry.put_job_record(record);
+    }
+    for call in &write.acknowledged {
+        // An update that is not the last one of an active task changes nothing in the log.
+        let _: Result<Outcome, Rejection> = super::task::acknowledge(registry, call);
     }
     Ok(Outcome::Applied)
 }
@@ -32,6 +36,7 @@ mod tests {
         };
         Command::WriteJobs(WriteJobs {
             records: records.iter().map(record).collect(),
+            ..WriteJobs::default()
         })
     }
 

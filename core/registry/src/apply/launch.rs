@@ -9,6 +9,7 @@ use caprock_proto::caprock::registry::Launch;
 use caprock_proto::mesos::v1::TaskInfo;
 
 use super::Moment;
+use crate::lists::ListKey;
 use crate::outcome::{Outcome, Rejection};
 use crate::{Agent, Executor, Framework, Registry, Task};
 
@@ -21,7 +22,7 @@ pub(super) fn launch(
 ) -> Result<Outcome, Rejection> {
     let framework = registry.live_framework(&FrameworkId::from(launch.framework_id.as_str()))?;
     let agent = registry.reachable_agent(&AgentId::from(launch.agent_id.as_str()))?;
-    let mut plan = Plan::new(moment, framework, agent, launch);
+    let mut plan = Plan::new(registry, moment, (framework, agent), launch);
     let mut rejected = Vec::new();
     if launch.group {
         plan.add_group(&launch.tasks)?;
@@ -47,6 +48,7 @@ pub(super) fn launch(
 
 /// The tasks and executors that a launch will add, and the resources that remain.
 struct Plan<'a> {
+    registry: &'a Registry,
     moment: Moment,
     framework: &'a Framework,
     agent: &'a Agent,
@@ -54,12 +56,19 @@ struct Plan<'a> {
     available: Resources,
     tasks: Vec<Arc<Task>>,
     task_ids: BTreeSet<TaskId>,
+    lists: BTreeSet<ListKey>,
     executors: BTreeMap<ExecutorId, Arc<Executor>>,
 }
 
 impl<'a> Plan<'a> {
-    fn new(moment: Moment, framework: &'a Framework, agent: &'a Agent, launch: &'a Launch) -> Self {
+    fn new(
+        registry: &'a Registry,
+        moment: Moment,
+        (framework, agent): (&'a Framework, &'a Agent),
+        launch: &'a Launch,
+    ) -> Self {
         Self {
+            registry,
             moment,
             framework,
             agent,
@@ -67,6 +76,7 @@ impl<'a> Plan<'a> {
             available: agent.available(),
             tasks: Vec::with_capacity(launch.tasks.len()),
             task_ids: BTreeSet::new(),
+            lists: BTreeSet::new(),
             executors: BTreeMap::new(),
         }
     }
@@ -75,11 +85,17 @@ impl<'a> Plan<'a> {
         let task = self.check_task(info)?;
         let executor = self.new_executor(&task, info)?;
         let required = with_executor(&task.resources, executor.as_deref());
-        self.take(&required)
-            .map_err(|(required, available)| Rejection::NotEnoughResources {
-                required,
-                available,
+        let list = self.registry.list_of(&task);
+        let has_resources = |key| self.lists.contains(key) || self.agent.lists.contains_key(key);
+        if !list.as_ref().is_some_and(has_resources) {
+            self.take(&required).map_err(|(required, available)| {
+                Rejection::NotEnoughResources {
+                    required,
+                    available,
+                }
             })?;
+            self.lists.extend(list);
+        }
         self.add(task, executor);
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use caprock_model::job_task::list;
 use caprock_model::task::is_terminal;
 use caprock_model::{FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{
@@ -59,7 +60,17 @@ fn record_update(
         ));
     }
     let before = task.clone();
-    let mut after = Task::clone(task);
+    if let Some(first) = list::of_status(status).filter(|_| registry.is_job_runner(&framework_id)) {
+        if before.list().is_none_or(|own| own != *first) {
+            return Err(Rejection::UnknownTask(before.id.clone()));
+        }
+        if list::is_return(status) {
+            // It has never run, so it has no place in the history.
+            registry.take_task(&framework_id, &before.id, false);
+            return Ok(());
+        }
+    }
+    let mut after = Task::clone(&before);
     after.record(status, state, latest_state)?;
     let frees = after.has_ended() && !before.has_ended();
     let ends = is_terminal(state) && after.status_uuid.is_empty();
@@ -85,7 +96,7 @@ fn record_update(
             .note_answered_kill(&framework_id, &before.id);
     }
     if frees {
-        registry.release(&before.agent_id, &framework_id, &before.resources);
+        registry.release_task(&before);
     }
     if ends {
         complete(registry, &framework_id, &before.id);

@@ -23,7 +23,10 @@ fn write(cluster: &mut Cluster, key: &str, value: &str) {
         key: key.to_owned(),
         value: value.as_bytes().to_vec().into(),
     }];
-    cluster.done(Command::WriteJobs(WriteJobs { records }));
+    cluster.done(Command::WriteJobs(WriteJobs {
+        records,
+        ..WriteJobs::default()
+    }));
 }
 
 /// Returns the number of large tasks that each owner is charged for.

@@ -14,7 +14,9 @@ use caprock_master_state::events;
 use caprock_model::{DurationMs, FrameworkId, Millis};
 use caprock_process::{clock, pauses, threads};
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_proto::caprock::registry::{AuditRecord, JobRecord, Receipt, WriteJobs};
+use caprock_proto::caprock::registry::{
+    AcknowledgeTask, AuditRecord, JobRecord, Receipt, WriteJobs,
+};
 use caprock_proto::mesos::v1::scheduler::{Event, call};
 use caprock_raft_store::{Leadership, ProposeError};
 use caprock_registry::{Outcome, Registry};
@@ -122,7 +124,14 @@ impl<'a> Session<'a> {
         if matches!(after, Some(Failure::Unknown(_))) {
             // This empty write ensures that any earlier write of this term has been applied or
             // never will be.
-            write(master, term, Write::default(), Vec::new(), Vec::new()).await?;
+            write(
+                master,
+                term,
+                Write::default(),
+                Vec::new(),
+                Completed::default(),
+            )
+            .await?;
         }
         let registry = master.published.registry_to_keep();
         let records = registry.job_records();
@@ -317,22 +326,30 @@ impl<'a> Session<'a> {
                 return Err(Failure::NotWritten(cause.to_owned()));
             }
             self.master.jobs.waiters.notify();
+            let acknowledged = effects.acknowledged();
             let mut pieces = caprock_job_runner::split_write(effects.records, effects.changes);
             let last = pieces.pop().unwrap_or_default();
             for piece in pieces {
                 let audit = std::mem::take(&mut audit);
-                write(self.master, self.term, piece, audit, Vec::new()).await?;
+                write(self.master, self.term, piece, audit, Completed::default()).await?;
             }
-            // A receipt promises that all changes of its request have been written.
-            write(self.master, self.term, last, audit, receipts).await?;
+            let completed = Completed {
+                receipts,
+                acknowledged,
+            };
+            write(self.master, self.term, last, audit, completed).await?;
         } else if !receipts.is_empty() {
             // A request that changed nothing also needs its receipt, because a late retry might.
+            let completed = Completed {
+                receipts,
+                ..Completed::default()
+            };
             write(
                 self.master,
                 self.term,
                 Write::default(),
                 Vec::new(),
-                receipts,
+                completed,
             )
             .await?;
         }
@@ -424,13 +441,23 @@ impl<'a> Session<'a> {
     }
 }
 
+/// The requests and updates all of whose consequences are in the log once a write is.
+#[derive(Default)]
+struct Completed {
+    receipts: Vec<Receipt>,
+    acknowledged: Vec<AcknowledgeTask>,
+}
+
 /// Writes records and the events of their changes to the log, in this term or not at all.
 async fn write(
     master: &RunnerContext,
     term: u64,
     Write { records, changes }: Write,
     mut audit: Vec<AuditRecord>,
-    receipts: Vec<Receipt>,
+    Completed {
+        receipts,
+        acknowledged,
+    }: Completed,
 ) -> Result<(), Failure> {
     audit.extend(changes.iter().map(events::jobs::record));
     let record = |record: Record| JobRecord {
@@ -438,7 +465,10 @@ async fn write(
         value: record.value.into(),
     };
     let records = records.into_iter().map(record).collect();
-    let command = Command::WriteJobs(WriteJobs { records });
+    let command = Command::WriteJobs(WriteJobs {
+        records,
+        acknowledged,
+    });
     let mut entry = caprock_registry::entry(clock::now(), command);
     entry.audit = audit;
     entry.receipts = receipts;

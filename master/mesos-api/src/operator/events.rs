@@ -10,6 +10,7 @@ use caprock_master_access::Viewer;
 use caprock_master_access::reads::Snapshot;
 use caprock_master_state::published::Shown;
 use caprock_master_state::published::change::Change;
+use caprock_model::job_task::list;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{RecordUpdates, accept_step, entry::Command};
 use caprock_proto::mesos::v1::master::{Event, event};
@@ -90,7 +91,8 @@ pub(super) fn is_shown(event: &Event, change: &Change, viewer: &Viewer) -> bool 
     };
     let of_task = |framework: &v1::FrameworkId, task: &v1::TaskId| {
         find(framework).is_some_and(|framework| {
-            let task = find_task(framework, &TaskId::from(task));
+            let id = TaskId::from(task);
+            let task = find_task(framework, &id).or_else(|| change.before.task(&framework.id, &id));
             // A task that has left the history may be that of any owner of the job runner.
             let unknown = !caprock_model::team::is_shared(&framework.info);
             let seen = task.map_or(unknown, |task| viewer.sees_task(framework, task));
@@ -255,6 +257,9 @@ impl Maker<'_> {
             let framework_id = FrameworkId::from(&*update.framework_id);
             let mut status = update.status.clone()?;
             let task_id = TaskId::from(&status.task_id);
+            if list::is_return(&status) && self.change.after.is_job_runner(&framework_id) {
+                return self.returned(&framework_id, status);
+            }
             let task = find_task(self.change.after.framework(&framework_id)?, &task_id)?;
             let before = self.change.before.framework(&framework_id);
             let before = before.and_then(|framework| find_task(framework, &task_id));
@@ -274,6 +279,15 @@ impl Maker<'_> {
             Some(event)
         });
         events.collect()
+    }
+
+    /// Returns the end of a task that has left the state without a record, unless it is a duplicate.
+    fn returned(&self, framework: &FrameworkId, status: TaskStatus) -> Option<Event> {
+        let (id, state) = (TaskId::from(&status.task_id), status.state);
+        let task = self.change.before.task(framework, &id)?;
+        let mut event = updated(task, Some(status))?;
+        event.task_updated.as_mut()?.state = state;
+        (self.change.after.task(framework, &id).is_none()).then_some(event)
     }
 }
 

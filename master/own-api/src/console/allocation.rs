@@ -101,11 +101,12 @@ fn add_up(reader: &Reader, jobs: &[Summary]) -> Allocation {
         let total = Amounts::of(&agent.total);
         allocation.total.add(total);
         (allocation.unallocated).add(total.without(Amounts::of(&agent.used)));
-        let tasks = agent.tasks.iter().filter_map(|(framework, task)| {
-            let framework = snapshot.registry.framework(framework)?;
-            Some((framework, framework.task(task)?))
-        });
-        for (framework, task) in tasks.filter(|(_, task)| !task.has_ended()) {
+        let registry = &snapshot.registry;
+        let tasks =
+            (agent.tasks.iter()).filter_map(|(framework, task)| registry.task(framework, task));
+        let tasks = registry.holders(tasks.map(|task| &**task));
+        let tasks = tasks.filter_map(|task| Some((registry.framework(&task.framework_id)?, task)));
+        for (framework, task) in tasks {
             let is_shown = snapshot.shows(framework) && snapshot.shows_task(framework, task);
             let owner = is_shown.then(|| TaskOwner::of(framework, task));
             let id = task.id.as_str();

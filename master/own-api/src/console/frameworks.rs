@@ -76,7 +76,7 @@ impl<'a> FrameworkRow<'a> {
                     && reader.selection.lists(reader.caller.teams().of_role(role))
             });
             (row.task_count, row.allocated) = (0, Amounts::default());
-            let live = snapshot.tasks_of(framework).filter(|it| !it.has_ended());
+            let live = (snapshot.registry).holders(snapshot.tasks_of(framework).map(|it| &**it));
             for task in live.filter(|task| tasks::is_listed(reader, framework, task)) {
                 row.task_count += 1;
                 row.allocated.add(Amounts::of(&task.resources));

@@ -171,7 +171,13 @@ mod tests {
         };
         let (key, value) = (key.to_owned(), service.encode().into());
         let records = vec![JobRecord { key, value }];
-        apply(catalog, Command::WriteJobs(WriteJobs { records }));
+        apply(
+            catalog,
+            Command::WriteJobs(WriteJobs {
+                records,
+                ..WriteJobs::default()
+            }),
+        );
     }
 
     async fn poll(routes: &ProxyRoutes, catalog: &Catalog, user: &str) -> Bytes {

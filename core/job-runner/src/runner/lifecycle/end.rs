@@ -8,7 +8,7 @@ use caprock_jobs::spec::{Spec, prologue};
 use caprock_jobs::timeline::{self, Cause, EndReason, Ended};
 use caprock_jobs::{Index, JobId};
 use caprock_model::exit::ExitReport;
-use caprock_model::{DurationMs, Millis, marks};
+use caprock_model::{DurationMs, Millis, Resources, marks};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::gangs;
@@ -79,6 +79,20 @@ impl End {
     pub fn exited_at(&self, now: Millis, task: &Live) -> Option<Millis> {
         let (at, ran_for) = self.times?;
         Some(at.max(task.launched_at + ran_for).min(now))
+    }
+
+    /// Adds what only the end of a short task says: that it has started, and since when it has held
+    /// the resources of its list.
+    pub fn complete(&self, now: Millis, task: &mut Live) {
+        let has_exited = self.exit.code.is_some() || self.exit.signal.is_some();
+        let times = self.exited_at(now, task).zip(self.times);
+        let started_at = (times.filter(|_| has_exited)).map(|(at, (_, ran_for))| at - ran_for);
+        task.running_since = task.running_since.or(started_at);
+        match started_at.or(task.running_since) {
+            _ if !task.is_follower() => {}
+            Some(at) => task.launched_at = task.launched_at.max(at),
+            None => task.resources = Resources::new(),
+        }
     }
 
     /// Creates the end of a task whose agent has not reported how it exited.
@@ -236,19 +250,30 @@ impl Jobs {
     /// that none of them can forget the accounting, the timeline or the place of an instance.
     pub(crate) fn end_task(&mut self, now: Millis, run: (JobId, Index), task: &str, end: &End) {
         self.queue.wake();
-        let Some(tasks) = self.jobs.run_mut(run.0, run.1).map(|it| &mut it.tasks) else {
-            return;
-        };
+        if let Some((mut task, was_live)) = self.remove_task(run, task, Some(end)) {
+            end.complete(now, &mut task);
+            self.apply_end(now, run, &task, was_live, end);
+        }
+    }
+
+    /// Takes a task from its run, and returns it and whether it was the main one. `end` is absent
+    /// if it has not started.
+    pub(crate) fn remove_task(
+        &mut self,
+        run: (JobId, Index),
+        task: &str,
+        end: Option<&End>,
+    ) -> Option<(Live, bool)> {
+        let tasks = &mut self.jobs.run_mut(run.0, run.1)?.tasks;
         let was_live = tasks.live().is_some_and(|it| it.task == task);
-        let Some(task) = tasks.remove(task) else {
-            return;
-        };
+        let task = tasks.remove(task)?;
         if was_live {
             self.live.remove(&run);
+            self.queue.lists.leave(&mut self.jobs, run.0, &task, end);
         }
         // The instances of `every_agent` services wait for the other tasks of a draining agent.
         self.hosts.have_changed |= task.draining;
-        self.apply_end(now, run, &task, was_live, end);
+        Some((task, was_live))
     }
 
     /// Ends the live task of a run without waiting for its unreachable agent.

@@ -34,10 +34,11 @@ impl Deref for LiveRuns {
 }
 
 impl JobTable {
-    /// Returns the live task of a run, unless it belongs to a service.
+    /// Returns the live task of a run, unless it belongs to a service or waits in a list.
     pub fn batch_task(&self, (id, index): (JobId, Index)) -> Option<(&Job, Index, &Live)> {
         let job = self.get(&id).filter(|job| !job.is_service())?;
-        Some((job, index, job.runs.get(index.position())?.live()?))
+        let task = job.runs.get(index.position())?.live()?;
+        (!task.is_waiting).then_some((job, index, task))
     }
 }
 
@@ -66,7 +67,7 @@ impl LiveRuns {
         runs.filter(move |run| !self.sizes.get(run).is_some_and(|it| test(*it)))
     }
 
-    /// Returns the tasks of batch jobs that are not known to be terminal.
+    /// Returns the tasks of batch jobs that hold resources.
     pub fn batch_tasks<'a>(
         &'a self,
         jobs: &'a JobTable,
@@ -88,7 +89,11 @@ impl LiveRuns {
     pub fn free_slots(&self, job: &Job) -> usize {
         match job.spec.max_running as usize {
             0 => usize::MAX,
-            limit => limit.saturating_sub(self.range(runs_of(job.id)).count()),
+            limit => {
+                let runs = self.range(runs_of(job.id));
+                let runs = runs.filter_map(|(_, index)| job.runs.get(index.position()));
+                limit.saturating_sub(runs.filter(|run| !run.waits_in_list()).count())
+            }
         }
     }
 }

@@ -93,6 +93,10 @@ fn sidecar_resources<'a>(
     by_main
 }
 
+fn may_be_returned(task: &Live) -> bool {
+    task.is_follower() && task.state == TaskState::TaskStaging && task.stop.is_none()
+}
+
 /// Returns whether a lost call or a failover may have interrupted the stop of a job's tasks.
 pub(crate) fn may_have_to_stop(job: &Job) -> bool {
     job.phase == Phase::Cancelling
@@ -248,6 +252,15 @@ impl Jobs {
         for (id, index, task) in missing.unwrap_or_default() {
             let end = match terminal.get(&(id, index)) {
                 Some((_, known)) if known.info.task_id.value == task => known.end(),
+                // The log keeps nothing of a task that was returned.
+                _ if self
+                    .jobs
+                    .task_mut(&task)
+                    .is_some_and(|it| may_be_returned(it)) =>
+                {
+                    self.take_back(now, (id, index), &task);
+                    continue;
+                }
                 _ => End::unreported(
                     TaskState::TaskLost,
                     "the master no longer knows the task".to_owned(),
@@ -255,7 +268,8 @@ impl Jobs {
             };
             self.end_task(now, (id, index), &task, &end);
         }
-        for (run, live, task) in missed {
+        for (run, mut live, task) in missed {
+            task.end().complete(now, &mut live);
             let ended_at = task.end().exited_at(now, &live).or(task.ended_at);
             let ended_at = self.downtime.charged_until(now, &live, ended_at).min(now);
             // After a rollback, the last task of an instance is not its newest one.
@@ -346,6 +360,7 @@ impl Jobs {
         {
             self.adopt_to_stop(id, index, live);
         } else if run.live().is_none() {
+            self.queue.lists.join(index, &mut live);
             run.tasks.start(live);
             self.dequeue(id, index);
             self.live.insert((id, index));
@@ -380,7 +395,8 @@ impl Jobs {
             self.changed.insert(Key::Run(id, index));
             return;
         }
-        let live = task.live(place, &Resources::new(), running);
+        let mut live = task.live(place, &Resources::new(), running);
+        task.end().complete(now, &mut live);
         self.dequeue(id, index);
         self.apply_end(now, (id, index), &live, true, &task.end());
     }

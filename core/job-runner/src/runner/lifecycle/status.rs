@@ -3,7 +3,7 @@
 use caprock_jobs::timeline::{self, Cause, EndReason};
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
-use caprock_model::job_task::JobTaskId;
+use caprock_model::job_task::{JobTaskId, list};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
@@ -59,6 +59,15 @@ impl Jobs {
             return;
         };
         let (job, index) = (place.job, place.index);
+        if let Some(first) = list::of_status(status) {
+            let task = self.jobs.task_mut(id);
+            if task.is_none_or(|task| task.list.as_deref() != Some(first)) {
+                return;
+            }
+            if list::is_return(status) {
+                return self.take_back(now, (job, index), id);
+            }
+        }
         // The master reports TASK_UNKNOWN for a task that never started or is long gone.
         let has_ended = is_terminal(state) || state == TaskState::TaskUnknown;
         let run = self.jobs.run_mut(job, index);

@@ -9,9 +9,11 @@ use caprock_jobs::spec::prologue::slurm::node_name;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
 use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
+use caprock_model::job_task::list;
 use caprock_model::{AgentId, DurationMs, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 
+use super::lists::Followers;
 use super::need::Allotment;
 use super::pace::Cause;
 use super::round::{self, Kind, Start};
@@ -149,7 +151,10 @@ impl Jobs {
 
     /// Launches as many runs as fit into this step. Returns whether that is all of them.
     fn launch_all(&mut self, now: Millis, starts: Vec<Start>) -> bool {
-        let mut claims = Claims::default();
+        let mut claims = Claims {
+            followers: self.plan_lists(&starts),
+            ..Claims::default()
+        };
         let is_complete = starts.into_iter().all(|start| {
             if start.successor == Some(Kind::Requested) {
                 self.grant_place(now, &start);
@@ -198,17 +203,51 @@ impl Jobs {
             }
         }
         let count = start.tasks.len() - usize::from(is_gang && faults::is(Fault::SplitGangs));
-        let claim = claims.of(&start, is_gang);
+        let at = claims.position_of(&start, is_gang);
         for (index, agent, allotment) in start.tasks.into_iter().take(count) {
-            let share = claim.shares.entry(agent.clone()).or_default();
-            self.launch_task(
-                now,
-                (start.job, index),
-                (&agent, share),
-                allotment,
-                is_gang.then_some(&gang),
-            );
+            let run = (start.job, index);
+            let share = claims.all[at].shares.entry(agent.clone()).or_default();
+            if let Some(followers) = claims.followers.remove(&run) {
+                self.launch_list(now, run, &followers, (&agent, share), allotment);
+            } else {
+                let company = if is_gang {
+                    Company::Gang(&gang)
+                } else {
+                    Company::None
+                };
+                self.launch_task(now, run, (&agent, share), allotment, company);
+            }
         }
+    }
+
+    /// Adds a task, and those that follow it in its resources, to the share of their agent.
+    fn launch_list(
+        &mut self,
+        now: Millis,
+        (id, index): (JobId, Index),
+        followers: &[Index],
+        (agent, share): (&AgentId, &mut Share),
+        allotment: Allotment,
+    ) {
+        let first = task::id(&self.jobs[&id].spec, &self.next_place(id, index)).to_string();
+        let (list, resources) = (Company::List(&first), allotment.resources.clone());
+        self.launch_task(now, (id, index), (agent, share), allotment, list);
+        for index in followers {
+            if self.sizes.may_launch_now(&self.jobs[&id], *index) {
+                let allotment = Allotment {
+                    claimed: Resources::new(),
+                    resources: resources.clone(),
+                    volumes: Default::default(),
+                };
+                self.launch_task(now, (id, *index), (agent, share), allotment, list);
+            }
+        }
+    }
+
+    fn next_place(&self, job: JobId, index: Index) -> Place {
+        let number = self.jobs[(job, index)].next_number();
+        let number = number.max(self.quarantine.lowest_task_number(job));
+        Place { job, index, number }
     }
 
     /// Adds the task of a run to the share of its agent.
@@ -218,18 +257,11 @@ impl Jobs {
         (id, index): (JobId, Index),
         (agent, share): (&AgentId, &mut Share),
         allotment: Allotment,
-        gang: Option<&Gang>,
+        company: Company<'_>,
     ) {
-        let (job, run) = (&self.jobs[&id], &self.jobs[(id, index)]);
+        let (job, place) = (&self.jobs[&id], self.next_place(id, index));
         let host = self.hosts.get(agent).expect("the round has chosen it");
         let spec = Arc::clone(job.target(index).0);
-        let place = Place {
-            job: id,
-            index,
-            number: run
-                .next_number()
-                .max(self.quarantine.lowest_task_number(id)),
-        };
         let at = Agent {
             id: agent.to_string(),
             address: host.stock.address.to_string(),
@@ -241,16 +273,22 @@ impl Jobs {
         } = allotment;
         let site = Site {
             agent: Some(&host.stock.info),
-            gang,
+            gang: match company {
+                Company::Gang(gang) => Some(gang),
+                Company::None | Company::List(_) => None,
+            },
         };
         let stamps = self.secrets.stamps(&spec);
         let mut info = task::info(job, &place, agent, &resources, stamps, site);
         task::add_routes(&mut info, &spec);
+        if let Company::List(first) = company {
+            list::add_task(&mut info, first);
+        }
         if spec.slurm.is_some() {
             task::add_variables(&mut info, &[node_name(host.hostname())]);
             task::add_variables(&mut info, default_partition(&host.stock.info).as_slice());
         }
-        let (live, operation) = if spec.sidecars.is_empty() {
+        let (mut live, operation) = if spec.sidecars.is_empty() {
             info.resources.extend(volumes.resources);
             self.sizes.count_launch(job, sizes::of(&info));
             let live = task::live((&info, &Resources::new()), &place, at, now);
@@ -279,6 +317,7 @@ impl Jobs {
         self.dequeue(id, index);
         self.live.insert((id, index));
         self.evictions.note_task(id, &live);
+        self.queue.lists.join(index, &mut live);
         let run = &mut self.jobs[(id, index)];
         run.tasks.start(live);
         run.not_before = None;
@@ -298,13 +337,7 @@ impl Jobs {
                 continue;
             };
             self.wake_service(job);
-            let Some(run) = self.jobs.run_mut(job, index) else {
-                continue;
-            };
-            let was_live = run.live().is_some_and(|it| it.task == *id);
-            run.tasks.remove(id);
-            if was_live {
-                self.live.remove(&(job, index));
+            if let Some((_, true)) = self.remove_task((job, index), id, None) {
                 self.make_ready(job, index);
             }
         }
@@ -313,15 +346,26 @@ impl Jobs {
     }
 }
 
+/// The other tasks that a launch depends on.
+#[derive(Clone, Copy)]
+enum Company<'a> {
+    None,
+    Gang(&'a Gang),
+    /// The list that begins with this task.
+    List(&'a str),
+}
+
 /// The claims of one round. Single tasks share one with the others of their role on their agent.
 #[derive(Default)]
 struct Claims {
     all: Vec<ResourceClaim>,
     shared: BTreeMap<(Role, AgentId), usize>,
+    followers: Followers,
 }
 
 impl Claims {
-    fn of(&mut self, start: &Start, is_gang: bool) -> &mut ResourceClaim {
+    /// Returns which claim a start belongs to, and adds that if necessary.
+    fn position_of(&mut self, start: &Start, is_gang: bool) -> usize {
         let agent = start
             .tasks
             .first()
@@ -341,7 +385,7 @@ impl Claims {
                 takes_any_offer: start.takes_any_offer,
             });
         }
-        &mut self.all[at]
+        at
     }
 }
 

@@ -116,7 +116,13 @@ fn registry_charges_all_records_of_a_job_to_its_owner() {
         value: value.clone().into(),
     });
     let records = records.collect();
-    let entry = caprock_registry::entry(Millis(0), Command::WriteJobs(WriteJobs { records }));
+    let entry = caprock_registry::entry(
+        Millis(0),
+        Command::WriteJobs(WriteJobs {
+            records,
+            ..WriteJobs::default()
+        }),
+    );
     let mut registry = Registry::new(Limits::default());
     registry.apply(1, &entry).unwrap();
     let usage = registry.usage_by_owner();

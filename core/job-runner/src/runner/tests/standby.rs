@@ -38,7 +38,13 @@ impl Follower {
             })
         });
         let records = records.collect();
-        let entry = caprock_registry::entry(world.now, Command::WriteJobs(WriteJobs { records }));
+        let entry = caprock_registry::entry(
+            world.now,
+            Command::WriteJobs(WriteJobs {
+                records,
+                ..WriteJobs::default()
+            }),
+        );
         self.registry
             .apply(self.registry.applied() + 1, &entry)
             .unwrap();

@@ -14,7 +14,7 @@ use crate::runner::Explainer;
 pub(super) fn task(index: Index, run: &Run, explainer: &Explainer<'_>) -> Task {
     let empty = waiting(index, run);
     let attempts = |all: &[Ended]| all.iter().map(|it| attempt_of(it, explainer)).collect();
-    if let Some(live) = run.tasks().next() {
+    if let Some(live) = run.tasks().next().filter(|it| !it.is_waiting) {
         let replaced = run.previous().first().filter(|_| run.live().is_some());
         return Task {
             message: last_message(run, live),

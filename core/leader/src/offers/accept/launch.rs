@@ -200,7 +200,7 @@ impl AcceptPlan<'_> {
             validate::executor_framework_id(info, &self.framework.id)?;
             executor = Some((info, self.executor_state(info)?));
         }
-        let required = Resources::from_protos(&task.resources)
+        let required = (self.own_resources(task))
             .and_then(|resources| self.required(resources, executor))
             .map_err(|error| Invalid(format!("Task uses invalid resources: {error}")))?;
         if !required.fits {

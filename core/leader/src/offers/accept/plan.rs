@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_model::job_task::list;
 use caprock_model::sizes::SHORT_TEXT_BYTES;
 use caprock_model::{
     ExecutorId, Invalid, Millis, ResourceError, Resources, Role, TaskId, validate,
@@ -104,6 +105,8 @@ pub(super) struct AcceptPlan<'a> {
     /// Tasks and executors of earlier operations.
     task_ids: BTreeSet<TaskId>,
     executors: BTreeMap<ExecutorId, ExecutorInfo>,
+    /// The lists for which an earlier task has taken resources.
+    lists: BTreeSet<TaskId>,
 }
 
 impl<'a> AcceptPlan<'a> {
@@ -132,6 +135,7 @@ impl<'a> AcceptPlan<'a> {
             space: Space::default(),
             task_ids: BTreeSet::new(),
             executors: BTreeMap::new(),
+            lists: BTreeSet::new(),
         }
     }
 
@@ -226,6 +230,19 @@ impl<'a> AcceptPlan<'a> {
         )))
     }
 
+    fn list_of(&self, task: &TaskInfo) -> Option<TaskId> {
+        let first = list::named_by(task.labels.as_ref());
+        (first.filter(|_| self.framework.is_job_runner)).map(TaskId::from)
+    }
+
+    /// Returns the resources that a task needs in addition to those of its list.
+    pub fn own_resources(&self, task: &TaskInfo) -> Result<Resources, ResourceError> {
+        match self.list_of(task) {
+            Some(first) if self.lists.contains(&first) => Ok(Resources::new()),
+            _ => Resources::from_protos(&task.resources),
+        }
+    }
+
     /// Returns the resources that a launch needs: those of its tasks and of any new executor.
     pub fn required(
         &self,
@@ -255,6 +272,8 @@ impl<'a> AcceptPlan<'a> {
         consumed: &Resources,
     ) {
         self.remaining = self.remaining.left_by(consumed);
+        let list = tasks.first().and_then(|task| self.list_of(task));
+        self.lists.extend(list);
         self.task_ids
             .extend(tasks.iter().map(|task| TaskId::from(&task.task_id)));
         let Some(part) = self.parts.last_mut() else {
