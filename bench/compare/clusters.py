@@ -56,7 +56,9 @@ def request(
         return json.loads(response.read() or "null")
 
 
-def wait_until(what: str, poll: Callable[[], T | None], timeout: float = WAIT_TIMEOUT) -> T:
+def wait_until(
+    what: str, poll: Callable[[], T | None], timeout: float = WAIT_TIMEOUT, pause: float = 0.05
+) -> T:
     """Returns the first true result of `poll`, which may fail while servers start."""
     deadline, failure = time.monotonic() + timeout, None
     while time.monotonic() < deadline:
@@ -65,7 +67,7 @@ def wait_until(what: str, poll: Callable[[], T | None], timeout: float = WAIT_TI
                 return result
         except (OSError, HTTPException, ValueError, KeyError) as error:
             failure = error
-        time.sleep(0.05)
+        time.sleep(pause)
     raise TimeoutError(f"timed out waiting for {what}") from failure
 
 
