@@ -105,6 +105,7 @@ mod rust_sdk;
 mod secrets;
 mod secure_cluster;
 mod settings;
+mod short_tasks;
 mod silent_masters;
 mod site;
 mod stacks;

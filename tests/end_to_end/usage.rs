@@ -10,8 +10,8 @@ use crate::cli::{caprock, stderr};
 use crate::jobs::{job, try_job};
 
 /// Spins until the kernel has counted 0.3 s for this shell, however busy the machine is.
-const SPIN: &str = "until read -r _ _ _ _ _ _ _ _ _ _ _ _ _ user system _ < /proc/$$/stat \
-                    && [ $((user + system)) -ge 30 ]; do :; done";
+pub const SPIN: &str = "until read -r _ _ _ _ _ _ _ _ _ _ _ _ _ user system _ < /proc/$$/stat \
+                        && [ $((user + system)) -ge 30 ]; do :; done";
 /// Holds 64 MB for a second: `dd` fills its buffer, and then waits for the reader.
 const HOLD: &str = "dd if=/dev/zero bs=64M count=1 | { head -c 1 > /dev/null; sleep 1; }";
 
