@@ -157,7 +157,7 @@ impl Cgroup {
 
     /// Returns the directories that hold the processes, in the hierarchies that are in use. Earlier
     /// versions and runtimes may have created others.
-    fn process_dirs(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
+    pub(crate) fn process_dirs(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
         let mut found = Vec::new();
         for (hierarchy, dir) in self.dirs()? {
             let has = |name: &&str| hierarchy.controllers.iter().any(|found| found == name);

@@ -8,6 +8,10 @@ use crate::controller::Controller;
 use crate::detect::Version;
 use crate::files::{self, value_of};
 
+pub(crate) const MEMORY_STATISTICS: &str = "memory.stat";
+/// Only v1 has this file.
+pub(crate) const KERNEL_MEMORY: &str = "memory.kmem.usage_in_bytes";
+
 /// The memory of a cgroup and its descendants, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
@@ -26,15 +30,9 @@ impl Cgroup {
         if !self.hierarchies().controls(Controller::CpuAccounting) {
             return Ok(None);
         }
-        Ok(match self.dir_with(Controller::CpuAccounting)? {
-            (Version::V1, dir) => {
-                files::read_limit(&dir.join("cpuacct.usage"))?.map(Duration::from_nanos)
-            }
-            (Version::V2, dir) => {
-                let text = files::read(&dir.join("cpu.stat"))?;
-                value_of(&text, "usage_usec").map(Duration::from_micros)
-            }
-        })
+        let (version, dir) = self.dir_with(Controller::CpuAccounting)?;
+        let text = files::read(&dir.join(cpu_file(version)))?;
+        Ok(parse_cpu_time(version, &text))
     }
 
     /// Measures the memory, or returns `None` without the controller.
@@ -43,33 +41,62 @@ impl Cgroup {
             return Ok(None);
         }
         let (version, dir) = self.dir_with(Controller::Memory)?;
-        let (keys, peak) = match version {
-            Version::V1 => (
-                ["total_rss", "total_cache", "total_shmem"],
-                "memory.max_usage_in_bytes",
-            ),
-            Version::V2 => (["anon", "file", "shmem"], "memory.peak"),
+        let number = |name: &str| -> io::Result<Option<u64>> {
+            let text = files::read_if_there(&dir.join(name))?;
+            Ok(text.as_deref().and_then(files::parse_limit))
         };
-        let text = files::read(&dir.join("memory.stat"))?;
-        let [Some(anonymous), Some(cache), shared] = keys.map(|key| value_of(&text, key)) else {
-            return Ok(None);
+        let text = files::read(&dir.join(MEMORY_STATISTICS))?;
+        let (kernel, peak) = (number(KERNEL_MEMORY)?, number(peak_file(version))?);
+        Ok(Memory::parse(version, &text, kernel, peak))
+    }
+}
+
+impl Memory {
+    /// Parses [`MEMORY_STATISTICS`]. `kernel` is the content of [`KERNEL_MEMORY`].
+    pub(crate) fn parse(
+        version: Version,
+        text: &str,
+        kernel: Option<u64>,
+        peak: Option<u64>,
+    ) -> Option<Self> {
+        let keys = match version {
+            Version::V1 => ["total_rss", "total_cache", "total_shmem"],
+            Version::V2 => ["anon", "file", "shmem"],
         };
+        let [anonymous, cache, shared] = keys.map(|key| value_of(text, key));
         // The kernel counts shared memory and tmpfs as part of the cache.
         let shared = shared.unwrap_or_default();
         let of_kernel = match version {
             // V1 does not tell the caches from the rest of the kernel's memory, which is small.
-            Version::V1 => {
-                let text = files::read_if_there(&dir.join("memory.kmem.usage_in_bytes"))?;
-                text.as_deref().and_then(files::parse_limit)
-            }
-            Version::V2 => value_of(&text, "slab_reclaimable"),
+            Version::V1 => kernel,
+            Version::V2 => value_of(text, "slab_reclaimable"),
         };
-        let peak = files::read_if_there(&dir.join(peak))?;
-        Ok(Some(Memory {
-            held: anonymous + shared,
-            cache: cache.saturating_sub(shared) + of_kernel.unwrap_or_default(),
-            peak: peak.as_deref().and_then(files::parse_limit),
-        }))
+        Some(Self {
+            held: anonymous? + shared,
+            cache: cache?.saturating_sub(shared) + of_kernel.unwrap_or_default(),
+            peak,
+        })
+    }
+}
+
+pub(crate) fn peak_file(version: Version) -> &'static str {
+    match version {
+        Version::V1 => "memory.max_usage_in_bytes",
+        Version::V2 => "memory.peak",
+    }
+}
+
+pub(crate) fn cpu_file(version: Version) -> &'static str {
+    match version {
+        Version::V1 => "cpuacct.usage",
+        Version::V2 => "cpu.stat",
+    }
+}
+
+pub(crate) fn parse_cpu_time(version: Version, text: &str) -> Option<Duration> {
+    match version {
+        Version::V1 => files::parse_limit(text).map(Duration::from_nanos),
+        Version::V2 => value_of(text, "usage_usec").map(Duration::from_micros),
     }
 }
 
@@ -77,6 +104,30 @@ impl Cgroup {
 mod tests {
     use super::*;
     use crate::test_support::Unified;
+
+    #[test]
+    fn kept_cgroup_counts_from_its_last_reset_and_notices_an_oom_kill() {
+        let tree = Unified::new("cpu memory");
+        for group in ["c1", "launchers"] {
+            tree.file(&format!("{group}/leaf/cgroup.procs"), "");
+            tree.file(&format!("{group}/memory.low"), "0");
+            tree.file(&format!("{group}/memory.max"), "max");
+        }
+        tree.file("c1/cpu.stat", "usage_usec 3000");
+        tree.file("c1/memory.stat", "anon 1000\nfile 2000");
+        tree.file("c1/memory.events", "oom_kill 0");
+        let group = |name: &str| tree.hierarchies().group(name).plain();
+        let kept = crate::Kept::open(&group("c1"), &group("launchers")).unwrap();
+        assert_eq!(kept.cpu_time().unwrap(), Some(Duration::from_millis(3)));
+        assert!(kept.is_intact().unwrap());
+
+        kept.reset().unwrap();
+        tree.file("c1/cpu.stat", "usage_usec 5000");
+        tree.file("c1/memory.events", "oom_kill 1");
+        assert_eq!(kept.cpu_time().unwrap(), Some(Duration::from_millis(2)));
+        assert_eq!(kept.memory().unwrap().map(|it| it.held), Some(1000));
+        assert!(!kept.is_intact().unwrap());
+    }
 
     #[test]
     fn version_2_counts_shared_memory_as_held_and_may_lack_the_peak() {

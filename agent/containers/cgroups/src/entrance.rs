@@ -32,10 +32,11 @@ impl Entrance {
     }
 
     /// Moves the calling thread into the cgroup.
-    pub fn enter(self) -> io::Result<()> {
-        for (path, mut file) in self.0 {
+    pub fn enter(&self) -> io::Result<()> {
+        for (path, file) in &self.0 {
+            let mut file: &File = file;
             let written = file.write_all(b"0");
-            written.map_err(|error| named(ACTION, &path, error))?;
+            written.map_err(|error| named(ACTION, path, error))?;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@
 //!                  │   ├── output     its launcher, while that copies much output
 //!                  │   └── run        the processes of an OCI container
 //!                  │       └── exec-N
+//!                  ├── launcher-N     like CONTAINER, for the short tasks of one launcher: see `Kept`
 //!                  └── POD
 //!                      ├── leaf
 //!                      └── CONTAINER  a task of the pod, with limits of its own
@@ -48,6 +49,7 @@ mod devices;
 mod entrance;
 mod files;
 mod hierarchies;
+mod kept;
 mod kill;
 mod limits;
 mod mounts;
@@ -65,6 +67,7 @@ pub use consumption::Memory;
 pub use controller::Controller;
 pub use entrance::Entrance;
 pub use hierarchies::Hierarchies;
+pub use kept::Kept;
 pub use limits::{Limits, UNLIMITED, UNPROTECTED, shown_memory};
 pub use mounts::mounts;
 pub use orphans::Orphans;
