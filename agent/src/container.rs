@@ -4,6 +4,7 @@
 pub mod account;
 pub mod command_tree;
 pub mod engine;
+pub mod ledger;
 mod main_program;
 pub mod members;
 pub mod order;

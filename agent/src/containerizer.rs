@@ -9,10 +9,11 @@
 //!                 dial, disk_report, self_test ─► canary
 //!  launching      launch ─► fetch, prepare ─► oci_bundle ─► rootfs ─► container_config ─► pod
 //!                 prepare ─► engine ─► description ─► home ─► container_config
-//!                 launch ─► waiting
+//!                 launch ─► waiting; launch ─► short ─► prepare
 //!  trees          launch ─► unpack ─► tree_process ─► fetch; results ─► tree_process
 //!  per container  cleanup, confinement, disk_survey ─► disk, exec, features, identity, namespaces
 //!  shared state   state ─► collector, descriptors, enclosures, launchers, exits, counts, settings
+//!                 state ─► reusable ─► launchers
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
 //!                 java_library
 //!  pure rules     environment, limits, subject, supported, error
@@ -65,9 +66,11 @@ pub mod protections;
 mod recover;
 mod registry_login;
 mod results;
+mod reusable;
 mod rootfs;
 mod self_test;
 mod settings;
+mod short;
 mod state;
 mod statistics;
 pub mod streams;

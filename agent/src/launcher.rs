@@ -6,8 +6,9 @@
 //! thread that it starts. Later threads copy output, hold namespaces, watch for OOM kills and
 //! sample memory.
 //!
-//! Reading order: `fork_server` creates the launchers, and `supervision` is what each one does. The
-//! other modes of `caprock launch` are the agent's helper processes.
+//! Reading order: `fork_server` creates the launchers, and `supervision` is what each one does for
+//! a container. `series` runs many short tasks in one launcher. The other modes of `caprock launch`
+//! are the agent's helper processes.
 
 mod bundle;
 mod charge;
@@ -23,6 +24,7 @@ mod meter;
 mod namespaces;
 mod output;
 mod pod_init;
+mod series;
 mod shutdown;
 mod signals;
 mod supervision;
@@ -41,7 +43,7 @@ use error::Error;
 use pod_init::POD_INIT;
 use team_init::TEAM_INIT;
 
-pub use crate::container::order::Order;
+pub use crate::container::order::{Order, Work};
 
 /// The first argument of the fork server, which receives each [`Order`] on stdin. The launchers'
 /// cgroup may follow.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use caprock_agent::launcher::{CHECK, FORK_SERVER, Order, SESSION};
+use caprock_agent::launcher::{CHECK, FORK_SERVER, Order, SESSION, Work};
 use procfs::FromRead;
 use procfs::process::{Stat, Status};
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process};
@@ -76,10 +76,12 @@ fn run_with(
     let (reply, theirs) = UnixStream::pair().unwrap();
     let output = fs::File::create(dir.path().join("stdout")).unwrap();
     let order = Order {
-        spec_path: spec,
         reply: theirs.into(),
-        stdout: output.try_clone().unwrap().into(),
-        stderr: output.into(),
+        work: Work::Container {
+            spec_path: spec,
+            stdout: output.try_clone().unwrap().into(),
+            stderr: output.into(),
+        },
     };
     order.send(&orders).unwrap();
     drop(order);

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use super::ledger;
 use super::run_dir::RunDir;
 
 /// The number of components in `AGENT/frameworks/FRAMEWORK/executors/EXECUTOR/runs`.
@@ -15,8 +16,12 @@ pub fn remove_all(work_dir: &Path) -> usize {
     let containers_dir = work_dir.join("containers");
     let all = RunDir::list(&containers_dir).unwrap_or_default();
     let runs = all.iter().map(|one| RunDir::new(&containers_dir, one));
-    let removed = runs.filter(RunDir::has_terminated).filter(|run| {
-        let removed = remove_sandbox(run, work_dir);
+    let of_runs = runs.filter(RunDir::has_terminated);
+    let of_runs = of_runs.map(|run| run.sandbox());
+    let short = ledger::sandboxes(work_dir).filter(|entry| entry.exit.is_some());
+    let sandboxes = of_runs.chain(short.map(|entry| Some(entry.sandbox)));
+    let removed = sandboxes.filter(|sandbox| {
+        let removed = remove_sandbox(sandbox.as_deref(), work_dir);
         if let Err(error) = &removed {
             tracing::warn!(%error, "cannot remove a sandbox");
         }
@@ -27,15 +32,16 @@ pub fn remove_all(work_dir: &Path) -> usize {
 
 /// Removes a container's sandbox and run directory.
 pub fn remove(run: &RunDir, work_dir: &Path) -> io::Result<()> {
-    remove_sandbox(run, work_dir)?;
+    remove_sandbox(run.sandbox().as_deref(), work_dir)?;
     run.remove()
 }
 
-fn remove_sandbox(run: &RunDir, work_dir: &Path) -> io::Result<()> {
-    if let Some(sandbox) = run.sandbox()
+/// Removes a recorded sandbox, if there is one, and the directories that only it has needed.
+pub fn remove_sandbox(sandbox: Option<&Path>, work_dir: &Path) -> io::Result<()> {
+    if let Some(sandbox) = sandbox
         && sandbox.starts_with(work_dir.join("slaves"))
     {
-        remove_tree(&sandbox, work_dir)?;
+        remove_tree(sandbox, work_dir)?;
         if let Some(runs) = sandbox.parent() {
             remove_if_idle(runs);
         }

@@ -1,7 +1,8 @@
 //! A container's run directory holds the files that its launcher and the agent share, so that
 //! either process can die without losing state. The files are `spec.json` (what to run; the
 //! launcher holds a lock on it), `processes` (the PIDs), `status` (the raw wait(2) status of the
-//! command) and `grace` (present during a grace period).
+//! command) and `grace` (present during a grace period). A short task has only lines in a
+//! [ledger](super::ledger) instead.
 
 mod unreadable;
 
@@ -71,6 +72,8 @@ const TMPDIR: &str = "tmpdir.json";
 pub const DISK: &str = "disk.json";
 /// What the container has used.
 pub const CONSUMPTION: &str = "consumption.json";
+/// The user and system CPU seconds that a reused cgroup had when this directory was written.
+pub const EARLIER_CPU: &str = "earlier-cpu.json";
 /// How long the container has run so far, in milliseconds.
 const AGE: &str = "age";
 /// The GPUs that are assigned to the container.
@@ -466,6 +469,7 @@ impl RunDir {
             STOPPING,
             LIMITATION,
             CONSUMPTION,
+            EARLIER_CPU,
             AGE,
             DISK,
         ])

@@ -176,14 +176,30 @@ impl Groups {
         self.updated.lock().remove(container);
     }
 
-    fn limit(&self, record: &GroupRecord, resources: &ContainerResources) -> io::Result<()> {
+    /// Returns the limits of a container with these resources: see [`GroupRecord`].
+    pub fn limits_of(
+        &self,
+        resources: &ContainerResources,
+        is_always_limited: bool,
+        is_confined: bool,
+    ) -> Limits {
         let needed = [Controller::Cpu, Controller::Memory];
-        let is_limited =
-            record.is_confined && needed.iter().all(|it| self.hierarchies.controls(*it));
+        let is_limited = is_confined && needed.iter().all(|it| self.hierarchies.controls(*it));
         let mut limits = self
             .policy
-            .limits(resources, record.is_always_limited || is_limited);
-        limits.pids = self.process_limit(resources).filter(|_| record.is_confined);
+            .limits(resources, is_always_limited || is_limited);
+        limits.pids = self.process_limit(resources).filter(|_| is_confined);
+        limits
+    }
+
+    /// Returns whether a cgroup shows the CPU time and the memory that a command has left in it.
+    pub fn can_measure(&self) -> bool {
+        let needed = [Controller::CpuAccounting, Controller::Memory];
+        needed.iter().all(|it| self.hierarchies.controls(*it))
+    }
+
+    fn limit(&self, record: &GroupRecord, resources: &ContainerResources) -> io::Result<()> {
+        let limits = self.limits_of(resources, record.is_always_limited, record.is_confined);
         self.hierarchies.group(&record.path).set(&limits)
     }
 }

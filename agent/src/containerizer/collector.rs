@@ -7,6 +7,7 @@
 //! not kept.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ pub(super) struct Collector {
 #[derive(Debug)]
 enum Message {
     Collect(ContainerId, RunDir, Millis),
+    CollectShort(ContainerId, PathBuf, Millis),
     FreeExpendable(Vec<ContainerId>, oneshot::Sender<()>),
     FreeYoung,
 }
@@ -111,6 +113,11 @@ impl Collector {
         self.send(Message::Collect(container, run, ended));
     }
 
+    /// Does the same for a sandbox that only a ledger records.
+    pub fn collect_short(&self, container: ContainerId, sandbox: PathBuf, ended: Millis) {
+        self.send(Message::CollectShort(container, sandbox, ended));
+    }
+
     fn send(&self, message: Message) {
         // The receiver outlives this handle.
         let _ = self.sender.send(message);
@@ -160,6 +167,9 @@ impl Task {
             for message in batch {
                 match message {
                     Message::Collect(container, run, at) => ended.add(container, &run, at),
+                    Message::CollectShort(container, sandbox, at) => {
+                        ended.add_short(container, sandbox, at);
+                    }
                     request => requests.push(request),
                 }
             }

@@ -97,11 +97,13 @@ impl ContainerConfig {
 }
 
 impl Containerizer {
-    /// Describes the container of an executor or a task.
+    /// Describes the container of an executor or a task. Without `records_sandbox`, the caller has
+    /// recorded the sandbox in a ledger.
     pub(super) fn config_of(
         &self,
         spec: LaunchSpec,
         templates: Templates,
+        records_sandbox: bool,
     ) -> Result<ContainerConfig, Error> {
         let settings = self.settings();
         let work_dir = &settings.work_dir;
@@ -128,7 +130,9 @@ impl Containerizer {
             parent = Some(pod);
         } else {
             // A pod task's sandbox is removed with the pod's, so it is not recorded.
-            run.record_sandbox(&sandbox.path).map_err(Error::Sandbox)?;
+            if records_sandbox {
+                run.record_sandbox(&sandbox.path).map_err(Error::Sandbox)?;
+            }
             self.record_disk_limit(&run, &spec.resources, &spec.volumes)?;
         }
         let info = spec.container_info.clone().unwrap_or_else(plain);

@@ -15,6 +15,7 @@ use rustix::fs::{StatVfs, statvfs};
 
 use super::disk;
 use super::state::Containerizer;
+use crate::container::ledger;
 use crate::container::run_dir::RunDir;
 use crate::container::stored_owner;
 use crate::fetcher::cache::Cache;
@@ -81,10 +82,14 @@ impl Containerizer {
         let owners = view.runs().map(|run| (&run.container, run.owner.as_ref()));
         let owners: BTreeMap<_, _> = owners.collect();
         let mut entries = Vec::new();
+        let short = ledger::sandboxes(&self.settings().work_dir);
+        let mut sandboxes = BTreeMap::from_iter(short.map(|it| (it.container, it.sandbox)));
         for container in RunDir::list(&self.settings().containers_dir())? {
-            let Some(sandbox) = self.run_dir(&container).sandbox() else {
-                continue;
-            };
+            if let Some(sandbox) = self.run_dir(&container).sandbox() {
+                sandboxes.insert(container, sandbox);
+            }
+        }
+        for (container, sandbox) in sandboxes {
             let mut entry = match running.get(&container) {
                 Some(space) => Entry::new(Kind::Task, space.bytes),
                 None => Entry::new(Kind::FinishedTask, size_of(&sandbox)),

@@ -10,7 +10,8 @@ use caprock_process::clock;
 
 use super::counts::Counts;
 use super::deletions::{Cause, Deletions};
-use crate::container::removal::remove;
+use crate::container::ledger;
+use crate::container::removal::{remove, remove_sandbox};
 use crate::container::run_dir::RunDir;
 
 type Key = (Millis, ContainerId);
@@ -20,6 +21,10 @@ pub(super) struct Ended {
     work_dir: PathBuf,
     /// The containers in the order of their termination, with their size once it is measured.
     containers: BTreeMap<Key, Option<Space>>,
+    /// The sandboxes of those containers that only a ledger records.
+    short: BTreeMap<ContainerId, PathBuf>,
+    /// Whether a ledger may have lost its last sandbox.
+    has_obsolete_ledgers: bool,
     counts: Arc<Counts>,
     deletions: Arc<Deletions>,
 }
@@ -30,6 +35,8 @@ impl Ended {
         let mut this = Self {
             work_dir: work_dir.to_owned(),
             containers: BTreeMap::new(),
+            short: BTreeMap::new(),
+            has_obsolete_ledgers: false,
             counts,
             deletions,
         };
@@ -48,6 +55,18 @@ impl Ended {
             Ok(true) => {}
             Err(error) => tracing::warn!(%container, %error, "cannot record a container's exit"),
         }
+        self.insert((ended, container));
+    }
+
+    /// Adds a short task. It has a run directory only for secrets or temporary files.
+    pub fn add_short(&mut self, container: ContainerId, sandbox: PathBuf, ended: Millis) {
+        let run = self.run_dir(&container);
+        if run.path().exists()
+            && let Err(error) = run.remove()
+        {
+            tracing::warn!(%container, %error, "cannot remove a run directory");
+        }
+        self.short.insert(container.clone(), sandbox);
         self.insert((ended, container));
     }
 
@@ -112,13 +131,15 @@ impl Ended {
 
     fn size_of(&mut self, key: Key) -> Space {
         let (container, run) = (key.1.clone(), self.run_dir(&key.1));
+        let short = self.short.get(&container);
         *self
             .containers
             .entry(key)
             .or_default()
             .get_or_insert_with(|| {
                 let mut usage = caprock_process::tree::Usage::default();
-                if let Some(Err(error)) = run.sandbox().map(|sandbox| usage.add(&sandbox)) {
+                let sandbox = short.cloned().or_else(|| run.sandbox());
+                if let Some(Err(error)) = sandbox.map(|sandbox| usage.add(&sandbox)) {
                     tracing::warn!(%container, %error, "cannot measure all of a sandbox");
                 }
                 let (bytes, inodes) = (usage.bytes, usage.inodes);
@@ -131,10 +152,12 @@ impl Ended {
         let (mut removed, mut is_changed) = (0, false);
         for key @ (_, container) in keys {
             let run = self.run_dir(container);
-            if let Some(sandbox) = run.sandbox() {
+            let short = self.short.get(container).cloned();
+            if let Some(sandbox) = short.clone().or_else(|| run.sandbox()) {
                 is_changed |= self.deletions.add(sandbox, cause);
             }
-            if let Err(error) = remove(&run, &self.work_dir) {
+            let outcome = remove_sandbox(short.as_deref(), &self.work_dir);
+            if let Err(error) = outcome.and_then(|()| remove(&run, &self.work_dir)) {
                 self.counts.removals_failed.add_one();
                 tracing::warn!(%container, %error, "cannot remove a sandbox; will retry");
                 // What is left, such as a mount, frees nothing, so other sandboxes get their turn.
@@ -142,10 +165,14 @@ impl Ended {
                 continue;
             }
             self.containers.remove(key);
+            self.short.remove(container);
             self.counts.removals_succeeded.add_one();
             removed += 1;
         }
         self.counts.removals_pending.set(self.containers.len());
+        if removed > 0 || self.has_obsolete_ledgers {
+            self.has_obsolete_ledgers = !ledger::remove_obsolete(&self.work_dir);
+        }
         if is_changed && let Err(error) = self.deletions.save() {
             tracing::warn!(%error, "cannot record the deleted sandboxes");
         }
@@ -159,7 +186,7 @@ impl Ended {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::fs::{self, File};
 
     use super::*;
     use crate::container::removal::{remove_all, remove_tree};
@@ -280,6 +307,28 @@ mod tests {
         run.mark_results().unwrap();
         remove_all(work.path());
         assert!(runs.path.exists(), "its results are not stored yet");
+    }
+
+    #[test]
+    fn short_task_loses_its_run_directory_first_and_its_ledger_last() {
+        let work = tempfile::tempdir().unwrap();
+        let spec = launch_spec("c1");
+        let sandbox = Sandbox::of_run(work.path(), &spec).unwrap();
+        let path = ledger::path_of(work.path(), "l1");
+        let ledger = ledger::Ledger::create(&path, Path::new("root/l1")).unwrap();
+        ledger
+            .record_sandbox("c1", &sandbox.path, Millis(5))
+            .unwrap();
+        File::from(ledger.share().unwrap()).unlock().unwrap();
+        sandbox.create(None).unwrap();
+        let run = RunDir::new(&work.path().join("containers"), &spec.container);
+        fs::create_dir_all(run.path().join("temporary-tmp")).unwrap();
+
+        let mut ended = resume(work.path());
+        ended.add_short(spec.container, sandbox.path.clone(), Millis(5));
+        assert!(!run.path().exists() && sandbox.path.exists() && path.exists());
+        ended.expire(DurationMs(1_000));
+        assert!(!sandbox.path.exists() && !path.exists());
     }
 
     #[test]

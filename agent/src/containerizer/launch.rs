@@ -1,8 +1,7 @@
 //! Launches a container and waits for it to exit. All kinds of containers use this path.
 
-use std::iter;
+use std::path::PathBuf;
 use std::pin::pin;
-use std::process::Command;
 use std::time::Duration;
 
 use caprock_agent_core::launch_subject::Subject;
@@ -20,13 +19,14 @@ use super::error::Error;
 use super::launchers::{Launcher, Request};
 use super::prepare::Prepared;
 use super::rootfs::Provided;
+use super::short::Outcome;
 use super::state::Containerizer;
 use super::subject;
 use super::templates::Templates;
+use crate::container::ledger::ShortExit;
 use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
 use crate::container::signal;
-use crate::launcher::FORK_SERVER;
 
 /// Pulls that finish faster than this are not reported to the state machine.
 const QUICK_PULL: Duration = Duration::from_secs(1);
@@ -43,6 +43,16 @@ pub(super) struct Started {
     pub networks: Vec<NetworkInfo>,
 }
 
+/// The result of a successful launch.
+#[derive(Debug)]
+enum Launched {
+    Started(Started),
+    /// A short task has already exited.
+    Exited(ShortExit),
+    /// The launcher of a short task was killed.
+    Lost,
+}
+
 /// The most severe signal that the container was sent.
 pub(super) type Signals = watch::Receiver<Option<Signal>>;
 
@@ -53,11 +63,13 @@ impl Containerizer {
         let needed = subject::of_launch(&spec, self.settings().tools.engine.is_some());
         // The launch is boxed, because its future is much larger than that of the wait.
         match Box::pin(self.start_when_able(spec, &needed, signals)).await {
-            Ok(Started {
+            Ok(Launched::Exited(exit)) => self.ended_short(container, exit).await,
+            Ok(Launched::Lost) => self.ended(&container).await,
+            Ok(Launched::Started(Started {
                 mut launcher,
                 processes,
                 networks,
-            }) => {
+            })) => {
                 // Store the PIDs first, so that the container can be signalled as soon as it is
                 // reported.
                 self.deliver_pending(&container, processes);
@@ -90,7 +102,7 @@ impl Containerizer {
         spec: LaunchSpec,
         needed: &Subject,
         signals: Signals,
-    ) -> Result<Started, Error> {
+    ) -> Result<Launched, Error> {
         if let Some(pause) = spec.pause {
             let mut signals = signals.clone();
             tokio::select! {
@@ -103,8 +115,7 @@ impl Containerizer {
             let permit = self.admit(&mut waits).await?;
             let attempt = async {
                 let (spec, templates) = self.with_secrets(spec.clone(), signals.clone()).await?;
-                let describe = |this: &Self| this.config_of(spec, templates);
-                self.start(describe, signals.clone()).await
+                self.start_once(spec, templates, signals.clone()).await
             };
             let error = match permit.during(Box::pin(attempt)).await {
                 Ok(started) => return Ok(started),
@@ -116,6 +127,32 @@ impl Containerizer {
             }
             self.outwait(&spec, error, &mut waits).await?;
         }
+    }
+
+    /// Makes one attempt, on a reused launcher if the task is short.
+    async fn start_once(
+        &self,
+        spec: LaunchSpec,
+        templates: Templates,
+        signals: Signals,
+    ) -> Result<Launched, Error> {
+        let Some(groups) = self.groups_for_short(&spec) else {
+            let describe = |this: &Self| this.config_of(spec, templates, true);
+            let started = Box::pin(self.start(describe, signals)).await;
+            return started.map(Launched::Started);
+        };
+        let start = Box::pin(self.start_short(spec, templates, groups, signals));
+        Ok(
+            match self.suspect_if_slow(Subject::Commands, start).await? {
+                Outcome::Exited(exit) => Launched::Exited(exit),
+                Outcome::Lost => Launched::Lost,
+                Outcome::Started(launcher, processes) => Launched::Started(Started {
+                    launcher,
+                    processes,
+                    networks: Vec::new(),
+                }),
+            },
+        )
     }
 
     /// Delivers tokens, replaces references to secrets with values, and separates the templates.
@@ -286,15 +323,6 @@ impl Containerizer {
         self.suspect_if_slow(subject, start).await
     }
 
-    fn fork_server_command(&self) -> Command {
-        let groups = self.settings().tools.groups.as_ref().ok();
-        let cgroup = groups.map(|groups| groups.launchers().into());
-        let mut command = self.launcher_command(iter::once(FORK_SERVER.into()).chain(cgroup));
-        // The C library would map a heap for each thread of each launcher, which hardly uses it.
-        command.env("MALLOC_ARENA_MAX", "1");
-        command
-    }
-
     async fn suspect_if_slow<T>(&self, subject: Subject, start: impl Future<Output = T>) -> T {
         let mut start = pin!(start);
         loop {
@@ -316,6 +344,39 @@ impl Containerizer {
         }
     }
 
+    /// Reports the start and the exit of a short task, which has left nothing to clean up.
+    async fn ended_short(&self, container: ContainerId, exit: ShortExit) {
+        let wait_status = Some(exit.status);
+        self.release(&container, wait_status);
+        let sandbox = || self.shared.short_sandboxes.lock().get(&container).cloned();
+        let prologue_failed = has_prologue_failed(sandbox, wait_status);
+        self.notify(Input::ContainerStarted {
+            container: container.clone(),
+            pid: exit.pid,
+            networks: Vec::new(),
+        })
+        .await;
+        self.notify(Input::ContainerExited {
+            container,
+            wait_status,
+            limitation: None,
+            used: exit.used,
+            prologue_failed,
+        })
+        .await;
+    }
+
+    /// Frees the GPUs of a container that has exited, and notifies those who wait for it.
+    fn release(&self, container: &ContainerId, wait_status: Option<i32>) {
+        self.settings().tools.gpus.release(container);
+        self.shared
+            .exits
+            .remember(vec![container.to_string()], wait_status);
+        if let Some(live) = self.live().remove(container) {
+            live.exit.send_replace(Some(wait_status));
+        }
+    }
+
     /// Reports the exit of a container whose launcher has exited.
     pub(super) async fn ended(&self, container: &ContainerId) {
         let run = self.run_dir(container);
@@ -327,14 +388,8 @@ impl Containerizer {
         if run.sandbox().is_none() || !self.can_defer_cleanup(&run, container.as_str()) {
             self.clean_up(&run).await;
         }
-        self.settings().tools.gpus.release(container);
         let wait_status = run.status();
-        self.shared
-            .exits
-            .remember(vec![container.to_string()], wait_status);
-        if let Some(live) = self.live().remove(container) {
-            live.exit.send_replace(Some(wait_status));
-        }
+        self.release(container, wait_status);
         if wait_status.is_none() {
             tracing::warn!(%container, "the launcher was killed");
         }
@@ -344,7 +399,7 @@ impl Containerizer {
             wait_status,
             limitation: limitation_of(&run),
             used: run.consumption(),
-            prologue_failed: has_prologue_failed(&run, wait_status),
+            prologue_failed: has_prologue_failed(|| run.directory(), wait_status),
         })
         .await;
     }
@@ -352,9 +407,12 @@ impl Containerizer {
 
 /// Returns whether a container has exited with the code and the mark of a job's failed prologue.
 /// The task controls that file, so it is neither opened nor followed.
-pub(super) fn has_prologue_failed(run: &RunDir, wait_status: Option<i32>) -> bool {
+pub(super) fn has_prologue_failed(
+    sandbox: impl FnOnce() -> Option<PathBuf>,
+    wait_status: Option<i32>,
+) -> bool {
     let failure = wait_status.and_then(|it| ExitReport::of_wait_status(it).as_prologue_failure());
-    let Some(sandbox) = failure.and_then(|_| run.directory()) else {
+    let Some(sandbox) = failure.and_then(|_| sandbox()) else {
         return false;
     };
     match sandbox.join(PrologueFailure::MARK).symlink_metadata() {

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net;
 use std::pin::pin;
 use std::process::{Command, Stdio};
@@ -12,17 +12,18 @@ use caprock_process::pauses;
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
 use rustix::process::Signal;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Interest};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Interest};
 use tokio::net::UnixStream;
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::error::Error;
-use crate::container::order::Order;
+use crate::container::ledger::{Ledger, ShortExit};
+use crate::container::order::{Order, ShortTask, Work, send_with};
 use crate::container::run_dir::{Found, Processes, RunDir};
 
 /// A buffer size that fits a typical reply from a launcher. It is small because every running
 /// container has such a buffer.
-const ANSWER_BYTES: usize = 64;
+const ANSWER_BYTES: usize = 192;
 
 /// A fork server that takes longer to fork a launcher is replaced. The time doubles with each
 /// attempt, so that launches also succeed on a machine that is merely slow.
@@ -30,20 +31,73 @@ const FORK_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a container is ordered before its launch fails.
 const ATTEMPTS: u32 = 5;
 
+/// The answer of a reused launcher to a task.
+#[derive(Debug)]
+pub(super) enum Answer {
+    /// The command has exited. After its last task, the launcher exits too.
+    Exited { exit: ShortExit, is_last: bool },
+    /// The container has a run directory, and the launcher exits with it.
+    Started(Processes),
+}
+
+impl Answer {
+    fn parse(line: &str) -> Option<Self> {
+        match line.split_once(' ')? {
+            ("started", pids) => Processes::parse(pids).map(Self::Started),
+            (word @ ("exited" | "last"), exit) => Some(Self::Exited {
+                exit: serde_json::from_str(exit).ok()?,
+                is_last: word == "last",
+            }),
+            _ => None,
+        }
+    }
+}
+
 /// A launcher that this agent has ordered. Its socket closes when it exits.
 #[derive(Debug)]
 pub(super) struct Launcher(BufReader<UnixStream>);
 
 impl Launcher {
-    /// Waits until the command has started. If it has not, the launcher has exited when this
-    /// returns, so that its files can be removed.
+    /// Waits until the command has started.
     async fn started(&mut self) -> Result<Processes, Error> {
+        self.answer(|line| line.strip_prefix("started ").and_then(Processes::parse))
+            .await
+    }
+
+    /// Gives a task and its `stdout` and `stderr` to an idle launcher, and waits for the answer.
+    pub async fn run(&mut self, task: &ShortTask, logs: [File; 2]) -> Result<Answer, Error> {
+        if let Err(error) = self.send_task(task, &logs).await {
+            return Err(if is_closed(&error) {
+                not_received()
+            } else {
+                Error::io("start the command", error)
+            });
+        }
+        drop(logs);
+        self.answer(Answer::parse).await
+    }
+
+    async fn send_task(&mut self, task: &ShortTask, logs: &[File; 2]) -> io::Result<()> {
+        let (line, files) = (task.encode()?, [logs[0].as_fd(), logs[1].as_fd()]);
+        let socket = self.0.get_ref();
+        let first = socket.async_io(Interest::WRITABLE, || send_with(socket, &line, &files));
+        let sent = first.await?;
+        self.0.get_mut().write_all(&line[sent..]).await
+    }
+
+    /// Waits for the next line. After an error, the launcher has exited when this returns, so that
+    /// its files can be removed.
+    async fn answer<T: Send>(&mut self, parse: fn(&str) -> Option<T>) -> Result<T, Error> {
         let mut line = String::new();
         let read = self.0.read_line(&mut line).await;
-        if let Some(processes) = line.strip_prefix("started ").and_then(Processes::parse) {
-            return Ok(processes);
+        if let Some(answer) = parse(&line) {
+            return Ok(answer);
         }
         self.exited().await;
+        // The kernel reports a reset only if the launcher has not read all of a task.
+        if read.as_ref().is_err_and(is_closed) {
+            return Err(not_received());
+        }
         read.map_err(|error| Error::Aborted(format!("Failed to start the launcher: {error}")))?;
         Err(match line.trim_end().split_once(' ') {
             Some(("error", cause)) => Error::Reported(cause.to_owned()),
@@ -81,6 +135,16 @@ pub(super) struct Request {
     pub stderr: File,
 }
 
+impl Request {
+    fn work(&self) -> io::Result<Work> {
+        Ok(Work::Container {
+            spec_path: self.run.spec_path(),
+            stdout: self.stdout.try_clone()?.into(),
+            stderr: self.stderr.try_clone()?.into(),
+        })
+    }
+}
+
 impl ForkServer {
     /// Starts a container, unless it is signalled before a launcher has taken it. `command` starts
     /// the server if necessary.
@@ -113,6 +177,37 @@ impl ForkServer {
         Err(Error::LauncherSilent)
     }
 
+    /// Starts a launcher for short tasks. It runs nothing until it receives one, so this can be
+    /// repeated or cancelled at any point.
+    pub async fn fork_reusable(
+        &self,
+        ledger: &Ledger,
+        command: impl Fn() -> Command,
+    ) -> Result<Launcher, Error> {
+        let failed = |error: io::Error| Error::io("start the launcher", error);
+        for number in 0..ATTEMPTS {
+            let timeout = FORK_TIMEOUT * (1 << number);
+            let ledger = ledger.share().map_err(failed)?;
+            let ordered = self.order(Work::Series { ledger }, timeout, &command).await;
+            let (mut launcher, server) = match ordered {
+                Err(error) if is_closed(&error) => continue,
+                ordered => ordered.map_err(failed)?,
+            };
+            let ready = launcher.answer(|line| (line == "ready\n").then_some(()));
+            let answered = pauses::timeout(timeout, ready).await;
+            match answered {
+                Ok(Err(Error::LauncherSilent)) => {
+                    tracing::warn!("the fork server exited before it had started a launcher");
+                }
+                Ok(ready) => return ready.map(|()| launcher),
+                Err(_) => server.kill(),
+            }
+        }
+        Err(Error::Aborted(
+            "the fork server does not respond".to_owned(),
+        ))
+    }
+
     /// Lets the server exit once it has taken the orders that it has received.
     pub async fn stop(&self) {
         *self.0.lock().await = None;
@@ -124,7 +219,9 @@ impl ForkServer {
         timeout: Duration,
         command: &impl Fn() -> Command,
     ) -> Result<(Launcher, Processes), Error> {
-        let ordered = self.order(request, timeout, command).await;
+        let work = request.work();
+        let work = work.map_err(|error| Error::io("start the launcher", error))?;
+        let ordered = self.order(work, timeout, command).await;
         let (mut launcher, server) = ordered.map_err(|error| match is_closed(&error) {
             true => Error::LauncherSilent,
             false => Error::io("start the launcher", error),
@@ -147,7 +244,7 @@ impl ForkServer {
     /// Sends an order. Returns the future launcher, and the server that has the order.
     async fn order(
         &self,
-        request: &Request,
+        work: Work,
         timeout: Duration,
         command: &impl Fn() -> Command,
     ) -> io::Result<(Launcher, ServerProcess)> {
@@ -155,10 +252,8 @@ impl ForkServer {
         let (ours, theirs) = net::UnixStream::pair()?;
         let launcher = Launcher(BufReader::with_capacity(ANSWER_BYTES, register(ours)?));
         let order = Order {
-            spec_path: request.run.spec_path(),
             reply: theirs.into(),
-            stdout: request.stdout.try_clone()?.into(),
-            stderr: request.stderr.try_clone()?.into(),
+            work,
         };
         if let Some(server) = current.as_ref().filter(|it| !it.process.has_ended()) {
             match pauses::timeout(timeout, send(&order, &server.socket)).await {
@@ -173,6 +268,12 @@ impl ForkServer {
         send(&order, &server.socket).await?;
         Ok((launcher, server.process.clone()))
     }
+}
+
+/// Returns the error for a task whose launcher was killed while it was idle. As after a shortage,
+/// the command has certainly not run, and the launch is repeated.
+fn not_received() -> Error {
+    Error::LauncherLacks("the launcher exited before it had received the task".to_owned())
 }
 
 /// Keeps any launcher from starting a container. Returns false if one has already taken it.

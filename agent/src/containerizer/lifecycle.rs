@@ -23,6 +23,7 @@ use super::error::Error;
 use super::exits::Exits;
 use super::image_collector;
 use super::launchers::ForkServer;
+use super::reusable::Idle;
 use super::settings::Settings;
 use super::state::{Containerizer, Live, Sessions, Shared};
 use crate::container::run_dir::{Grace, LaunchInfo, RunDir};
@@ -61,6 +62,8 @@ impl Containerizer {
                 exits: Exits::default(),
                 collector,
                 fork_server: ForkServer::default(),
+                idle: Idle::default(),
+                short_sandboxes: Mutex::default(),
                 descriptors: Descriptors::default(),
                 counts,
                 store,
@@ -115,14 +118,7 @@ impl Containerizer {
             return;
         };
         groups.note(container, resources);
-        let (groups, run) = (Arc::clone(groups), self.run_dir(container));
-        let container = container.clone();
-        // Lowering the limit can block while memory is reclaimed.
-        tokio::task::spawn_blocking(move || {
-            if let Err(error) = groups.apply(&container, &run) {
-                tracing::warn!(%container, %error, "cannot update container limits");
-            }
-        });
+        self.apply_limits(groups, container);
     }
 
     /// Sets a container's memory limit until its tasks change.
@@ -145,8 +141,11 @@ impl Containerizer {
     /// garbage collection.
     pub fn collect(&self, container: &ContainerId) {
         let (run, ended) = (self.run_dir(container), clock::now());
+        let short = self.shared.short_sandboxes.lock().remove(container);
         // This prevents further nested launches.
-        if let Err(error) = run.abandon() {
+        if short.is_none()
+            && let Err(error) = run.abandon()
+        {
             tracing::warn!(%container, %error, "cannot mark a container as terminated");
         }
         self.shared.exits.given_up();
@@ -155,6 +154,12 @@ impl Containerizer {
             groups.forget(container);
         }
         let (this, container) = (self.clone(), container.clone());
+        if let Some(sandbox) = short {
+            return this
+                .shared
+                .collector
+                .collect_short(container, sandbox, ended);
+        }
         if !this.has_nested(&container) && run.group().is_none() && run.engine().is_none() {
             return this.shared.collector.collect(container, run, ended);
         }

@@ -26,6 +26,8 @@ impl Containerizer {
     pub async fn probe(&self, stored: &[StoredContainer]) -> (Vec<ContainerProbe>, Survivors) {
         let mut probes = Vec::new();
         let mut survivors = Survivors::default();
+        let checkpointed = stored.iter().map(|it| it.container.clone()).collect();
+        let short = self.recover_short(checkpointed).await;
         for known in stored {
             let container = known.container.clone();
             let run = self.run_dir(&container);
@@ -37,9 +39,21 @@ impl Containerizer {
                 was_signalled: run.was_signalled(),
                 limitation: launch::limitation_of(&run),
                 used: run.consumption(),
-                prologue_failed: launch::has_prologue_failed(&run, wait_status),
+                prologue_failed: launch::has_prologue_failed(|| run.directory(), wait_status),
                 networks: self.networks_of(known),
             };
+            if let Some(entry) = short.get(&container)
+                && let Some(exit) = entry.exit
+            {
+                self.settings().tools.gpus.release(&container);
+                let sandbox = || Some(entry.sandbox.clone());
+                probes.push(ContainerProbe {
+                    used: exit.used,
+                    prologue_failed: launch::has_prologue_failed(sandbox, Some(exit.status)),
+                    ..probe(false, None, Some(exit.status))
+                });
+                continue;
+            }
             match Watch::open(&run).await {
                 Ok(watch) => {
                     let attached = known.parent.as_ref().unwrap_or(&container);

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::iter;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -15,19 +17,21 @@ use rustix::process::Signal;
 use tokio::sync::{mpsc, watch as channel};
 use tokio::task::AbortHandle;
 
+use super::cgroups::Groups;
 use super::collector::Collector;
 use super::counts::Counts;
 use super::descriptors::Descriptors;
 use super::enclosures::Enclosures;
 use super::exits::{ContainerPath, Exit, Exits};
 use super::launchers::ForkServer;
+use super::reusable::Idle;
 use super::settings::Settings;
 use super::streams::SessionInput;
 use crate::container::command_tree::CommandTree;
 use crate::container::run_dir::{LaunchInfo, Processes, RunDir};
 use crate::container::signal;
 use crate::inbox::Inbox;
-use crate::launcher::OPEN_FILES;
+use crate::launcher::{FORK_SERVER, OPEN_FILES};
 use crate::processes::Identity;
 use crate::store::Store;
 
@@ -57,6 +61,9 @@ pub(super) struct Shared {
     pub exits: Exits,
     pub collector: Collector,
     pub fork_server: ForkServer,
+    pub idle: Idle,
+    /// The sandboxes that only a ledger records, until the state machine releases them.
+    pub short_sandboxes: Mutex<BTreeMap<ContainerId, PathBuf>>,
     pub descriptors: Descriptors,
     pub counts: Arc<Counts>,
     pub store: Store,
@@ -208,6 +215,28 @@ impl Containerizer {
             // With this variable, an OCI runtime waits until the container reports to systemd.
             .env_remove("NOTIFY_SOCKET");
         command
+    }
+
+    /// Builds the command that starts the fork server.
+    pub(super) fn fork_server_command(&self) -> std::process::Command {
+        let groups = self.settings().tools.groups.as_ref().ok();
+        let cgroup = groups.map(|groups| groups.launchers().into());
+        let mut command = self.launcher_command(iter::once(FORK_SERVER.into()).chain(cgroup));
+        // The C library would map a heap for each thread of each launcher, which hardly uses it.
+        command.env("MALLOC_ARENA_MAX", "1");
+        command
+    }
+
+    /// Applies a container's latest resources to its cgroup, if they have changed.
+    pub(super) fn apply_limits(&self, groups: &Arc<Groups>, container: &ContainerId) {
+        let (groups, run) = (Arc::clone(groups), self.run_dir(container));
+        let container = container.clone();
+        // Lowering the limit can block while memory is reclaimed.
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = groups.apply(&container, &run) {
+                tracing::warn!(%container, %error, "cannot update container limits");
+            }
+        });
     }
 
     /// Returns the run directory and launch information of a running container.

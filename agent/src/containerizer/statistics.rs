@@ -7,7 +7,7 @@ use caprock_process::clock;
 use caprock_proto::mesos::v1::ResourceStatistics;
 
 use super::state::Containerizer;
-use crate::container::run_dir::Processes;
+use crate::container::run_dir::{EARLIER_CPU, Processes, RunDir};
 use crate::processes::{self, Process};
 
 impl Containerizer {
@@ -33,10 +33,11 @@ impl Containerizer {
 
     /// Measures any container, given its IDs from the outermost.
     pub fn measure_path(&self, id: &[String], running: &[Processes]) -> Usage {
-        let found = self.find_running(id).and_then(|(_, spec)| spec.group);
-        if let (Some(paths), Ok(groups)) = (found, &self.settings().tools.groups) {
+        let found = self.find_running(id);
+        let found = found.and_then(|(run, spec)| Some((run, spec.group?)));
+        if let (Some((run, paths)), Ok(groups)) = (found, &self.settings().tools.groups) {
             match groups.group(&paths.container).usage() {
-                Ok(usage) => return usage,
+                Ok(usage) => return without_earlier_tasks(usage, &run),
                 // The container may have just exited.
                 Err(error) => tracing::debug!(%error, "cannot read cgroup statistics"),
             }
@@ -46,6 +47,16 @@ impl Containerizer {
             ..Usage::default()
         }
     }
+}
+
+/// Subtracts the CPU time of the short tasks that have used the container's cgroup before it.
+fn without_earlier_tasks(mut usage: Usage, run: &RunDir) -> Usage {
+    if let Some((user, system)) = run.read_record::<(f64, f64)>(EARLIER_CPU) {
+        let used = &mut usage.statistics;
+        used.cpus_user_time_secs = Some((used.cpus_user_time_secs() - user).max(0.0));
+        used.cpus_system_time_secs = Some((used.cpus_system_time_secs() - system).max(0.0));
+    }
+    usage
 }
 
 /// Sums over the processes that descend from launchers.

@@ -1,6 +1,7 @@
 //! Waits for, and signals, the processes below the launcher.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
@@ -30,11 +31,17 @@ pub(super) fn wait_for(child: u32) -> io::Result<i32> {
     }
 }
 
+/// Returns a descriptor that becomes readable when a process exits.
+pub(super) fn pidfd_of(process: u32) -> io::Result<OwnedFd> {
+    let pid = i32::try_from(process).ok().and_then(Pid::from_raw);
+    let pid = pid.ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(pidfd_open(pid, PidfdFlags::empty())?)
+}
+
 /// Waits for a process without reaping it. Returns false on a timeout, and on any error.
 pub(super) fn exits_within(child: u32, timeout: Duration) -> bool {
     let wait = || {
-        let pid = Pid::from_raw(child.try_into().ok()?)?;
-        let pidfd = pidfd_open(pid, PidfdFlags::empty()).ok()?;
+        let pidfd = pidfd_of(child).ok()?;
         let timeout = timeout.try_into().ok()?;
         poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&timeout)).ok()
     };

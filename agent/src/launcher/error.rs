@@ -18,6 +18,8 @@ pub enum Error {
     Usage,
     #[error("the pod has no cgroup")]
     PodWithoutCgroup,
+    #[error("the short task has no cgroup")]
+    SeriesWithoutCgroup,
     #[error("the container has not started")]
     NotStarted,
     /// The error of a forked child.

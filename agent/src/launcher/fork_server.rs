@@ -13,14 +13,14 @@ use fork::Fork;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::net::Shutdown;
-use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
+use rustix::stdio::dup2_stdin;
 
 use super::children::has_children;
 use super::error::Error;
 use super::supervision::{self, Agent};
 use super::turns::Turns;
-use super::{group, shutdown};
-use crate::container::order::Order;
+use super::{group, output, series, shutdown};
+use crate::container::order::{Order, Work};
 
 /// How long an exited launcher may remain a zombie. The agent does not wait for this.
 const REAP_INTERVAL: Timespec = Timespec {
@@ -42,7 +42,8 @@ pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
     let turns = Turns::new().map_err(|error| Error::io("create a socket", error))?;
     let server = rustix::process::getpid();
     while let Some(order) = next_order().map_err(|error| Error::io("receive a container", error))? {
-        let agent = Agent::new(&order.reply, server);
+        let Order { reply, work } = order;
+        let agent = Agent::new(&reply, server);
         // The move is tried for each order until it succeeds, so that the agent receives the cause.
         let forked = launchers
             .map_or(Ok(()), group::enter_launchers)
@@ -50,7 +51,7 @@ pub(super) fn run(mut launchers: Option<&Path>) -> Result<(), Error> {
             .and_then(|()| fork::fork().map_err(|error| Error::io("start the launcher", error)));
         match forked {
             Ok(Fork::Parent(_)) => {}
-            Ok(Fork::Child) => launch(&order, &agent, &turns),
+            Ok(Fork::Child) => launch(work, &agent, &turns),
             Err(error) => agent.report_failure(&error),
         }
     }
@@ -74,14 +75,24 @@ fn next_order() -> io::Result<Option<Order>> {
     }
 }
 
-/// Runs the container and exits. The exit closes the reply socket, which is how the agent learns of
-/// it.
-fn launch(order: &Order, agent: &Agent<'_>, turns: &Turns) -> ! {
+/// Does the work and exits. The exit closes the reply socket, which is how the agent learns of it.
+fn launch(work: Work, agent: &Agent<'_>, turns: &Turns) -> ! {
     shutdown::forget_signal();
-    let outcome = set_streams(order)
-        .map_err(|error| Error::io("redirect the output", error))
-        .inspect_err(|error| agent.report_failure(error))
-        .and_then(|()| supervision::run(&order.spec_path, agent, turns));
+    let report = |error: &Error| agent.report_failure(error);
+    let outcome = replace_stdin()
+        .map_err(|error| Error::io("redirect the input", error))
+        .inspect_err(report)
+        .and_then(|()| match work {
+            Work::Container {
+                spec_path,
+                stdout,
+                stderr,
+            } => {
+                output::use_logs(&stdout, &stderr).inspect_err(report)?;
+                supervision::run(&spec_path, agent, turns)
+            }
+            Work::Series { ledger } => series::run(ledger.into(), agent, turns),
+        });
     if let Err(error) = &outcome {
         eprintln!("caprock launch: {error}");
     }
@@ -89,9 +100,7 @@ fn launch(order: &Order, agent: &Agent<'_>, turns: &Turns) -> ! {
     signal_hook::low_level::exit(i32::from(outcome.is_err()))
 }
 
-/// Also replaces stdin, so that the agent can notice the death of the server on its socket.
-fn set_streams(order: &Order) -> io::Result<()> {
-    dup2_stdin(File::open("/dev/null")?)?;
-    dup2_stdout(&order.stdout)?;
-    Ok(dup2_stderr(&order.stderr)?)
+/// Closes the server's socket, so that the agent can notice the death of the server on it.
+fn replace_stdin() -> io::Result<()> {
+    Ok(dup2_stdin(File::open("/dev/null")?)?)
 }

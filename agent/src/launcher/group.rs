@@ -3,9 +3,10 @@
 use std::io::{self, PipeWriter};
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use caprock_cgroups::Cgroup;
+use caprock_cgroups::{Cgroup, Kept};
 use caprock_runtime::Bundle;
 
 use super::charge::Charge;
@@ -37,6 +38,8 @@ pub(super) struct Group {
     /// The cgroup of a check or a session, inside the container's.
     enclosure: Option<Cgroup>,
     pub charge: Charge,
+    /// The open files of a cgroup that is used for many commands.
+    pub kept: Option<Arc<Kept>>,
 }
 
 /// The thread that watches for OOM kills. Dropping this stops it.
@@ -58,6 +61,26 @@ impl Group {
         Self::open_at(&paths.container, paths)
     }
 
+    /// Opens a new cgroup for many plain commands.
+    pub fn keep(paths: &GroupPaths) -> Result<(Self, Arc<Kept>), Error> {
+        let mut group = Self::open(paths)?;
+        let kept = Kept::open(&group.container.plain(), &group.launchers.plain());
+        let kept = Arc::new(kept.map_err(failed)?);
+        group.kept = Some(Arc::clone(&kept));
+        Ok((group, kept))
+    }
+
+    /// Removes the container's cgroup.
+    pub fn remove(&self) -> Result<(), Error> {
+        self.container.remove().map_err(failed)
+    }
+
+    /// Returns the user and the system CPU time of all commands so far, as statistics report them.
+    pub fn cpu_seconds(&self) -> io::Result<(f64, f64)> {
+        let used = self.container.usage()?.statistics;
+        Ok((used.cpus_user_time_secs(), used.cpus_system_time_secs()))
+    }
+
     /// Returns the cgroup that a command must enter to run inside another container, or `None` if
     /// the runtime moves it there.
     pub fn of_inside(bundle: &Bundle, paths: Option<&GroupPaths>) -> Result<Option<Self>, Error> {
@@ -77,6 +100,7 @@ impl Group {
             container: hierarchies.group(container),
             launchers: hierarchies.group(&paths.launchers),
             enclosure: paths.enclosure.as_ref().map(|it| hierarchies.group(it)),
+            kept: None,
         })
     }
 
@@ -93,7 +117,10 @@ impl Group {
     /// Enters the cgroup of a command that runs without an OCI runtime, so that this thread can
     /// start it there. It stays in the launchers' cgroup in the hierarchies that it does not use.
     pub fn enter_plain(&self) -> Result<(), Error> {
-        self.container.plain().enter().map_err(failed)
+        match &self.kept {
+            Some(kept) => kept.enter().map_err(failed),
+            None => self.container.plain().enter().map_err(failed),
+        }
     }
 
     /// Like [`Self::enter_plain`], but does `first` outside the cgroup. That may change which files
@@ -102,6 +129,11 @@ impl Group {
         &self,
         first: impl FnOnce() -> Result<T, Error>,
     ) -> Result<T, Error> {
+        if let Some(kept) = &self.kept {
+            let outcome = first()?;
+            kept.enter().map_err(failed)?;
+            return Ok(outcome);
+        }
         let entrance = self.container.plain().entrance().map_err(failed)?;
         let outcome = first()?;
         entrance.enter().map_err(failed)?;
@@ -111,7 +143,10 @@ impl Group {
     /// Returns to the launchers' cgroup. This is also needed after another thread has entered,
     /// because the OOM score, and in v2 the cgroup, belong to the whole process.
     pub fn leave_plain(&self) -> Result<(), Error> {
-        self.launchers.plain().enter().map_err(failed)
+        match &self.kept {
+            Some(kept) => kept.leave().map_err(failed),
+            None => self.launchers.plain().enter().map_err(failed),
+        }
     }
 
     /// Moves this process into the cgroup of a running plain command.

@@ -2,11 +2,12 @@
 //! sees the container from its start to its exit, however often the agent restarts.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use caprock_cgroups::{Cgroup, Memory};
+use caprock_cgroups::{Cgroup, Kept, Memory};
 use caprock_model::exit::Consumption;
 use procfs::process::Process;
 
@@ -24,11 +25,54 @@ const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Meter {
     run: RunDir,
-    cgroup: Option<Cgroup>,
+    cgroup: Option<Counters>,
     /// Of a container in a Docker engine, the launcher sees only the client, and so only the age.
     sees_processes: bool,
     start: Instant,
     sampler: Option<Sampler>,
+}
+
+/// The counters of a container's cgroup.
+#[derive(Debug, Clone)]
+enum Counters {
+    Own(Cgroup),
+    /// Earlier commands may have used the cgroup.
+    Kept(Arc<Kept>),
+}
+
+impl Counters {
+    fn of(group: &Group) -> io::Result<Self> {
+        match &group.kept {
+            Some(kept) => Ok(Self::Kept(Arc::clone(kept))),
+            // The resources of an attempt include those of its sidecars, so its consumption does
+            // too.
+            None => group.outermost().map(Self::Own),
+        }
+    }
+
+    fn memory(&self) -> io::Result<Option<Memory>> {
+        match self {
+            Self::Own(cgroup) => cgroup.memory(),
+            Self::Kept(kept) => kept.memory(),
+        }
+    }
+
+    fn cpu_time(&self) -> io::Result<Option<Duration>> {
+        match self {
+            Self::Own(cgroup) => cgroup.cpu_time(),
+            Self::Kept(kept) => kept.cpu_time(),
+        }
+    }
+}
+
+/// Returns what a command has used that exited before the first sample.
+pub(super) fn without_samples(age: Duration, memory: Option<Memory>, cpu: Duration) -> Consumption {
+    let mut samples = Samples::default();
+    samples.add(age, memory, false);
+    Consumption {
+        ran_ms: age.as_millis().try_into().ok(),
+        ..samples.with_cpu(cpu)
+    }
 }
 
 /// The thread that takes samples until its channel closes.
@@ -36,17 +80,21 @@ type Sampler = (mpsc::Sender<()>, JoinHandle<io::Result<Samples>>);
 
 impl Meter {
     /// Starts measuring if the agent has asked for that. After an error the consumption is unknown.
-    pub fn start(run: &RunDir, info: &LaunchInfo, group: Option<&Group>) -> Option<Self> {
+    pub fn start(
+        run: &RunDir,
+        info: &LaunchInfo,
+        group: Option<&Group>,
+        start: Instant,
+    ) -> Option<Self> {
         if !info.is_measured {
             return None;
         }
-        // The resources of an attempt include those of its sidecars, so its consumption does too.
-        let cgroup = group.map(Group::outermost).transpose();
+        let cgroup = group.map(Counters::of).transpose();
         Some(Self {
             cgroup: cgroup.inspect_err(report).ok()?,
             run: run.clone(),
             sees_processes: run.engine().is_none(),
-            start: Instant::now(),
+            start,
             sampler: None,
         })
     }
@@ -77,9 +125,9 @@ impl Meter {
             return Ok(());
         }
         let cgroup = self.cgroup.as_ref();
-        let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
+        let memory = cgroup.map_or(Ok(None), Counters::memory)?;
         samples.add(self.start.elapsed(), memory, false);
-        let cpu = cgroup.map_or(Ok(None), Cgroup::cpu_time)?;
+        let cpu = cgroup.map_or(Ok(None), Counters::cpu_time)?;
         let cpu = cpu.map_or_else(reaped_cpu_time, Ok)?;
         self.run.write_record(CONSUMPTION, &samples.with_cpu(cpu))
     }
@@ -99,7 +147,7 @@ fn report(error: &io::Error) {
 
 fn take_samples(
     run: &RunDir,
-    cgroup: Option<&Cgroup>,
+    cgroup: Option<&Counters>,
     sees_processes: bool,
     start: Instant,
     stopped: &mpsc::Receiver<()>,
@@ -111,7 +159,7 @@ fn take_samples(
         // On a full disk the next sample tries again, and the last attempt reports the error.
         let _ = run.record_age(start.elapsed());
         if sees_processes {
-            let memory = cgroup.map_or(Ok(None), Cgroup::memory)?;
+            let memory = cgroup.map_or(Ok(None), Counters::memory)?;
             let memory = memory.or_else(|| memory_of_members(run));
             samples.add(start.elapsed(), memory, true);
         }

@@ -4,17 +4,20 @@
 
 use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::sync::mpsc;
 use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, fchmod};
 use rustix::io::{Errno, ioctl_fionread};
 use rustix::stdio::{dup2_stderr, dup2_stdout};
 
 use super::charge::{Charge, Effort};
+use super::children::pidfd_of;
+use super::error::Error;
 use crate::logs::{Rotation, Writer};
 
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -33,7 +36,7 @@ pub(super) struct Output {
 #[derive(Debug)]
 struct Copier {
     streams: [Stream; 2],
-    stop: PipeReader,
+    buffer: Vec<u8>,
 }
 
 #[derive(Debug)]
@@ -44,34 +47,59 @@ struct Stream {
     error: Option<io::Error>,
 }
 
+/// Makes the logs of a container the standard output and error of this process.
+pub(super) fn use_logs(stdout: &OwnedFd, stderr: &OwnedFd) -> Result<(), Error> {
+    let redirected = dup2_stdout(stdout).and_then(|()| dup2_stderr(stderr));
+    redirected.map_err(|error| Error::io("redirect the output", error))
+}
+
 impl Output {
     /// Redirects the output to pipes. It starts no thread, because the launcher must be
     /// single-threaded until the command runs.
     pub fn redirect(sandbox: &Path, rotation: Option<Rotation>) -> io::Result<Self> {
         let (stdout, stdout_pipe) = Stream::new(io::stdout(), sandbox, "stdout", rotation)?;
         let (stderr, stderr_pipe) = Stream::new(io::stderr(), sandbox, "stderr", rotation)?;
-        let (stopped, stop) = io::pipe()?;
         let output = Self {
             copier: Some(Copier {
                 streams: [stdout, stderr],
-                stop: stopped,
+                buffer: Vec::new(),
             }),
             thread: None,
-            stop: Some(stop),
+            stop: None,
         };
         dup2_stdout(stdout_pipe)?;
         dup2_stderr(stderr_pipe)?;
         Ok(output)
     }
 
-    /// Starts copying.
+    /// Copies on this thread for a short time, because a thread costs more than most such output.
+    /// Returns whether the command has exited.
+    pub fn copy_until_exit(&mut self, child: u32, timeout: Duration) -> io::Result<bool> {
+        let Some(copier) = &mut self.copier else {
+            return Ok(false);
+        };
+        let (process, deadline) = (pidfd_of(child)?, Instant::now() + timeout);
+        loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let timeout = Timespec::try_from(left).map_err(|_| io::ErrorKind::InvalidInput)?;
+            let has_exited = copier.wait(process.as_fd(), Some(&timeout))?;
+            if has_exited || left.is_zero() {
+                return Ok(has_exited);
+            }
+            copier.copy_available();
+        }
+    }
+
+    /// Starts copying on a thread.
     pub fn start(&mut self, charge: Option<Charge>) -> io::Result<()> {
         // The copier is passed to the thread after it has started, so that the pipes stay open if
         // it cannot start.
         let (sender, receiver) = mpsc::channel::<Copier>();
+        let (stopped, stop) = io::pipe()?;
+        self.stop = Some(stop);
         let copy = move || {
             if let Ok(copier) = receiver.recv() {
-                copier.run(charge);
+                copier.run(&stopped, charge);
             }
         };
         self.thread = Some(Builder::new().name("output".into()).spawn(copy)?);
@@ -86,7 +114,7 @@ impl Drop for Output {
     fn drop(&mut self) {
         self.stop = None;
         if let Some(copier) = self.copier.take() {
-            copier.run(None);
+            copier.finish();
         }
         if let Some(thread) = self.thread.take() {
             // After a panic there is no stream left to report it on.
@@ -96,25 +124,37 @@ impl Drop for Output {
 }
 
 impl Copier {
-    fn run(mut self, charge: Option<Charge>) {
+    /// Copies until `stop` is closed.
+    fn run(mut self, stop: &PipeReader, charge: Option<Charge>) {
         let mut effort = Effort::of_this_thread(charge);
-        let mut buffer = Vec::new();
-        loop {
-            let [stdout, stderr] = &self.streams;
-            let pipes = [&stdout.pipe, &stderr.pipe, &self.stop];
-            let mut polled = pipes.map(|pipe| PollFd::new(pipe, PollFlags::IN));
-            let is_stopped = match poll(&mut polled, None) {
-                Ok(_) => !polled[2].revents().is_empty(),
-                Err(error) => !matches!(error, Errno::INTR | Errno::NOMEM),
-            };
-            for stream in &mut self.streams {
-                stream.copy_available(&mut buffer);
-            }
-            if is_stopped {
-                break;
-            }
+        while self.wait(stop.as_fd(), None) == Ok(false) {
+            self.copy_available();
             effort.review();
         }
+        self.finish();
+    }
+
+    /// Waits for output or for `end`, and returns whether `end` is readable.
+    fn wait(&self, end: BorrowedFd<'_>, timeout: Option<&Timespec>) -> Result<bool, Errno> {
+        let [stdout, stderr] = &self.streams;
+        let files = [stdout.pipe.as_fd(), stderr.pipe.as_fd(), end];
+        let mut polled = files.map(|file| PollFd::from_borrowed_fd(file, PollFlags::IN));
+        match poll(&mut polled, timeout) {
+            Ok(_) => Ok(!polled[2].revents().is_empty()),
+            Err(Errno::INTR | Errno::NOMEM) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn copy_available(&mut self) {
+        for stream in &mut self.streams {
+            stream.copy_available(&mut self.buffer);
+        }
+    }
+
+    /// Copies the remaining output.
+    fn finish(mut self) {
+        self.copy_available();
         let [stdout, stderr] = self.streams;
         // Later messages of the launcher go to the files. If that fails they are lost.
         if dup2_stdout(stdout.log.file())

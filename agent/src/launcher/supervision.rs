@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use caprock_model::Protection;
 use caprock_runtime::Bundle;
@@ -24,6 +24,7 @@ use super::output::Output;
 use super::team_init::Lease;
 use super::turns::Turns;
 use super::{bundle, command, holder, inside, shutdown};
+use crate::container::ledger::ShortExit;
 use crate::container::run_dir::{HOLDER, LaunchInfo, RunDir};
 use crate::container::view::View;
 use crate::logs::Rotation;
@@ -33,7 +34,7 @@ use crate::{lack, mounts};
 /// The threads that watch a container and hold its namespaces start after this time, because they
 /// cost as much as a short command. An OOM kill before that is still found, since the cgroup counts
 /// it, and a check or a session waits for the holder.
-const SHORT_COMMAND: Duration = Duration::from_millis(50);
+pub(super) const SHORT_COMMAND: Duration = Duration::from_millis(50);
 
 /// The interval between attempts to record the holder on a full disk, or to start a thread.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
@@ -59,11 +60,24 @@ impl<'a> Agent<'a> {
     }
 
     /// Reports a failure after the start of the command, which the agent must not repeat.
-    fn report_abort(&self, error: &Error) {
+    pub fn report_abort(&self, error: &Error) {
         self.send(&format!("aborted {error}\n"));
     }
 
-    fn send(&self, line: &str) {
+    /// Reports the result of a short task. After the last one, the launcher exits.
+    pub fn report_exit(&self, exit: ShortExit, is_last: bool) -> Result<(), Error> {
+        let text = serde_json::to_string(&exit);
+        let text = text.map_err(|error| Error::io("report the exit", error))?;
+        let word = if is_last { "last" } else { "exited" };
+        self.send(&format!("{word} {text}\n"));
+        Ok(())
+    }
+
+    pub fn socket(&self) -> BorrowedFd<'a> {
+        self.reply
+    }
+
+    pub fn send(&self, line: &str) {
         // The agent may have exited, in which case the next agent reads the run directory. The call
         // does not block, because the agent reads only the first line of a long error.
         let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
@@ -71,9 +85,20 @@ impl<'a> Agent<'a> {
     }
 
     /// The fork server exits with its agent, and its launchers then get another parent.
-    fn may_have_exited(&self) -> bool {
+    pub fn may_have_exited(&self) -> bool {
         rustix::process::getppid() != Some(self.fork_server)
     }
+}
+
+/// A command that has started.
+#[derive(Debug)]
+pub(super) struct Command {
+    pub pid: u32,
+    pub start: Instant,
+    /// The wait(2) status, if it has already been reaped.
+    pub status: Option<i32>,
+    pub namespaces: Option<Namespaces>,
+    pub running: Option<bundle::Running>,
 }
 
 /// Runs the container, and answers the agent when the command has started or has failed to.
@@ -87,10 +112,7 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>, turns: &Turns) -> Result<
     // This fails only for a process group leader, which needs no new session.
     let _ = rustix::process::setsid();
     let team = Lease::take(&info).inspect_err(|error| agent.report_failure(error))?;
-    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
-        .map_err(|error| Error::io("become a subreaper", error))?;
-    // This is dropped before the lock, so that the logs are complete when the container is seen to
-    // exit.
+    become_subreaper()?;
     let mut output = None;
     let mut namespaces = None;
     let mut has_run = false;
@@ -141,43 +163,74 @@ pub(super) fn run(spec_path: &Path, agent: &Agent<'_>, turns: &Turns) -> Result<
             return Err(error);
         }
     };
-    report_start(&run, agent, child, group.is_none() || info.inside.is_some());
+    let command = Command {
+        pid: child,
+        start: Instant::now(),
+        status: None,
+        namespaces,
+        running,
+    };
+    follow(&run, &info, agent, group.as_ref(), command, output)
+}
+
+/// Makes this process adopt the orphans of its commands.
+pub(super) fn become_subreaper() -> Result<(), Error> {
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
+        .map_err(|error| Error::io("become a subreaper", error))
+}
+
+/// Reports the start of a command, and records its exit. The caller has locked the run directory.
+pub(super) fn follow(
+    run: &RunDir,
+    info: &LaunchInfo,
+    agent: &Agent<'_>,
+    group: Option<&Group>,
+    mut command: Command,
+    mut output: Option<Output>,
+) -> Result<(), Error> {
+    let child = command.pid;
+    report_start(run, agent, child, group.is_none() || info.inside.is_some());
     if let Some(output) = &mut output {
-        copy_output(output, group.as_ref().map(|it| &it.charge), child);
+        copy_output(output, group.map(|it| &it.charge), &command);
     }
-    let mut meter = Meter::start(&run, &info, group.as_ref());
+    let mut meter = Meter::start(run, info, group, command.start);
     let mut watch = None;
-    if !exits_within(child, SHORT_COMMAND) {
-        watch = group.as_ref().map(Group::end_when_out_of_memory);
+    let left = SHORT_COMMAND.saturating_sub(command.start.elapsed());
+    if command.status.is_none() && !exits_within(child, left) {
+        watch = group.map(Group::end_when_out_of_memory);
         if let Some(Err(error)) = &watch {
             eprintln!("caprock launch: cannot watch for OOM kills: {error}");
         }
         meter.iter_mut().for_each(Meter::sample);
-        if let Some(Err(error)) = namespaces.take().map(|it| hold(&run, it, child)) {
+        if let Some(Err(error)) = command.namespaces.take().map(|it| hold(run, it, child)) {
             eprintln!("caprock launch: no check or session could enter the container: {error}");
         }
     }
-    let status = wait_for(child).map_err(|error| Error::io("wait for the command", error))?;
-    if let Some(group) = &group {
-        conclude(&run, &info, group, status);
+    let status = command.status.map_or_else(|| wait_for(child), Ok);
+    let status = status.map_err(|error| Error::io("wait for the command", error))?;
+    if let Some(group) = group {
+        conclude(run, info, group, status);
     }
     // A running agent checkpoints the exit with the task's status, so no sync is needed.
     let recorded = run.record_status(status, shutdown::is_signalled(), agent.may_have_exited());
-    let deadline = shutdown::spare_leftovers(&run).unwrap_or_else(|error| {
+    let deadline = shutdown::spare_leftovers(run).unwrap_or_else(|error| {
         eprintln!("caprock launch: cannot start a grace period: {error}");
         None
     });
-    if let Err(error) = end_orphans(&run, &info) {
+    if let Err(error) = end_orphans(run, info) {
         eprintln!("caprock launch: cannot find the remaining processes: {error}");
     }
-    end_leftovers(&run);
+    end_leftovers(run);
     drop(deadline);
     // Dropping the meter records the consumption, for which the cgroup must still exist.
     drop((watch, meter));
-    if let Some(running) = running {
+    if let Some(running) = command.running.take() {
         running.finish();
     }
     let forgotten = run.forget_processes();
+    // This precedes the release of the lock, so that the logs are complete when the container is
+    // seen to exit.
+    drop(output);
     recorded
         .and(forgotten)
         .map_err(|error| Error::io("record the exit", error))
@@ -201,7 +254,10 @@ fn prepare(run: &RunDir, info: &LaunchInfo) -> Result<Option<Bundle>, Error> {
 
 /// Redirects the output to pipes if needed. A plain command whose logs are not rotated writes
 /// directly to the files.
-fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<Output>, Error> {
+pub(super) fn redirect_output(
+    info: &LaunchInfo,
+    bundle: Option<&Bundle>,
+) -> Result<Option<Output>, Error> {
     let options = bundle.map(|bundle| bundle.container.log);
     let rotation = Rotation::with_options(info.log_rotation, options.unwrap_or_default());
     if rotation.is_none() && bundle.is_none() && info.inside.is_none() {
@@ -214,8 +270,9 @@ fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<
 
 /// Starts copying the output. While the machine has no thread for that, the output waits in the
 /// pipes, and what is left there is copied when the command has exited.
-fn copy_output(output: &mut Output, charge: Option<&Charge>, child: u32) {
-    while output.start(charge.cloned()).is_err() && !exits_within(child, TRY_AGAIN) {}
+fn copy_output(output: &mut Output, charge: Option<&Charge>, command: &Command) {
+    let is_running = || command.status.is_none() && !exits_within(command.pid, TRY_AGAIN);
+    while output.start(charge.cloned()).is_err() && is_running() {}
 }
 
 /// Makes the namespaces of a running command available to checks and sessions.

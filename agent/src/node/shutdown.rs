@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use crate::checkpoint_store::CheckpointStore;
 use crate::config::AgentConfig;
 use crate::container::run_dir::{Found, RunDir};
-use crate::container::{hierarchies, signal};
+use crate::container::{hierarchies, ledger, signal};
 
 /// No grace period lasts longer. `TimeoutStopSec` of `caprock-tasks.service` must exceed it.
 const GRACE_MAX: Duration = Duration::from_secs(60);
@@ -37,9 +37,13 @@ const SHUT_DOWN: &str = "shut down";
 pub fn stop_tasks(config: &AgentConfig) -> anyhow::Result<()> {
     let deadline = Instant::now() + GRACE_MAX;
     let dir = config.work_dir.join("containers");
-    let listed = RunDir::list(&dir).with_context(|| format!("cannot list {}", dir.display()))?;
+    let list = || RunDir::list(&dir).with_context(|| format!("cannot list {}", dir.display()));
+    // This fails for a wrong directory, before a store is created in it.
+    list()?;
     let store = CheckpointStore::open(&config.work_dir).context("cannot stop the tasks")?;
     super::refuse_copy(&config.work_dir)?;
+    ledger::wait_for_launchers(&config.work_dir);
+    let listed = list()?;
     let defaults = CoreConfig {
         executor_shutdown_grace_period: config.executor_shutdown_grace_period,
         kill_grace_period: DEFAULT_GRACE,
