@@ -3,10 +3,35 @@
 
 use std::ffi::CString;
 use std::io;
+use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
 use nix::unistd::{Group, User, getgrouplist};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+/// For how long the last answer is used again. Two lookups are a noticeable part of a short task.
+const ANSWER_LIFETIME: Duration = Duration::from_millis(100);
+
+static LAST_ACCOUNT: Last<String, Option<Account>> = Last(Mutex::new(None));
+static LAST_ENTRY: Last<u32, User> = Last(Mutex::new(None));
+
+/// The last successful lookup, and its time.
+struct Last<K, V>(Mutex<Option<(K, V, Instant)>>);
+
+impl<K: PartialEq, V: Clone> Last<K, V> {
+    fn get_or<E>(&self, key: K, look_up: impl FnOnce() -> Result<V, E>) -> Result<V, E> {
+        if let Some((known, value, at)) = &*self.0.lock()
+            && *known == key
+            && at.elapsed() < ANSWER_LIFETIME
+        {
+            return Ok(value.clone());
+        }
+        let value = look_up()?;
+        *self.0.lock() = Some((key, value.clone(), Instant::now()));
+        Ok(value)
+    }
+}
 
 /// The IDs of a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +73,10 @@ pub enum AccountError {
 
 /// Looks up a user by name or number. Returns `None` for this process's own user.
 pub fn lookup(user: &str) -> Result<Option<Account>, AccountError> {
+    LAST_ACCOUNT.get_or(user.to_owned(), || look_up_now(user))
+}
+
+fn look_up_now(user: &str) -> Result<Option<Account>, AccountError> {
     let unreadable = |error| AccountError::Unreadable(user.to_string(), error);
     let found = find(user).map_err(unreadable)?;
     let found = found.ok_or_else(|| AccountError::Unknown(user.to_string()))?;
@@ -79,7 +108,8 @@ pub fn numeric(user: &str) -> Option<Account> {
 
 /// Returns the entry of a user ID, unless the host has none or cannot look it up.
 pub fn entry_of(uid: u32) -> Option<User> {
-    User::from_uid(uid.into()).ok().flatten()
+    let look_up = || User::from_uid(uid.into()).ok().flatten().ok_or(());
+    LAST_ENTRY.get_or(uid, look_up).ok()
 }
 
 /// Returns the name of a user, or the number if it has no name.

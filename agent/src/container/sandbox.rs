@@ -98,6 +98,10 @@ impl Sandbox {
 
     /// Creates the directory and its link, owned by the account if there is one.
     pub fn create(&self, account: Option<&Account>) -> io::Result<()> {
+        // After any error, the general steps complete the work or report the cause.
+        if self.create_first_run(account).is_ok() {
+            return Ok(());
+        }
         make_owned(&self.path, account)?;
         if let (Some(runs), Some(mode)) = (self.path.parent(), self.runs_mode) {
             fs::set_permissions(runs, Permissions::from_mode(mode))?;
@@ -114,6 +118,33 @@ impl Sandbox {
             make_owned(dir, account)?;
         }
         replace_link(&link.target, &link.path)
+    }
+
+    /// Creates the first sandbox of an executor whose framework has a directory. That is the case
+    /// of nearly all command tasks, and needs half the calls, because nothing can be in the way.
+    fn create_first_run(&self, account: Option<&Account>) -> io::Result<()> {
+        let runs = self.path.parent();
+        let (Some(executor), Some(runs), Some(runs_mode), Some(link)) = (
+            runs.and_then(Path::parent),
+            runs,
+            self.runs_mode,
+            &self.link,
+        ) else {
+            return Err(io::ErrorKind::InvalidInput.into());
+        };
+        for (dir, mode) in [
+            (executor, 0o755),
+            (runs, runs_mode),
+            (self.path.as_path(), 0o750),
+        ] {
+            fs::create_dir(dir)?;
+            fs::set_permissions(dir, Permissions::from_mode(mode))?;
+        }
+        own(&self.path, account)?;
+        if let Some(owner) = &self.owner {
+            super::stored_owner::write(&self.path, owner);
+        }
+        symlink(&link.target, &link.path)
     }
 
     /// Opens `stdout` and `stderr` for the container to append to.
