@@ -5,6 +5,7 @@
 
 mod array;
 mod kills;
+mod launchers;
 mod launches;
 
 use std::collections::BTreeSet;
