@@ -16,7 +16,7 @@
 //!                 state ─► reusable ─► launchers
 //!  the host       ended, deletions, unused_images, tools ─► cgroups, gpus, protections
 //!                 java_library
-//!  pure rules     environment, limits, subject, supported, error
+//!  pure rules     environment, limits, resizes, subject, supported, error
 //! ```
 //!
 //! The files and processes that the launcher also uses are in [`crate::container`].
@@ -65,6 +65,7 @@ mod prepare;
 pub mod protections;
 mod recover;
 mod registry_login;
+mod resizes;
 mod results;
 mod reusable;
 mod rootfs;

@@ -2,7 +2,6 @@
 //! of the launchers, they are outside the agent's cgroup, so that stopping the agent's service
 //! kills no container.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -14,6 +13,7 @@ use caprock_model::ContainerId;
 use parking_lot::Mutex;
 
 use super::limits::{self, Policy};
+use super::resizes::{Due, Resizes};
 use crate::config::{AgentConfig, Containers, Launcher};
 use crate::container::run_dir::{GroupRecord, RunDir};
 
@@ -29,8 +29,7 @@ pub struct Groups {
     policy: Policy,
     /// The process IDs of all containers together, unless the host cannot limit them.
     process_ids: Option<Supply>,
-    /// The new resources of containers whose tasks have changed since the launch was requested.
-    updated: Mutex<BTreeMap<ContainerId, ContainerResources>>,
+    resizes: Mutex<Resizes>,
     /// Held while a cgroup is created or limited, so that the newest limits are applied last.
     changing: Mutex<()>,
     orphans: Mutex<Orphans>,
@@ -72,7 +71,7 @@ impl Groups {
             root,
             policy,
             process_ids,
-            updated: Mutex::default(),
+            resizes: Mutex::default(),
             changing: Mutex::default(),
             orphans: Mutex::new(orphans),
         })
@@ -132,31 +131,44 @@ impl Groups {
             true => group.plain().create()?,
             false => group.create()?,
         }
-        let newer = self.updated.lock().get(&request.container).cloned();
+        let newer = self.resizes.lock().latest(&request.container);
         match newer.as_ref().or(request.resources.as_ref()) {
             Some(resources) => self.limit(&request.record, resources),
             None => Ok(()),
         }
     }
 
-    /// Stores a container's new resources for [`Self::apply`].
-    pub fn note(&self, container: &ContainerId, resources: ContainerResources) {
-        self.updated.lock().insert(container.clone(), resources);
+    /// Stores a container's new resources for [`Self::apply`], and returns when to call it.
+    pub(super) fn note(&self, container: &ContainerId, resources: ContainerResources) -> Due {
+        self.resizes.lock().note(container, resources)
     }
 
     /// Applies the latest resources. If the cgroup does not exist yet, [`Self::create`] does it.
     pub fn apply(&self, container: &ContainerId, run: &RunDir) -> io::Result<()> {
         let _alone = self.changing.lock();
-        let resources = self.updated.lock().get(container).cloned();
-        match (run.group(), resources) {
-            (Some(record), Some(resources)) => self.limit(&record, &resources),
-            _ => Ok(()),
+        let Some(resources) = self.resizes.lock().take(container) else {
+            return Ok(());
+        };
+        let limited = run.group().map(|record| self.limit(&record, &resources));
+        if !matches!(limited, Some(Ok(()))) {
+            self.resizes.lock().note_failure(container);
         }
+        limited.unwrap_or(Ok(()))
     }
 
-    /// Changes only the hard memory limit.
-    pub fn limit_memory(&self, record: &GroupRecord, megabytes: f64) -> io::Result<()> {
+    /// Changes only the hard memory limit, until the container's resources change.
+    pub fn limit_memory(
+        &self,
+        container: &ContainerId,
+        record: &GroupRecord,
+        megabytes: f64,
+    ) -> io::Result<()> {
         let _alone = self.changing.lock();
+        // A delayed change would otherwise overwrite this one.
+        let pending = self.resizes.lock().remove(container);
+        if let Some(resources) = pending {
+            self.limit(record, &resources)?;
+        }
         let limit = Some(limits::bytes(megabytes));
         self.hierarchies.group(&record.path).set(&Limits {
             memory_bytes: limit,
@@ -173,7 +185,7 @@ impl Groups {
 
     /// Drops the stored resources of a terminated container.
     pub fn forget(&self, container: &ContainerId) {
-        self.updated.lock().remove(container);
+        self.resizes.lock().remove(container);
     }
 
     /// Returns the limits of a container with these resources: see [`GroupRecord`].

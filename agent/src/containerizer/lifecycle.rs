@@ -23,6 +23,7 @@ use super::error::Error;
 use super::exits::Exits;
 use super::image_collector;
 use super::launchers::ForkServer;
+use super::resizes::{Due, SHRINK_DELAY};
 use super::reusable::Idle;
 use super::settings::Settings;
 use super::state::{Containerizer, Live, Sessions, Shared};
@@ -117,8 +118,18 @@ impl Containerizer {
         let Ok(groups) = &self.settings().tools.groups else {
             return;
         };
-        groups.note(container, resources);
-        self.apply_limits(groups, container);
+        match groups.note(container, resources) {
+            Due::Now => self.apply_limits(groups, container),
+            Due::AfterDelay => {
+                let (this, groups) = (self.clone(), Arc::clone(groups));
+                let container = container.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(SHRINK_DELAY).await;
+                    this.apply_limits(&groups, &container);
+                });
+            }
+            Due::Never => {}
+        }
     }
 
     /// Sets a container's memory limit until its tasks change.
@@ -130,9 +141,8 @@ impl Containerizer {
         let (Ok(groups), Some(record)) = (&self.settings().tools.groups, run.group()) else {
             return Err(Error::NoCgroup);
         };
-        let groups = Arc::clone(groups);
-        let limited = tokio::task::spawn_blocking(move || groups.limit_memory(&record, megabytes));
-        limited
+        let (groups, container) = (Arc::clone(groups), container.clone());
+        tokio::task::spawn_blocking(move || groups.limit_memory(&container, &record, megabytes))
             .await?
             .map_err(|error| Error::io("set the memory limit", error))
     }

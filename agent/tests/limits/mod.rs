@@ -303,6 +303,31 @@ async fn the_tasks_of_a_pod_share_its_limits() {
         .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn limit_of_a_pod_falls_with_each_task_that_finishes() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let world = world_with(&["--isolation=cgroups/mem"]).await;
+    let hold = "while ! test -e go; do sleep 0.01; done";
+    let tasks = ["t1", "t2", "t3"].map(|id| command_task(id, hold));
+    let nothing = container(r#""volumes":[]"#);
+    world.master.order(pod_of(nothing, tasks.into()));
+    let work = world.work.path();
+    let has_limit = |megabytes: u64| {
+        let mut usages = groups(work).into_iter().filter_map(|it| it.usage().ok());
+        usages.any(|it| it.statistics.mem_limit_bytes == Some(megabytes << 20))
+    };
+    until("all tasks have a cgroup", || groups(work).len() == 4);
+    until("the pod has the limit of three tasks", || has_limit(96));
+    for (task, megabytes) in [("t3", 64), ("t2", 32)] {
+        let task_sandbox = sandbox(work, "pod").join("tasks").join(task);
+        until("the task has a sandbox", || task_sandbox.exists());
+        fs::write(task_sandbox.join("go"), "").unwrap();
+        until("the limit is lower", || has_limit(megabytes));
+    }
+}
+
 /// Earlier versions did not create cgroups either.
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_without_a_cgroup_are_recovered() {
