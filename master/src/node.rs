@@ -22,11 +22,10 @@ use caprock_master_keys::secrets;
 use caprock_master_mesos_api::mesos_agents::MesosAgents;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events;
-use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::member::{self, MemberInfo};
 use caprock_process::own_address::Published;
 use caprock_process::{doubtful_files, invalid_setting, open_files, supervise};
-use caprock_raft_store::{OpenError, wait_for_free_space};
+use caprock_raft_store::{OpenError, Status, wait_for_free_space};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -203,7 +202,7 @@ async fn run_until_disk_full(
         member = master.member.id, address = %master.member.address, "master started"
     );
 
-    let failure = wait_for_stop(&master, published, &watch, hangups, shutdown).await;
+    let failure = wait_for_stop(&master, &raft_threads, published, &watch, hangups, shutdown).await;
     master.gateway.prepare_to_stop();
     drop(announcement);
     chores.abort_all();
@@ -261,6 +260,7 @@ fn start_server(
 /// unless it is a shutdown.
 async fn wait_for_stop(
     master: &Arc<Master>,
+    raft_threads: &RaftThreads,
     published: Published,
     watch: &Watch,
     hangups: &mut Signal,
@@ -274,9 +274,11 @@ async fn wait_for_stop(
         );
     }
     let own = member::own_address(&master.config);
+    // The status changes 50 times per second, and each change would wake the main thread.
+    let failed = raft_threads.run(log_failure(master.store.watch()));
     tokio::select! {
         () = shutdown => None,
-        failure = log_failure(&master.store) => Some(failure),
+        failure = failed => Some(failure.unwrap_or_else(|panic| panic)),
         corrected = own.corrected(published) => {
             tracing::info!(address = master.member.address, "address resolved; reinitializing");
             Some(AddressResolved(corrected).into())
@@ -304,8 +306,7 @@ fn routes(master: &Master) -> Routes {
 }
 
 /// Waits until this member's log stops, and returns the reason.
-async fn log_failure(store: &RegistryStore) -> anyhow::Error {
-    let mut status = store.watch();
+async fn log_failure(mut status: tokio::sync::watch::Receiver<Status>) -> anyhow::Error {
     let failed = status.wait_for(|status| status.failure.is_some()).await;
     match failed {
         Ok(status) => {

@@ -51,7 +51,7 @@ impl RaftThreads {
             Some(runtime) => runtime.spawn(work),
             None => tokio::spawn(work),
         };
-        running.await.context("cannot open the replicated log")
+        running.await.context("a task of the replicated log failed")
     }
 }
 
