@@ -156,8 +156,11 @@ impl Jobs {
             let running = running.filter_map(|run| self.jobs.batch_task(*run)).count();
             let slots = running + firsts.len();
             let ready = self.queue.ready.range(runs_of(id));
-            let ready = ready.filter(|run| !started.contains(run) && can_follow(&self.jobs[*run]));
-            let ready = Vec::from_iter(ready.take((lengths[&id] - 1) * slots).map(|run| run.1));
+            let ready = ready.filter(|run| !started.contains(run));
+            // The limit comes first, because no run may qualify after the retry of a large array.
+            let ready = ready.take((lengths[&id] - 1) * slots);
+            let ready = ready.filter(|run| can_follow(&self.jobs[*run]));
+            let ready = Vec::from_iter(ready.map(|run| run.1));
             // Near the end, each slot leaves the others their share, so that all finish together.
             let (share, mut ready) = (ready.len() / slots, ready.into_iter());
             for first in firsts {
