@@ -148,6 +148,7 @@ impl Agent {
             let container = found.container.clone();
             return self.kill_container(&container);
         };
+        let may_have_grace = task.may_run_unreported() && !task.is_terminal();
         let Some(process) = &mut task.process else {
             return;
         };
@@ -156,7 +157,16 @@ impl Agent {
         process.pid = Some(pid);
         process.networks = networks;
         process.started_at.get_or_insert(now);
-        let doomed = process.kill.is_some() || task.is_terminal() || given_up;
+        // The shell has held the stop signal back until now, so the grace period starts now.
+        let grace = process
+            .kill
+            .as_mut()
+            .filter(|_| may_have_grace)
+            .map(|kill| {
+                kill.at = now;
+                kill.grace
+            });
+        let doomed = grace.is_none() && (process.kill.is_some() || task.is_terminal() || given_up);
         let silent = task.state == TaskState::TaskStaging;
         if command && !doomed {
             task.delivered = true;
@@ -175,8 +185,15 @@ impl Agent {
                 self.report(framework, executor, id, TaskState::TaskStarting);
             }
             self.report(framework, executor, id, TaskState::TaskRunning);
-            self.watch_process(framework, id);
-            self.continue_start_order(framework, executor);
+            match grace {
+                // The signal that was held back did not survive the restart.
+                Some(grace) if self.phase == Phase::Starting => self.terminate(container, grace),
+                Some(grace) => self.wake(now + grace, TimerKey::EscalateKill(container)),
+                None => {
+                    self.watch_process(framework, id);
+                    self.continue_start_order(framework, executor);
+                }
+            }
         }
     }
 
@@ -249,6 +266,7 @@ impl Agent {
         } else {
             grace
         };
+        let may_run_unreported = task.may_run_unreported();
         let Some(process) = &mut task.process else {
             return;
         };
@@ -272,13 +290,21 @@ impl Agent {
         let started = process.started_at.is_some();
         self.mark(Key::Task(framework.clone(), id.clone()));
         if !started {
-            self.kill_container(&container);
-            return;
+            // Any signal aborts the launch if the command has not started.
+            if may_run_unreported && !self.cancel_launch(&container) {
+                return self.terminate(container, grace);
+            }
+            return self.kill_container(&container);
         }
         self.stop_checks(framework, id);
         if reports_killing {
             self.report(framework, &executor, id, TaskState::TaskKilling);
         }
+        self.terminate(container, grace);
+    }
+
+    /// Sends the stop signal, and SIGKILL after the grace period.
+    fn terminate(&mut self, container: ContainerId, grace: DurationMs) {
         if grace.0 <= 0 {
             self.kill_container(&container);
             return;
@@ -287,7 +313,7 @@ impl Agent {
             container: container.clone(),
             signal: Signal::Terminate,
         });
-        self.wake(now + grace, TimerKey::EscalateKill(container));
+        self.wake(self.now + grace, TimerKey::EscalateKill(container));
     }
 
     pub(crate) fn escalate_kill(&mut self, container: &ContainerId) {

@@ -55,7 +55,7 @@ impl Agent {
             ExecutorKind::Pods => {
                 self.kill_process(&framework, &id, grace, KillCause::Requested);
             }
-            ExecutorKind::Command if delivered => {
+            ExecutorKind::Command if delivered || task.may_run_unreported() => {
                 self.kill_process(&framework, &id, grace, KillCause::Requested);
             }
             ExecutorKind::Command => self.kill_before_start(&framework, &executor),

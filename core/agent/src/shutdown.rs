@@ -9,7 +9,7 @@ use crate::checkpoint::Key;
 use crate::effect::Effect;
 use crate::input::TimerKey;
 use crate::subscribe::shutdown_event;
-use crate::task::KillCause;
+use crate::task::{KillCause, Task};
 use crate::view::{ExecutorKind, ExecutorState};
 
 impl Agent {
@@ -42,7 +42,7 @@ impl Agent {
         if !found.is_live() {
             return;
         }
-        let delivered = found.ever_delivered;
+        let may_run = found.ever_delivered || found.tasks.values().any(Task::may_run_unreported);
         let kind = found.kind;
         let grace = found.shutdown_grace().unwrap_or(grace);
         found.state = ExecutorState::Terminating;
@@ -59,7 +59,7 @@ impl Agent {
                 self.send_event(framework, executor, shutdown_event());
                 self.wake(now + grace, TimerKey::Destroy(container));
             }
-            ExecutorKind::Command if !delivered => self.kill_before_start(framework, executor),
+            ExecutorKind::Command if !may_run => self.kill_before_start(framework, executor),
             ExecutorKind::Command => {
                 let grace = self.shutdown_kill_grace(grace);
                 for id in live {

@@ -112,6 +112,13 @@ impl Task {
         is_terminal(self.state)
     }
 
+    /// Returns whether its command may be running although no start was reported. The shell reports
+    /// the start of a list's task only with its exit, or after 50 ms.
+    pub fn may_run_unreported(&self) -> bool {
+        self.job.as_ref().is_some_and(|it| it.list.is_some())
+            && (self.process.as_ref()).is_some_and(|it| it.started_at.is_none())
+    }
+
     pub fn time_limit(&self) -> Option<DurationMs> {
         let launched = DurationMs::from(self.info.max_completion_time.as_ref()?);
         Some(launched.max(self.extended_limit))

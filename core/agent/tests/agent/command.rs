@@ -1,9 +1,10 @@
 //! Tests that command tasks report the same states and messages as Mesos' command executor.
 
-use caprock_model::DurationMs;
 use caprock_model::exit::{ExitReport, Intervention};
-use caprock_proto::caprock::session::ExtendTimeLimit;
+use caprock_model::job_task::list;
+use caprock_model::{ContainerId, DurationMs, job_runner};
 use caprock_proto::caprock::session::order::Order;
+use caprock_proto::caprock::session::{ExtendTimeLimit, Kill, ShutdownExecutor};
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{KillPolicy, Label, Labels, TaskInfo, TaskState};
@@ -400,4 +401,58 @@ fn earlier_pause_shifts_neither_timestamps_nor_deadlines_after_a_restart() {
     let kill = (container, Signal::Kill);
     assert!(!signals(&effects).contains(&kill));
     assert!(signals(&rig.advance(1_000)).contains(&kill));
+}
+
+/// Returns an agent that has launched the task `t` of a list, and has not learned of its start.
+fn launch_in_list() -> (AgentRig, ContainerId) {
+    let mut rig = AgentRig::attached();
+    let mut runner = with_capabilities(&[Capability::PartitionAware]);
+    runner.id = Some(job_runner::id(1).into());
+    (runner.name, runner.principal) = (job_runner::NAME.to_owned(), None);
+    let mut listed = task("t");
+    list::add_task(&mut listed, "t");
+    let spec = launches(&rig.launch_of(runner, listed, true)).remove(0);
+    (rig, spec.container)
+}
+
+fn kill_in_list() -> Order {
+    Order::Kill(Kill {
+        framework_id: job_runner::id(1),
+        task_id: "t".to_owned(),
+        kill_policy: None,
+        request_index: None,
+    })
+}
+
+#[test]
+fn task_of_a_list_gets_its_grace_period_before_its_start_is_reported() {
+    let shutdown = Order::ShutdownExecutor(ShutdownExecutor {
+        framework_id: job_runner::id(1),
+        executor_id: "t".to_owned(),
+    });
+    for order in [kill_in_list(), shutdown] {
+        let (mut rig, container) = launch_in_list();
+        let effects = rig.order(order);
+        assert_eq!(signals(&effects), [(container.clone(), Signal::Terminate)]);
+        assert_eq!(signals(&rig.advance(50)), []);
+        assert_eq!(signals(&rig.started(&container)), []);
+        let grace = rig.config.kill_grace_period.0;
+        assert_eq!(signals(&rig.advance(grace - 1)), []);
+        assert_eq!(
+            signals(&rig.advance(1)),
+            [(container.clone(), Signal::Kill)]
+        );
+        let seen = states(&statuses(&rig.exited(&container, 9)));
+        assert_eq!(seen.last(), Some(&TaskState::TaskKilled));
+    }
+}
+
+#[test]
+fn restarted_agent_sends_the_stop_signal_that_was_held_back() {
+    let (mut rig, container) = launch_in_list();
+    rig.order(kill_in_list());
+    assert_eq!(
+        signals(&rig.restart(alive)),
+        [(container, Signal::Terminate)]
+    );
 }
