@@ -102,6 +102,15 @@ impl Termination {
         }
     }
 
+    /// The launcher of a list's task was killed too, before it had reported anything.
+    pub fn restarted_without_launcher() -> Self {
+        Self {
+            message: "The agent restarted and found no result of the task, which may have run"
+                .to_string(),
+            ..Self::rebooted()
+        }
+    }
+
     pub fn launcher_killed() -> Self {
         let message = "The launcher process that supervised the command was killed, so the exit \
                        status is unknown";

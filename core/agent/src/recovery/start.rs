@@ -20,6 +20,7 @@ use crate::executor::Termination;
 use crate::exit_status;
 use crate::faults::{self, Fault};
 use crate::input::TimerKey;
+use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 
 /// What happened to the containers while the agent was down.
@@ -413,12 +414,13 @@ impl Agent {
             if let Some(process) = task.and_then(|task| task.process.as_mut()) {
                 process.machine_crashed = probes.has_crashed_under(container);
             }
-            let process = self
-                .task_in(container)
-                .and_then(|task| task.process.as_ref());
-            let is_unstarted =
-                wait_status.is_none() && process.is_some_and(|it| it.started_at.is_none());
-            let cause = cause.or(is_unstarted.then(Termination::restarted_before_start));
+            let task = self.task_in(container).filter(|_| wait_status.is_none());
+            let may_have_run = task.is_some_and(Task::may_run_unreported);
+            let process = task.and_then(|task| task.process.as_ref());
+            let is_unstarted = process.is_some_and(|it| it.started_at.is_none());
+            let cause = cause
+                .or(may_have_run.then(Termination::restarted_without_launcher))
+                .or(is_unstarted.then(Termination::restarted_before_start));
             return self.container_exited(container, wait_status, cause);
         }
         let pid = probe.and_then(|probe| probe.pid).unwrap_or_default();

@@ -456,3 +456,12 @@ fn restarted_agent_sends_the_stop_signal_that_was_held_back() {
         [(container, Signal::Terminate)]
     );
 }
+
+#[test]
+fn task_of_a_list_is_gone_and_may_have_run_if_agent_and_launcher_were_killed() {
+    let (mut rig, _) = launch_in_list();
+    rig.restart(dead);
+    let seen = statuses(&rig.attach());
+    assert_eq!(states(&seen), [TaskState::TaskGone]);
+    assert!(seen[0].message().ends_with("may have run"), "{seen:?}");
+}
