@@ -9,7 +9,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use caprock_agent_core::LaunchSpec;
+use caprock_agent_core::{Input, LaunchSpec};
 use caprock_model::ContainerId;
 use caprock_process::clock;
 use rustix::process::Signal;
@@ -99,13 +99,18 @@ impl Containerizer {
                 Ok(Outcome::Started(launcher, processes))
             }
             Err(error) => {
-                let run = self.run_dir(&container);
-                let clean = move || clean_up_failure(&equipment, &container, &run);
+                let (run, own) = (self.run_dir(&container), container.clone());
+                let clean = move || clean_up_failure(&equipment, &own, &run);
                 // Awaiting the task fails only during shutdown.
                 let exit = tokio::task::spawn_blocking(clean).await.ok().flatten();
                 match (exit, error) {
                     (Some(exit), _) => Ok(Outcome::Exited(exit)),
                     (None, Error::LauncherSilent) => Ok(Outcome::Lost),
+                    (None, error @ Error::Aborted(_)) => {
+                        let cause = error.to_string();
+                        self.notify(Input::LaunchAborted { container, cause }).await;
+                        Err(error)
+                    }
                     (None, error) => Err(error),
                 }
             }

@@ -4,7 +4,7 @@
 //! last. From then on, this launcher is like any other, and the cgroup belongs to that container.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,6 +34,8 @@ const TASKS_MAX: u32 = 1_000;
 const HELD_BYTES_MAX: u64 = 1 << 20;
 /// The same for caches, which the kernel drops when the next task needs the memory.
 const CACHE_BYTES_MAX: u64 = 4 << 20;
+/// The disk space for a run directory, which is written when a command may have filled the disk.
+const RESERVED_BYTES: usize = 128 << 10;
 
 /// What outlives the tasks.
 struct Series<'a> {
@@ -52,6 +54,9 @@ pub(super) fn run(ledger: Ledger, agent: &Agent<'_>, turns: &Turns) -> Result<()
     let Some(first) = receive(agent)? else {
         return Ok(());
     };
+    let reserve = reserve_space(&first.0);
+    let reserve = reserve.map_err(|error| Error::io("reserve space for the run directory", error));
+    let reserve = reserve.inspect_err(|error| agent.report_failure(error))?;
     let series = Series::open(&first.0.info, agent, turns);
     let series = series.inspect_err(|error| agent.report_failure(error))?;
     let (mut next, mut number) = (Some(first), 0);
@@ -64,6 +69,7 @@ pub(super) fn run(ledger: Ledger, agent: &Agent<'_>, turns: &Turns) -> Result<()
         drop(logs);
         // After an error, the supervision of the container tries again and reports it.
         let Ok(Some((exit, is_clean))) = series.finish(&task, &mut command, output.as_mut()) else {
+            drop(reserve);
             return series.hand_over(&task, number > 1, ledger, command, output);
         };
         // The logs must be complete, and the mounts gone, when the exit is reported.
@@ -80,6 +86,14 @@ pub(super) fn run(ledger: Ledger, agent: &Agent<'_>, turns: &Turns) -> Result<()
         synced.map_err(|error| Error::io("record the exit", error))?;
     }
     series.group.remove()
+}
+
+/// Returns a file without a name, whose space is free again when it is closed.
+fn reserve_space(task: &ShortTask) -> io::Result<File> {
+    let run = RunDir::of_spec(&task.spec_path);
+    let mut file = tempfile::tempfile_in(run.path().parent().unwrap_or(run.path()))?;
+    file.write_all(&vec![0; RESERVED_BYTES])?;
+    Ok(file)
 }
 
 fn receive(agent: &Agent<'_>) -> Result<Option<(ShortTask, [OwnedFd; 2])>, Error> {

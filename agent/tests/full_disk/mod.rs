@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use caprock_model::{Confinement, Protection};
-use caprock_proto::mesos::v1::TaskState;
+use caprock_model::job_task::list;
+use caprock_model::{Confinement, Protection, job_runner};
+use caprock_proto::caprock::session::{Launch, order::Order};
 use caprock_proto::mesos::v1::command_info::Uri;
 use caprock_proto::mesos::v1::task_status::Reason;
+use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
 use rustix::process::Signal;
 
 use super::{AgentProcess, FakeMaster, command_task, end_containers, text_of, until};
@@ -122,6 +124,38 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
     master.launch(command_task("t3", "true"));
     master.receive_state("t3", TaskState::TaskFinished).await;
     drop(agent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn short_task_gets_its_run_directory_on_a_full_disk() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let mut master = FakeMaster::start().await;
+    let port = caprock_local_cluster::free_ports(1).unwrap()[0];
+    let _agent = disk.start_agent(&master, port, &[]);
+    master.receive_attach().await;
+    // The launcher is stopped, so that it needs the directory only when the disk is full.
+    let script = format!(
+        "kill -STOP $PPID; cd {}; cat /dev/zero > filler 2> /dev/null; kill -CONT $PPID
+         sleep 0.3; rm filler",
+        disk.place.path().display()
+    );
+    let mut task = command_task("t1", &script);
+    list::add_task(&mut task, "t1");
+    master.order(Order::Launch(Launch {
+        framework: Some(FrameworkInfo {
+            id: Some(job_runner::id(1).into()),
+            name: job_runner::NAME.to_owned(),
+            ..super::fake::framework()
+        }),
+        task: Some(task),
+        launch_index: 7,
+        new_executor: false,
+        confinement: Some(Confinement::NONE.bits()),
+    }));
+    master.receive_state("t1", TaskState::TaskFinished).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -183,6 +183,7 @@ impl Agent {
             Input::PullBegan(container) => self.pull_began(&container),
             Input::PullEnded(container) => self.pull_ended(container),
             Input::LaunchDelayed { container, cause } => self.launch_delayed(&container, &cause),
+            Input::LaunchAborted { container, cause } => self.launch_aborted(&container, &cause),
             Input::ContainerStarted {
                 container,
                 pid,

@@ -112,6 +112,12 @@ pub enum Input {
         container: ContainerId,
         cause: String,
     },
+    /// The shell has killed the command of a list's task, because it could not supervise it. The
+    /// command may have run, and `ContainerFailed` follows.
+    LaunchAborted {
+        container: ContainerId,
+        cause: String,
+    },
     /// The URIs have been fetched and the process is running.
     ContainerStarted {
         container: ContainerId,

@@ -85,6 +85,19 @@ impl Agent {
         self.destroy_executor(&owner.framework, &owner.executor, Some(termination));
     }
 
+    /// Makes the task a lost attempt, which uses no retry. Unlike a dropped task, it may have run.
+    pub(crate) fn launch_aborted(&mut self, container: &ContainerId, cause: &str) {
+        let Some(owner) = self.owners.get(container).cloned() else {
+            return;
+        };
+        let termination = Termination {
+            state: TaskState::TaskGone,
+            message: format!("The agent could not supervise the command: {cause}"),
+            ..Termination::executor_terminated()
+        };
+        self.destroy_executor(&owner.framework, &owner.executor, Some(termination));
+    }
+
     pub(crate) fn container_failed(&mut self, container: &ContainerId, message: &str) {
         let Some(ContainerOwner {
             framework,

@@ -465,3 +465,16 @@ fn task_of_a_list_is_gone_and_may_have_run_if_agent_and_launcher_were_killed() {
     assert_eq!(states(&seen), [TaskState::TaskGone]);
     assert!(seen[0].message().ends_with("may have run"), "{seen:?}");
 }
+
+#[test]
+fn task_of_a_list_that_cannot_be_supervised_is_gone_instead_of_failed() {
+    let (mut rig, container) = launch_in_list();
+    let message = "No space left on device".to_owned();
+    rig.step(Input::LaunchAborted {
+        container: container.clone(),
+        cause: message.clone(),
+    });
+    let seen = statuses(&rig.step(Input::ContainerFailed { container, message }));
+    assert_eq!(states(&seen), [TaskState::TaskGone]);
+    assert!(seen[0].message().contains("No space"), "{seen:?}");
+}
