@@ -116,6 +116,8 @@ mod tests {
         tree.file("c1/cpu.stat", "usage_usec 3000");
         tree.file("c1/memory.stat", "anon 1000\nfile 2000");
         tree.file("c1/memory.events", "oom_kill 0");
+        // Before Linux 6.12, this file can be opened for writing, but every write fails.
+        std::os::unix::fs::symlink("/dev/full", tree.path("c1/memory.peak")).unwrap();
         let group = |name: &str| tree.hierarchies().group(name).plain();
         let kept = crate::Kept::open(&group("c1"), &group("launchers")).unwrap();
         assert_eq!(kept.cpu_time().unwrap(), Some(Duration::from_millis(3)));

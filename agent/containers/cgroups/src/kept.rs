@@ -48,7 +48,9 @@ impl Kept {
         let (inside, outside) = (group.oom_score()?, home.oom_score()?);
         let score = (inside != outside).then(|| Open::writable("/proc/self/oom_score_adj".into()));
         let peak = memory.join(consumption::peak_file(version));
+        // Root can also open a read-only file of a cgroup for writing, so only a write proves it.
         let resettable = Open::writable(peak.clone()).ok();
+        let resettable = resettable.filter(|file| file.write("0").is_ok());
         let oom_kills = match version {
             Version::V1 => "memory.oom_control",
             Version::V2 => "memory.events",
