@@ -23,6 +23,8 @@ const DIRECTORY: &str = "launchers";
 /// How long a restarted agent waits for the launchers, and how often it tries their locks.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_INTERVAL: Duration = Duration::from_millis(5);
+/// The age at which an empty ledger may be deleted.
+const EMPTY_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The result of a short task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,10 +228,19 @@ pub fn remove_obsolete(work_dir: &Path) -> bool {
     is_complete
 }
 
+/// Deletes a ledger whose only task has got a run directory.
+pub fn remove(path: &Path) {
+    if let Err(error) = fs::remove_file(path) {
+        report(path, &error);
+    }
+}
+
 fn remove_if_obsolete(path: &Path) -> io::Result<bool> {
     let file = File::open(path)?;
-    // A new ledger is empty until it is locked.
-    if file.metadata()?.len() == 0 || !try_lock(&file)? {
+    // A new ledger is empty until it is locked. A full disk or a power failure leaves it empty.
+    let metadata = file.metadata()?;
+    let is_old = (metadata.modified()?.elapsed()).is_ok_and(|age| age > EMPTY_LIFETIME);
+    if (metadata.len() == 0 && !is_old) || !try_lock(&file)? {
         return Ok(false);
     }
     for line in lines_of(&file) {
@@ -305,6 +316,17 @@ mod tests {
         let copy = work.path().join("copy");
         fs::copy(&path, &copy).unwrap();
         assert_eq!(read(&copy).cgroup, None);
+    }
+
+    #[test]
+    fn empty_ledger_is_deleted_once_it_is_old() {
+        let work = tempfile::tempdir().unwrap();
+        let path = path_of(work.path(), "l1");
+        fs::create_dir(work.path().join(DIRECTORY)).unwrap();
+        let file = File::create(&path).unwrap();
+        assert!(!remove_obsolete(work.path()) && path.exists());
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert!(remove_obsolete(work.path()) && !path.exists());
     }
 
     #[test]

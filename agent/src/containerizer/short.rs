@@ -65,6 +65,7 @@ impl Containerizer {
             Some(idle) => (idle.equipment, Some(idle.launcher)),
             None => (self.equip(groups, &purpose).await?, None),
         };
+        let is_first = launcher.is_none();
         let (this, own, launchers) = (self.clone(), Arc::clone(&equipment), groups.launchers());
         let prepare = move || this.prepare_short(spec, templates, &own, launchers);
         let answered = async {
@@ -96,6 +97,10 @@ impl Containerizer {
             Ok((launcher, Answer::Started(processes))) => {
                 self.shared.short_sandboxes.lock().remove(&container);
                 self.apply_limits(groups, &container);
+                // Otherwise each task of 50 ms would leave a ledger, which every collection reads.
+                if is_first {
+                    tokio::task::spawn_blocking(move || ledger::remove(&equipment.ledger_path));
+                }
                 Ok(Outcome::Started(launcher, processes))
             }
             Err(error) => {
