@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use caprock_jobs::Spec;
+
 use crate::agent::machine;
 use crate::fault::{self, Fault};
 use crate::jobs::{self, Request};
@@ -133,6 +135,14 @@ impl Case {
         case.job_requests = jobs::plan(&case, &mut Rng::new(seed, 20));
         machine::plan(&mut case, &mut Rng::new(seed, 40));
         case
+    }
+
+    /// Returns the definitions that the user submits.
+    pub fn planned_jobs(&self) -> impl Iterator<Item = &Spec> {
+        self.job_requests.iter().flat_map(|it| match &it.what {
+            Request::Submit(specs) => &specs[..],
+            _ => &[],
+        })
     }
 
     pub fn add_fault(&mut self, at: i64, what: Fault) {

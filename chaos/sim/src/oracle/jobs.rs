@@ -135,21 +135,7 @@ impl JobHistory {
 
 impl World {
     pub(super) fn planned_job(&self, name: &str) -> Option<&Spec> {
-        let requests = self.case.job_requests.iter();
-        let mut specs = requests.flat_map(|request| match &request.what {
-            Request::Submit(specs) => &specs[..],
-            Request::Cancel(_)
-            | Request::CancelTasks(..)
-            | Request::Retry(..)
-            | Request::Promote(_)
-            | Request::Clean(_)
-            | Request::Move(_)
-            | Request::Act(..)
-            | Request::SetPolicy(_)
-            | Request::Trespass(_)
-            | Request::CancelAll => &[],
-        });
-        specs.find(|spec| spec.name == name)
+        self.case.planned_jobs().find(|spec| spec.name == name)
     }
 
     pub fn observe_job_answer(&mut self, request: &Request, answer: Result<Vec<JobId>, Refusal>) {

@@ -20,8 +20,8 @@ pub(super) const STOPPED_LOST_AFTER_MS: i64 = 15_000;
 impl World {
     /// Checks the claims of one step of a runner, and its gangs after that step.
     pub fn judge_gangs(&mut self, member: usize, claims: &[JobCall]) {
-        // That scenario has no gangs, and listing its jobs would take a quarter of its time.
-        if self.case.has_full_queue() {
+        // Listing the jobs after every step is expensive.
+        if !self.case.planned_jobs().any(|job| job.gang) {
             return;
         }
         let mut counts = BTreeMap::<&str, u32>::new();

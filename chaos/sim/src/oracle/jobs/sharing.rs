@@ -142,8 +142,11 @@ impl World {
         let Some(jobs) = runner.map(|runner| &runner.core.jobs) else {
             return;
         };
+        // A single user cannot be passed over, and listing the jobs is expensive.
+        let users: BTreeSet<_> = self.case.planned_jobs().map(|job| &job.user).collect();
         // Backfill may pass over a job whose duration is unknown.
         if call.tasks().next().is_none()
+            || users.len() < 2
             || jobs.rules().order != Order::Fair
             || jobs.rules().backfill
         {
