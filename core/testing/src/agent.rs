@@ -8,7 +8,8 @@ use caprock_agent_core::{
     Agent, Config, ConnectionId, ContainerProbe, Effect, Effects, Input, LaunchSpec, LinkId,
     Moment, Recovered, Reply, RequestId, Signal, StoredContainer, TimerKey, containers_in,
 };
-use caprock_model::{ContainerId, Millis, Resources};
+use caprock_model::exit::Consumption;
+use caprock_model::{ContainerId, DurationMs, Millis, Resources};
 use caprock_proto::caprock::session::{
     Acknowledge, Attach, AttachFully, Attached, FromMaster, Kill, Launch, LaunchGroup, Order, Ping,
     Standing, StatusUpdate, from_agent, from_master, order,
@@ -262,7 +263,7 @@ impl AgentRig {
 
     pub fn kill(&mut self, task: &str, grace_ms: Option<i64>) -> Effects {
         let kill_policy = grace_ms.map(|ms| KillPolicy {
-            grace_period: Some(caprock_model::DurationMs(ms).to_proto()),
+            grace_period: Some(DurationMs(ms).to_proto()),
         });
         self.order(order::Order::Kill(Kill {
             framework_id: FRAMEWORK.to_string(),
@@ -303,12 +304,26 @@ impl AgentRig {
     }
 
     pub fn exited(&mut self, container: &ContainerId, wait_status: i32) -> Effects {
+        self.exited_after(container, wait_status, None)
+    }
+
+    /// Reports an exit, with the time for which the process has run if that was measured.
+    pub fn exited_after(
+        &mut self,
+        container: &ContainerId,
+        wait_status: i32,
+        ran_for: Option<DurationMs>,
+    ) -> Effects {
+        let used = Consumption {
+            ran_ms: ran_for.map(|it| it.0.unsigned_abs()),
+            ..Consumption::default()
+        };
         let wait_status = Some(wait_status);
         self.step(Input::ContainerExited {
             container: container.clone(),
             wait_status,
             limitation: None,
-            used: Default::default(),
+            used,
             prologue_failed: false,
         })
     }

@@ -19,7 +19,7 @@ use caprock_leader::{
 use caprock_model::lending::Lending;
 use caprock_model::{ContainerId, DurationMs, Millis, Quantities, Resources};
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
+use caprock_proto::caprock::registry::{AcknowledgeTask, JobRecord, WriteJobs};
 use caprock_proto::caprock::session::{from_agent, from_master};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::Event;
@@ -305,9 +305,10 @@ impl ClusterRig {
         self.leader.now = now;
         while self.next_exit().is_some_and(|at| at <= now) {
             let (_, container) = self.exits.pop_first().unwrap();
-            let agent = self.processes[self.running.remove(&container).unwrap()].agent;
+            let process = &self.processes[self.running.remove(&container).unwrap()];
+            let (agent, ran_for) = (process.agent, now.since(process.started_at));
             self.changed_at = now;
-            self.on_agent(agent, |it| it.exited(&container, 0));
+            self.on_agent(agent, |it| it.exited_after(&container, 0, Some(ran_for)));
         }
         while self.timers.first().is_some_and(|(at, _)| *at <= now) {
             let (_, agent) = self.timers.pop_first().unwrap();
@@ -364,6 +365,9 @@ impl ClusterRig {
 
     fn apply_runner_effects(&mut self) {
         let effects = self.runner.take_effects();
+        if !effects.records.is_empty() {
+            self.complete_tasks(effects.acknowledged());
+        }
         self.records
             .extend(effects.records.into_iter().map(|it| (it.key, it.value)));
         let stream = self.stream;
@@ -394,6 +398,20 @@ impl ClusterRig {
         if self.leader.is_checked {
             assert_eq!(self.runner.jobs.check_invariants(), Ok(()));
         }
+    }
+
+    /// Applies the acknowledgements of a write. Its records stay in this rig until a snapshot.
+    fn complete_tasks(&mut self, acknowledged: Vec<AcknowledgeTask>) {
+        if acknowledged.is_empty() {
+            return;
+        }
+        let write = WriteJobs {
+            acknowledged,
+            ..WriteJobs::default()
+        };
+        let entry = caprock_registry::entry(self.now(), Command::WriteJobs(write));
+        let registry = &mut self.leader.registry;
+        registry.apply(registry.applied() + 1, &entry).unwrap();
     }
 
     /// Delivers the pings for which the leader holds a claim. If an agent is deaf, the leader's
@@ -456,7 +474,8 @@ impl ClusterRig {
     }
 
     fn start(&mut self, agent: usize, spec: &agent::LaunchSpec) {
-        let ends_at = self.now() + DurationMs::from_secs(spec.command.value().parse().unwrap());
+        let seconds: f64 = spec.command.value().parse().unwrap();
+        let ends_at = self.now() + DurationMs((seconds * 1000.0) as i64);
         self.changed_at = self.now();
         self.running
             .insert(spec.container.clone(), self.processes.len());

@@ -314,6 +314,7 @@ impl World {
         let effects = runner.core.take_effects();
         let kills = effects.calls.iter().filter_map(|call| call.kill.as_ref());
         let kills: Vec<String> = kills.map(|kill| kill.task_id.value.clone()).collect();
+        let acknowledged = effects.acknowledged();
         let invariants = runner.core.jobs.check_invariants();
         runner.write = Some(Write {
             log_length,
@@ -337,7 +338,7 @@ impl World {
         let records = records.collect();
         let command = Command::WriteJobs(WriteJobs {
             records,
-            ..WriteJobs::default()
+            acknowledged,
         });
         let mut entry = caprock_registry::entry(now, command);
         entry.receipts.extend(receipt);
