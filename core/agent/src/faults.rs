@@ -27,6 +27,16 @@ caprock_model::declare_faults! {
     DelayOwners,
     /// An agent that gets a new ID leaves its reservations and volumes behind.
     ForgetVolumes,
+    /// The tasks of a list do not wait for each other.
+    StartListsAtOnce,
+    /// A list continues after its time is up.
+    ProlongLists,
+    /// A task that was returned stays in its list.
+    KeepReturnedTasks,
+    /// The tasks that may have started just before a power loss are returned.
+    ReturnAfterReboot,
+    /// Of the pending updates of a job's task that has ended, only the last is sent.
+    SendOnlyEnds,
 
     // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 

@@ -19,6 +19,7 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::executor::REBOOTED;
+use crate::faults::{self, Fault};
 use crate::input::TimerKey;
 use crate::launch::LaunchRequest;
 use crate::view::{ExecutorKind, Phase};
@@ -52,6 +53,8 @@ struct List {
     running: TaskId,
     waiting: VecDeque<(TaskId, LaunchRequest)>,
     ends_at: Millis,
+    /// Unlike the timer, this includes pauses. The runner may retry the tasks of a frozen agent.
+    began_at: Millis,
 }
 
 impl Lists {
@@ -97,8 +100,12 @@ impl Agent {
                 running: task,
                 waiting: VecDeque::new(),
                 ends_at,
+                began_at: self.timestamp(),
             };
             self.lists.open.insert(key, list);
+            return Some(request);
+        }
+        if faults::is(Fault::StartListsAtOnce) {
             return Some(request);
         }
         let executor = ExecutorId::from(task.as_str());
@@ -133,6 +140,7 @@ impl Agent {
     pub(crate) fn list_timeout(&mut self, framework: FrameworkId, first: TaskId) {
         let key = (framework, first);
         let deadline = self.lists.open.get(&key).map(|list| list.ends_at);
+        let deadline = deadline.filter(|_| !faults::is(Fault::ProlongLists));
         if self.is_due(deadline, TimerKey::List(key.0.clone(), key.1.clone())) {
             self.lists.due.insert(key);
         }
@@ -160,6 +168,7 @@ impl Agent {
     }
 
     fn advance_list(&mut self, key: &TaskKey) {
+        let now = self.timestamp();
         let (framework, Some(list)) = (&key.0, self.lists.open.get_mut(key)) else {
             return;
         };
@@ -167,7 +176,7 @@ impl Agent {
         let previous = owner.and_then(|it| it.task(&list.running));
         // Whatever has stopped or failed a task probably concerns the following ones too.
         let continues = previous.is_some_and(|it| it.state == TaskState::TaskFinished)
-            && self.now < list.ends_at
+            && (now < list.began_at + list::SPAN || faults::is(Fault::ProlongLists))
             && self.phase == Phase::Ready
             && self.drain.is_none();
         let Some((task, request)) = list.waiting.pop_front_if(|_| continues) else {
@@ -206,7 +215,9 @@ impl Agent {
             return false;
         };
         let key = (framework.clone(), TaskId::from(first));
-        if let Some(list) = self.lists.open.get_mut(&key) {
+        if let Some(list) = self.lists.open.get_mut(&key)
+            && !faults::is(Fault::KeepReturnedTasks)
+        {
             list.waiting.retain(|(waiting, _)| waiting != task);
         }
         let update = session::StatusUpdate {
@@ -224,6 +235,9 @@ impl Agent {
 
     /// Gives up the tasks that may have started just before a power loss.
     pub(crate) fn lose_waiting_tasks(&mut self) {
+        if faults::is(Fault::ReturnAfterReboot) {
+            return;
+        }
         let mut keys = Vec::new();
         for ((framework, task), status) in self.finished.returns_mut() {
             status.set_state(TaskState::TaskGone);

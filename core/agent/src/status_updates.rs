@@ -225,6 +225,9 @@ impl Agent {
             .get(framework)
             .and_then(|found| found.task(task));
         let window = if sends_all { stream.pending.len() } else { 1 };
+        if faults::is(Fault::SendOnlyEnds) {
+            stream.sent = stream.sent.max(window - 1);
+        }
         let unsent = stream.pending.iter().take(window).skip(stream.sent);
         let updates = Vec::from_iter(unsent.map(|(_, status)| session::StatusUpdate {
             framework_id: framework.to_string(),

@@ -71,6 +71,8 @@ caprock_model::declare_faults! {
     ExpireReadResults,
     /// A task gets the results of only the first task of each input.
     OmitInputs,
+    /// A task that its agent has returned counts as an attempt.
+    CountReturns,
 
     // The simulation of backfill (tests/backfill) detects the following faults.
 

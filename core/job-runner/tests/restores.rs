@@ -8,6 +8,7 @@ use caprock_jobs::view::State;
 use caprock_jobs::view::quarantine::Restart;
 use caprock_jobs::{Index, JobId, Spec};
 use caprock_model::lending::Lending;
+use caprock_model::marks;
 use caprock_proto::MesosMessage;
 use caprock_proto::caprock::registry::DiscardHeld;
 use caprock_proto::caprock::registry::entry::Command;
@@ -800,4 +801,36 @@ proptest! {
         let known = rig.runner.jobs.list(false).iter().map(|it| it.tasks.running).sum::<usize>();
         prop_assert_eq!((rig.running().count(), quarantined(&rig).len()), (known, 0));
     }
+}
+
+#[test]
+fn restore_at_any_moment_of_a_list_repeats_no_task() {
+    const COUNT: usize = 40;
+    for snapshot_ms in (0..200).step_by(15) {
+        let mut rig = cluster();
+        let fields = json!({
+            "name": "short", "user": "ann", "command": "0.01", "count": COUNT, "cpus": 4,
+        });
+        let id = rig.submit(serde_json::from_value(fields).unwrap());
+        rig.run(f64::from(snapshot_ms) / 1000.0);
+        let snapshot = rig.snapshot();
+        rig.run(0.045);
+
+        rig.restore(&snapshot, Restart::Restore);
+        rig.run(100.0);
+        let mut indexes = Vec::from_iter(rig.processes.iter().map(|it| it.task.split('.').nth(2)));
+        indexes.sort_unstable();
+        assert!(
+            indexes.is_sorted_by(|a, b| a < b),
+            "{snapshot_ms}: {indexes:?}"
+        );
+        if !quarantined(&rig).is_empty() {
+            resolve(&mut rig, "short", false);
+        }
+        assert_eq!(state(&rig, id), State::Succeeded, "{snapshot_ms}");
+        let mut tasks = Vec::from_iter(rig.processes.iter().map(|it| &it.task));
+        tasks.sort_unstable();
+        assert!(tasks.is_sorted_by(|a, b| a < b), "{snapshot_ms}: {tasks:?}");
+    }
+    assert!(marks::take().contains("list_continues") || !cfg!(debug_assertions));
 }

@@ -14,6 +14,7 @@ mod health;
 mod in_sync;
 mod launch;
 mod life;
+mod lists;
 mod operations;
 mod pods;
 mod recovery;

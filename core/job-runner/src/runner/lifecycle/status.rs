@@ -9,6 +9,7 @@ use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use super::end::End;
+use crate::faults::{self, Fault};
 use crate::job::{Job, Killed, Live, Run};
 use crate::runner::{JobTable, Jobs};
 
@@ -64,7 +65,7 @@ impl Jobs {
             if task.is_none_or(|task| task.list.as_deref() != Some(first)) {
                 return;
             }
-            if list::is_return(status) {
+            if list::is_return(status) && !faults::is(Fault::CountReturns) {
                 return self.take_back(now, (job, index), id);
             }
         }
