@@ -31,6 +31,9 @@ const FINISH: Duration = Duration::from_secs(SETTLE.as_secs() / 3 * 2);
 const SERVICES: [&str; 2] = ["service-a", "service-b"];
 /// The number of batch jobs between updates or scalings of a service.
 const UPDATE_EVERY: u64 = 8;
+/// The number of batch jobs between two arrays of short commands.
+const SHORT_EVERY: u64 = 3;
+const SHORT_TASKS: u64 = 60;
 
 /// A batch job that was accepted.
 struct Batch {
@@ -111,8 +114,17 @@ impl Workload {
     }
 
     async fn submit_batch(&mut self, number: u64) {
-        let (name, count) = (format!("job-{number}"), self.random.random_range(1..=3));
-        let mut spec = self.spec(&name, count, "$CAPROCK_JOB_INDEX", "sleep 1");
+        let (name, is_short) = (format!("job-{number}"), number.is_multiple_of(SHORT_EVERY));
+        let (count, command) = if is_short {
+            (SHORT_TASKS, "sleep 0.02")
+        } else {
+            (self.random.random_range(1..=3), "sleep 1")
+        };
+        let mut spec = self.spec(&name, count, "$CAPROCK_JOB_INDEX", command);
+        if is_short {
+            // Only an array with more indexes than slots is launched in lists.
+            spec["max_running"] = json!(2);
+        }
         let previous = self.batches.values().next_back();
         let after = previous.map(|batch| batch.name.clone());
         let after = after.filter(|_| self.random.random_bool(0.3));
@@ -200,10 +212,14 @@ impl Workload {
 
     fn batch_facts(&self) -> impl Iterator<Item = Fact> {
         let lines = self.starts();
+        let mut counts = BTreeMap::new();
+        for line in &lines {
+            *counts.entry(line.clone()).or_insert(0) += 1;
+        }
         self.batches.values().map(move |batch| {
             let count = |index: u64| {
                 let line = (batch.name.clone(), index.to_string());
-                lines.iter().filter(|other| **other == line).count()
+                counts.get(&line).copied().unwrap_or(0)
             };
             let mut from_first = lines.iter().skip_while(|(name, _)| *name != batch.name);
             Fact::Job {
