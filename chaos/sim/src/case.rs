@@ -66,6 +66,9 @@ impl Case {
         if seed >= jobs::projects::FIRST_SEED {
             return Self::of_projects(seed);
         }
+        if jobs::short_tasks::is_chosen(seed) {
+            return Self::of_short_tasks(seed);
+        }
         if crate::outages::is_chosen(seed) {
             return Self::of_long_outages(seed);
         }

@@ -120,6 +120,8 @@ pub enum Event {
     UserActs,
     /// Uploads, downloads and the chores of all stores take a step.
     StoresAct,
+    /// They take an additional step, for a short task.
+    StoresHurry,
     /// An operator makes the nth attempt at a planned operation.
     Operate {
         number: usize,

@@ -5,7 +5,7 @@ use caprock_jobs::Spec;
 use caprock_model::faults;
 
 use crate::case::Case;
-use crate::jobs::{Request, TOO_MANY_PORTS, full_queue, projects};
+use crate::jobs::{Request, TOO_MANY_PORTS, full_queue, projects, short_tasks};
 use crate::operator::Operation;
 use crate::oracle::property;
 use crate::run::run_case;
@@ -32,6 +32,19 @@ pub struct Caught {
     /// The first seed that exposes it, and the violated property.
     pub first: Option<(u64, &'static str)>,
 }
+
+/// The faults that need lists of short tasks.
+const LIST_FAULTS: [(&str, &str); 9] = [
+    ("StartListsAtOnce", "of its list"),
+    ("StartListsAtOnce", "exceed the memory"),
+    ("StartListsAtOnce", "exceed max_running"),
+    ("StartListsAtOnce", "exceed the quota"),
+    ("ProlongLists", "starts too late"),
+    ("KeepReturnedTasks", "starts although it was returned"),
+    ("ReturnAfterReboot", "is returned although it has started"),
+    ("SendOnlyEnds", "in the log without"),
+    ("CountReturns", "but is an attempt"),
+];
 
 /// Returns every mutant.
 pub fn all() -> Vec<Mutant> {
@@ -105,6 +118,7 @@ pub fn all() -> Vec<Mutant> {
         ("IgnoreHolds", "is on hold"),
         ("IgnoreConstraints", "against its constraint"),
     ];
+    let job_faults = job_faults.into_iter().chain(LIST_FAULTS);
     let eviction_faults = [
         ("EvictOwners", "without consent"),
         ("EvictAllBorrowers", "without benefit"),
@@ -225,6 +239,9 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             "LaunchUnasked" => Case::of(crate::lost_machines::seed(seed)),
+            _ if LIST_FAULTS.iter().any(|it| it.0 == mutant.fault) => {
+                Case::of(short_tasks::seed(seed))
+            }
             _ if mutant.caught_by == [property::STORE] => Case::of(projects::FIRST_SEED + seed),
             _ => Case::of(seed),
         };

@@ -24,7 +24,7 @@ pub fn seeds() -> impl Iterator<Item = u64> {
 }
 
 pub(crate) fn is_chosen(seed: u64) -> bool {
-    seed >= 5_000 && seed % 20 == 7
+    seed >= 5_000 && seed % 20 == 7 && !crate::jobs::short_tasks::is_chosen(seed)
 }
 
 impl Case {

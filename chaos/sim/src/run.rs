@@ -87,6 +87,8 @@ pub struct Summary {
 /// Which seeds to run, on how many threads, and when to stop.
 pub struct Plan<'a> {
     pub from: u64,
+    /// The distance between two seeds.
+    pub stride: u64,
     pub seeds: u64,
     pub jobs: usize,
     /// Whether to stop at the first failure.
@@ -119,7 +121,7 @@ pub fn run_many(plan: &Plan<'_>) -> Summary {
                     if at >= plan.seeds || stop.load(Ordering::Relaxed) || (plan.is_finished)() {
                         break;
                     }
-                    let seed = plan.from + at;
+                    let seed = plan.from + at * plan.stride;
                     let result = run_case(Case::of(seed));
                     (plan.on_run)(seed, &result);
                     if result.is_err() && plan.fail_fast {

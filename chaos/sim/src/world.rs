@@ -375,6 +375,7 @@ impl World {
             E::RunnerActs { member, life } => self.runner_acts(member, life),
             E::UserActs => self.user_acts(),
             E::StoresAct => self.stores_act(),
+            E::StoresHurry => self.advance_transfers(),
             E::Operate { number, attempt } => self.operate(number, attempt),
             E::Fault { number } => self.begin_fault(number),
             E::Restart { node, life } => self.restart(node, life),

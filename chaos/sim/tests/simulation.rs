@@ -89,6 +89,51 @@ fn promises_hold_when_an_agent_dies_with_the_leader() {
     (0..seeds).for_each(|number| run(caprock_sim::lost_machines::seed(number)));
 }
 
+/// Runs seeds until they have reached all marks, and at least the first `seeds`.
+#[cfg(debug_assertions)]
+fn reach_marks(seed_of: fn(u64) -> u64, seeds: u64, marks: &[&str]) {
+    let mut missing = marks.to_vec();
+    for number in 0..seeds.max(10 * SEEDS) {
+        run(seed_of(number));
+        let reached = caprock_model::marks::take();
+        missing.retain(|mark| !reached.contains(*mark));
+        if missing.is_empty() && number + 1 >= seeds {
+            return;
+        }
+    }
+    panic!("no seed reaches {missing:?}");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn lists_of_short_tasks_meet_every_fault_and_limit() {
+    let marks = [
+        "list_continues",
+        "list_ends_early",
+        "task_is_returned",
+        "returned_task_starts_later",
+        "leader_changes_during_a_list",
+        "launch_of_a_waiting_task_is_resent",
+        "agent_dies_during_a_list",
+        "power_loss_erases_a_start_in_a_list",
+        "list_continues_in_a_partition",
+        "waiting_task_is_killed",
+        "short_task_is_evicted",
+        "drain_meets_a_list",
+        "list_runs_at_max_running",
+        "list_runs_at_its_quota",
+    ];
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS);
+    reach_marks(caprock_sim::jobs::short_tasks::seed, seeds, &marks);
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn tasks_in_lists_save_their_results() {
+    let seed_of = caprock_sim::jobs::projects::seed_with_short_tasks;
+    reach_marks(seed_of, 1, &["task_in_a_list_saves_results"]);
+}
+
 #[cfg(debug_assertions)]
 #[test]
 fn regressions_reach_their_marks_and_pass() {

@@ -3,10 +3,11 @@
 
 use caprock_agent_core::{Input, LaunchSpec, Signal};
 use caprock_model::ContainerId;
+use caprock_model::exit::Consumption;
 
 use super::executor::Executor;
 use crate::event::{Change, Event};
-use crate::jobs::Program;
+use crate::jobs::{Program, short_tasks};
 use crate::world::World;
 
 /// A process tree.
@@ -18,6 +19,8 @@ pub struct Container {
     pub command: String,
     pub pid: u32,
     pub state: State,
+    /// When its command started.
+    pub started_at: Option<i64>,
     pub executor: Option<Executor>,
 }
 
@@ -44,6 +47,10 @@ impl Container {
         })
     }
 
+    pub fn is_brief(&self) -> bool {
+        self.program() == Some(Program::Brief)
+    }
+
     pub fn is_alive(&self) -> bool {
         matches!(self.state, State::Starting | State::Running)
     }
@@ -68,14 +75,15 @@ impl World {
             command: spec.command.value().to_owned(),
             pid: 1000 + self.fresh() as u32,
             state: State::Starting,
+            started_at: None,
             executor,
         };
-        let id = spec.container.clone();
+        let (id, is_brief) = (spec.container.clone(), container.is_brief());
         self.agents[agent].containers.insert(id.clone(), container);
         if self.awaits_download(agent, spec) {
             return;
         }
-        let delay = self.rngs.agents.between(1, 30);
+        let delay = self.rngs.agents.between(1, if is_brief { 3 } else { 30 });
         self.change_container(agent, &id, delay, Change::Starts);
     }
 
@@ -98,8 +106,11 @@ impl World {
         match (container.state, change) {
             (State::Starting, Change::Starts) => {
                 container.state = State::Running;
+                container.started_at = Some(self.now);
                 let (pid, task) = (container.pid, container.task.clone());
                 let program = container.program();
+                let brief_run = (container.is_brief())
+                    .then(|| short_tasks::draw_run(&container.command, &mut self.rngs.agents));
                 let started = Input::ContainerStarted {
                     container: id.clone(),
                     pid,
@@ -109,12 +120,7 @@ impl World {
                 match task {
                     Some(_) if matches!(program, Some(Program::Serves | Program::Hangs)) => {}
                     Some(_) => {
-                        let tick = self.case.pace.tick();
-                        let life = self.rngs.agents.between(tick / 10, tick * 30);
-                        let fails = match program {
-                            Some(program) => program == Program::Fails,
-                            None => self.rngs.agents.chance(20),
-                        };
+                        let (life, fails) = brief_run.unwrap_or_else(|| self.draw_run(program));
                         let status = if fails { 256 } else { 0 };
                         self.change_container(agent, id, life, Change::Ends(status));
                     }
@@ -128,6 +134,17 @@ impl World {
         }
     }
 
+    /// Draws the duration of an ordinary task, and whether it fails.
+    fn draw_run(&mut self, program: Option<Program>) -> (i64, bool) {
+        let tick = self.case.pace.tick();
+        let life = self.rngs.agents.between(tick / 10, tick * 30);
+        let fails = match program {
+            Some(program) => program == Program::Fails,
+            None => self.rngs.agents.chance(20),
+        };
+        (life, fails)
+    }
+
     /// Makes the process exit now.
     pub fn end_container(&mut self, agent: usize, id: &ContainerId, status: i32) {
         let Some(container) = self.agents[agent].containers.get_mut(id) else {
@@ -137,6 +154,10 @@ impl World {
             return;
         }
         container.state = State::Ended(status);
+        let used = Consumption {
+            ran_ms: container.started_at.map(|at| self.now.abs_diff(at)),
+            ..Consumption::default()
+        };
         if let Some(task) = container.task.clone().filter(|_| status == 0) {
             self.oracles.jobs.note_success(&task);
         }
@@ -145,7 +166,7 @@ impl World {
             container: id.clone(),
             wait_status: Some(status),
             limitation: None,
-            used: Default::default(),
+            used,
             prologue_failed: false,
         };
         self.send_container_input(agent, input);

@@ -384,6 +384,7 @@ mod tests {
             task: None,
             command: String::new(),
             pid: 1,
+            started_at: None,
             state: State::Running,
             executor: Some(executor),
         };

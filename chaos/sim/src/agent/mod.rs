@@ -352,6 +352,9 @@ impl World {
                     _ => None,
                 };
                 self.oracles.updates.expect(acknowledged);
+                if let Some(order) = &given.order {
+                    self.observe_order(agent, order);
+                }
             }
             Some(from_master::Message::Attached(_)) => {
                 self.agents[agent].failed_starts = 0;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use caprock_model::units::parse_duration_or;
 use caprock_model::{DurationMs, marks};
-use caprock_sim::jobs::{full_queue, projects};
+use caprock_sim::jobs::{full_queue, projects, short_tasks};
 use caprock_sim::run::{Plan, Summary, replay_command, run_many};
 use caprock_sim::{Cut, Violation};
 use clap::Args;
@@ -28,6 +28,9 @@ pub struct Run {
     /// Run the seeds whose jobs have workspaces, results and inputs
     #[arg(long, conflicts_with = "full_queue")]
     store: bool,
+    /// Run only the seeds with arrays of short tasks
+    #[arg(long, conflicts_with_all = ["full_queue", "store"])]
+    short_tasks: bool,
     /// Number of threads; by default one per CPU
     #[arg(long)]
     jobs: Option<usize>,
@@ -68,7 +71,15 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
         from: match args.full_queue {
             true => full_queue::FIRST_SEED + args.from % full_queue::FIRST_SEED,
             false if args.store => projects::FIRST_SEED + args.from % (projects::SEEDS / 2),
+            false if args.short_tasks => {
+                short_tasks::seed(args.from % (projects::FIRST_SEED / 100))
+            }
             false => args.from,
+        },
+        stride: if args.short_tasks {
+            short_tasks::EVERY
+        } else {
+            1
         },
         seeds: if limit.is_some() {
             u64::MAX

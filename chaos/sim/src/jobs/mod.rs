@@ -10,6 +10,7 @@ mod planning;
 pub mod projects;
 mod receipts;
 mod runner;
+pub mod short_tasks;
 mod standby;
 mod teams;
 mod updates;

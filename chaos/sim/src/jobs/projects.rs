@@ -15,6 +15,13 @@ use crate::store::{OWNERS, contents};
 pub const FIRST_SEED: u64 = 8_000_000_000_000_000_000;
 /// The number of these seeds.
 pub const SEEDS: u64 = super::full_queue::FIRST_SEED - FIRST_SEED;
+/// In one of this many seeds, the second job has short tasks.
+const SHORT_EVERY: u64 = 5;
+
+/// Returns the seed with this number among those with short tasks.
+pub fn seed_with_short_tasks(number: u64) -> u64 {
+    FIRST_SEED + number * SHORT_EVERY + 1
+}
 
 impl Case {
     /// Returns whether the masters have stores.
@@ -76,6 +83,9 @@ impl Case {
             let mut spec = small_job(self, &format!("step{}", jobs.len()), command);
             owner.clone_into(&mut spec.user);
             spec.count = 1 + rng.below(3) as u32;
+            if self.seed % SHORT_EVERY == 1 && jobs.len() == 1 {
+                super::short_tasks::shorten(&mut spec, 8 * self.agents as u32, rng);
+            }
             spec.retries = rng.below(4) as u32;
             spec.workspace = rng.chance(80).then(|| workspace.to_string());
             spec.results

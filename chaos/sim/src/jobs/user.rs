@@ -49,6 +49,8 @@ pub enum Request {
 pub enum Program {
     Succeeds,
     Fails,
+    /// Usually succeeds within milliseconds.
+    Brief,
     /// Succeeds as task 0. The other tasks alternately run until they are killed, and fail.
     Leads,
     /// Runs until it is killed.
@@ -65,6 +67,7 @@ impl Program {
             "fail" => Some(Self::Fails),
             "lead" => Some(Self::Leads),
             "serve" => Some(Self::Serves),
+            super::short_tasks::BRIEF => Some(Self::Brief),
             super::UNREADY => Some(Self::Hangs),
             _ => None,
         }

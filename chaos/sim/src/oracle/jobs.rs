@@ -4,12 +4,13 @@
 //! promises about canaries and persistent volumes, `sharing` those about a full cluster, and
 //! `gangs` those about gangs. `rollbacks` decides whether an update may be rolled back, and
 //! `arrays` checks the requests for single tasks, and `teams` that two teams stay apart.
-//! `planning` has the promises about holds, constraints and time limits, and `limits` that about
-//! the quota of successors.
+//! `planning` has the promises about holds, constraints and time limits, `limits` that about
+//! the quota of successors, and `lists` those about short tasks.
 
 mod arrays;
 mod gangs;
 mod limits;
+mod lists;
 mod places;
 mod planning;
 mod rollbacks;
@@ -83,6 +84,7 @@ pub struct JobHistory {
     stops: stops::Stops,
     places: places::Places,
     limits: limits::Limits,
+    lists: lists::Lists,
     updates: rollbacks::Updates,
     tasks: arrays::Tasks,
     retries: arrays::Retries,
@@ -211,6 +213,7 @@ impl World {
         let agents = &mut self.oracles.jobs.agents;
         agents.insert(task.to_owned(), agent.to_owned());
         self.judge_single_writer(task, name, slot);
+        self.judge_start_in_list(task, machine);
         let history = &self.oracles.jobs;
         let dependencies = self
             .planned_job(name)
@@ -264,6 +267,9 @@ impl World {
             );
         }
         let is_in_office = self.is_in_office(member);
+        if is_in_office {
+            self.note_claim_of_lists(member, call);
+        }
         let history = &mut self.oracles.jobs;
         for task in call.tasks() {
             if is_in_office {
@@ -468,6 +474,7 @@ impl World {
             if history.cancelled.contains(id) || spec.service.is_none() {
                 let at_once = spec.gpus * if spec.gang { spec.count } else { 1 };
                 history.tasks.check(&job)?;
+                history.check_returns(&job)?;
                 self.check_dependent(member, &job)?;
                 let never_ends = |job: &Spec| {
                     Program::of(&job.command) == Some(Program::Serves) && job.time_limit.is_none()

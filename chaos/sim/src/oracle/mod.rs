@@ -137,18 +137,21 @@ impl World {
             self.judge_sizes(member, &entry.command);
             self.observe_certificates(member, &entry.command, outcome);
             if !matches!(outcome, Outcome::Rejected(_)) {
-                self.judge_command(&entry.command);
+                self.judge_command(member, &entry.command);
             }
         }
         self.judge_digest(member, index);
     }
 
     /// Checks the effect of an entry that is applied for the first time.
-    fn judge_command(&mut self, command: &Option<Command>) {
+    fn judge_command(&mut self, member: usize, command: &Option<Command>) {
         match command {
             Some(Command::RemoveFramework(removal)) => self.judge_removal(removal),
             Some(Command::MarkAgentUnreachable(mark)) => self.judge_mark(&mark.agent_id),
             Some(Command::WriteJobs(write)) => self.judge_withdrawals(&write.records),
+            Some(Command::RecordUpdates(record)) => {
+                self.judge_logged_updates(member, &record.updates);
+            }
             _ => {}
         }
     }
@@ -161,6 +164,7 @@ impl World {
     /// Observes the start of a leadership.
     pub fn observe_office(&mut self, _member: usize) {
         self.stats.elections += 1;
+        self.note_failover_during_lists();
     }
 
     /// Observes a leader's step before its effects are executed.
@@ -213,6 +217,7 @@ impl World {
         self.judge_updates(agent, effects);
         self.judge_agent_evictions(agent, effects);
         self.judge_grace(agent, effects);
+        self.judge_lists(agent, effects);
     }
 
     /// Observes that an agent's checkpoint is complete. One with a new term is always synced.
@@ -225,6 +230,7 @@ impl World {
     pub fn observe_lost(&mut self, agent: usize) {
         self.oracles.terms.forget_unsynced(agent);
         self.oracles.updates.forget_unsynced(agent);
+        self.note_lost_lists(agent);
     }
 
     /// Observes that an agent starts a process.

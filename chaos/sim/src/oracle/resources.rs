@@ -1,7 +1,7 @@
 //! Property: resources are conserved. On each agent, the used, offered and free resources add up to
 //! the total. This oracle recomputes usage independently.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, anyhow};
 use caprock_model::{AgentId, Resources};
@@ -27,12 +27,14 @@ pub fn offered(offers: &[&Offer]) -> Result<Offered> {
     Ok(by_agent)
 }
 
-/// Sums the resources in use on an agent, task by task.
+/// Sums the resources in use on an agent, task by task. The tasks of a list count once.
 fn used(registry: &Registry, agent: &Agent) -> Resources {
     let mut used = Resources::default();
+    let mut lists = BTreeSet::new();
     for (framework, task) in &agent.tasks {
         if let Some(task) = registry.task(framework, task)
             && !task.has_ended()
+            && task.list().is_none_or(|first| lists.insert(first))
         {
             used += &task.resources.unallocated();
         }

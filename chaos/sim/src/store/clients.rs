@@ -95,6 +95,7 @@ impl World {
         let trees = trees.chain(contents::files(task)).collect();
         let owner = self.store.owners[task].clone();
         let life = self.agents[agent].process.life;
+        self.hurry_if_brief(agent, &spec.container);
         self.begin_upload(Purpose::Results { agent, life, spec }, &owner, trees);
     }
 
@@ -164,6 +165,7 @@ impl World {
             self.oracles.jobs.note_spoiled(task);
         }
         self.judge_transfers(task, transfers);
+        self.hurry_if_brief(agent, &spec.container);
         self.store.downloads.push(Download {
             agent,
             container: spec.container.clone(),

@@ -14,8 +14,8 @@ mod upload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::DurationMs;
 use caprock_model::tree::{Digest, Manifest};
+use caprock_model::{ContainerId, DurationMs};
 
 use crate::event::Event;
 use crate::node::Node;
@@ -98,6 +98,19 @@ impl World {
 
     pub(crate) fn stores_act(&mut self) {
         self.after(STEP_MS, Event::StoresAct);
+        self.advance_transfers();
+        self.advance_replacement();
+        self.judge_stores();
+    }
+
+    /// Speeds up the transfers of a short task, which would otherwise be too long for a list.
+    fn hurry_if_brief(&mut self, agent: usize, container: &ContainerId) {
+        if (self.agents[agent].containers.get(container)).is_some_and(|it| it.is_brief()) {
+            (1..=8).for_each(|ms| self.after(ms, Event::StoresHurry));
+        }
+    }
+
+    pub(crate) fn advance_transfers(&mut self) {
         for member in 0..self.members.len() {
             if self.members[member].process.is_up() {
                 self.do_chores(member);
@@ -105,8 +118,6 @@ impl World {
         }
         self.advance_uploads();
         self.advance_downloads();
-        self.advance_replacement();
-        self.judge_stores();
     }
 
     /// Raises the limit, and frees the disks.

@@ -99,12 +99,13 @@ impl World {
 
     /// Checks the value of each task in a claim, and that its job has not reached `max_failures`.
     pub(super) fn judge_launches_of_arrays(&mut self, member: usize, call: &JobCall) {
+        let mut checked = BTreeSet::new();
         for task in call.tasks() {
             let name = &task.task_id.value;
-            let Some((SWEEP, (id, index))) = parse(name) else {
+            let Some((job, (id, index))) = parse(name) else {
                 continue;
             };
-            let Some(planned) = self.planned_job(SWEEP) else {
+            let Some(planned) = self.planned_job(job) else {
                 continue;
             };
             let environment = task.command.iter().flat_map(|it| &it.environment);
@@ -118,9 +119,12 @@ impl World {
                 return self.fail(JOBS, text);
             }
             let limit = planned.max_failures as usize;
+            if limit == 0 || !checked.insert(id) {
+                continue;
+            }
             let failed = (self.job_at(member, id)).map_or(0, |job| job.summary.tasks.failed);
             let earlier = self.oracles.jobs.retries.earlier_failures.get(&id);
-            if limit > 0 && failed >= limit + earlier.copied().unwrap_or(0) {
+            if failed >= limit + earlier.copied().unwrap_or(0) {
                 return self.fail(JOBS, format!("{name} is launched after {failed} failures"));
             }
         }

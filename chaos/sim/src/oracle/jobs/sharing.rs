@@ -15,6 +15,7 @@ use caprock_registry::Registry;
 
 use super::{JOBS, parse};
 use crate::jobs::TOO_MANY_PORTS;
+use crate::jobs::short_tasks::BRIEF;
 use crate::lending::OWNER;
 use crate::world::World;
 
@@ -107,6 +108,7 @@ impl World {
                 return None;
             };
             let victim = self.planned_job(&job.name)?;
+            marks::reach_if("short_task_is_evicted", victim.command.starts_with(BRIEF));
             let waiting = jobs.detail(&for_job?.to_string()).ok()?;
             heirs.note_eviction(victim, (waiting.summary.id, &waiting.spec));
             // The victim has none of these grounds against the waiting job at the same time.
