@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::TaskStatus;
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
+use crate::lists::Lists;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Finished {
@@ -111,8 +112,14 @@ impl Finished {
             .filter(|(_, status)| list::is_return(status))
     }
 
-    fn pop_oldest(&mut self) -> Option<(FrameworkId, TaskId)> {
-        let (_, key) = self.by_sequence.pop_first()?;
+    /// Removes the oldest launch, unless one of these lists needs it.
+    fn pop_oldest(&mut self, lists: &Lists) -> Option<(FrameworkId, TaskId)> {
+        let oldest = self.by_sequence.first_entry()?;
+        let list = self.by_task.get(oldest.get()).and_then(Over::list);
+        if list.is_some_and(|first| lists.may_return(oldest.get(), first)) {
+            return None;
+        }
+        let key = oldest.remove();
         self.by_task.remove(&key);
         Some(key)
     }
@@ -141,7 +148,7 @@ impl Agent {
             .insert((framework.clone(), task.clone()), over);
         self.mark(Key::Finished(framework.clone(), task.clone()));
         while self.finished.by_task.len() > self.config.max_finished_launches {
-            let Some((framework, task)) = self.finished.pop_oldest() else {
+            let Some((framework, task)) = self.finished.pop_oldest(&self.lists) else {
                 break;
             };
             self.mark(Key::Finished(framework, task));

@@ -62,6 +62,11 @@ impl Lists {
         !self.unreported.is_empty() && self.unreported.contains(&(framework.clone(), task.clone()))
     }
 
+    /// Returns whether a task of the list that begins with `first` may still start or be returned.
+    pub fn may_return(&self, task: &TaskKey, first: &str) -> bool {
+        self.open.contains_key(&(task.0.clone(), first.into())) || self.returns.contains(task)
+    }
+
     /// Returns whether the next report syncs a record.
     pub fn defers_sync(&self, key: &Key) -> bool {
         match key {

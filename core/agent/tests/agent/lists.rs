@@ -459,3 +459,20 @@ fn task_whose_start_a_power_loss_has_erased_is_gone_after_further_restarts() {
     assert_eq!(machine.starts, ["a", "b"]);
     assert_eq!(machine.states_of("b"), [TaskGone]);
 }
+
+#[test]
+fn full_history_keeps_the_tasks_that_wait() {
+    let mut small = config();
+    small.max_finished_launches = 1;
+    let mut rig = AgentRig::with(small);
+    rig.attach();
+    let mut machine = Machine {
+        rig,
+        ..Machine::new()
+    };
+    for id in LIST {
+        machine.launch(in_list(id, "a"), INDEX);
+    }
+    machine.run(1, FAILURE);
+    assert_eq!(machine.returned(), ["b", "c", "d"]);
+}
