@@ -14,6 +14,7 @@ use caprock_model::{Millis, Resources};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState};
 
 use super::end::End;
+use crate::cluster::Hosts;
 use crate::faults::{self, Fault};
 use crate::job::{Job, Killed, Kind, Live, Phase};
 use crate::runner::outbox::Outbox;
@@ -93,8 +94,12 @@ fn sidecar_resources<'a>(
     by_main
 }
 
-fn may_be_returned(task: &Live) -> bool {
-    task.is_follower() && task.state == TaskState::TaskStaging && task.stop.is_none()
+/// Returns whether a return explains why the log lacks a task.
+fn may_be_returned(task: &Live, hosts: &Hosts) -> bool {
+    task.is_follower()
+        && task.state == TaskState::TaskStaging
+        && task.stop.is_none()
+        && hosts.get(task.agent.id.as_str()).is_some()
 }
 
 /// Returns whether a lost call or a failover may have interrupted the stop of a job's tasks.
@@ -256,9 +261,9 @@ impl Jobs {
                 _ if self
                     .jobs
                     .task_mut(&task)
-                    .is_some_and(|it| may_be_returned(it)) =>
+                    .is_some_and(|it| may_be_returned(it, &self.hosts)) =>
                 {
-                    self.take_back(now, (id, index), &task);
+                    self.take_back(now, (id, index), &task, false);
                     continue;
                 }
                 _ => End::unreported(

@@ -66,7 +66,7 @@ impl Jobs {
                 return;
             }
             if list::is_return(status) && !faults::is(Fault::CountReturns) {
-                return self.take_back(now, (job, index), id);
+                return self.take_back(now, (job, index), id, true);
             }
         }
         // The master reports TASK_UNKNOWN for a task that never started or is long gone.

@@ -178,15 +178,22 @@ impl Jobs {
             && allotment.resources.gpus() == Default::default()
     }
 
-    /// Queues a run again whose task has never started. That was no attempt.
-    pub(crate) fn take_back(&mut self, now: Millis, (id, index): (JobId, Index), task: &str) {
+    /// Queues a run again whose task was returned, which is no attempt. The next task gets the same
+    /// ID only if it `is_certain` that this one has never started.
+    pub(crate) fn take_back(
+        &mut self,
+        now: Millis,
+        (id, index): (JobId, Index),
+        task: &str,
+        is_certain: bool,
+    ) {
         let Some((task, was_live)) = self.remove_task((id, index), task, None) else {
             return;
         };
         marks::reach("task_is_returned");
         self.queue.wake();
-        if task.killed.is_some() {
-            // The kill may still be under way, and must not hit the next task.
+        // A kill may still be under way, and must not hit the next task.
+        if task.killed.is_some() || !is_certain {
             let run = &mut self.jobs[(id, index)];
             run.ended = run.ended.max(task.number);
             self.changed.insert(Key::Run(id, index));

@@ -183,6 +183,7 @@ fn reconciliation_takes_back_the_tasks_that_the_log_has_dropped() {
     let (mut array, list) = with_list();
     array.finish(&list[..3], 10);
     array.world.jobs.reconcile(array.world.now, Vec::new());
-    assert_eq!(array.launches()[0][0], list[3]);
+    // The history may also have forgotten a task that has run.
+    assert_eq!(array.launches()[0][0], "a.1.4.2");
     assert_eq!(array.attempts(4), 0);
 }
