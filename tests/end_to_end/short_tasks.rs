@@ -222,24 +222,22 @@ async fn hold_stops_a_list_until_the_job_is_released() -> Result<()> {
 }
 
 #[tokio::test]
-async fn list_needs_no_more_log_entries_than_one_task_and_its_reports() -> Result<()> {
+async fn log_entries_grow_with_the_lists_and_not_with_their_tasks() -> Result<()> {
     /// A task that runs alone needs up to this many entries.
     const PER_LAUNCH: usize = 6;
-    /// The agent reports this often, which takes an entry for the statuses and one for the records.
-    const REPORT_INTERVAL_MS: u128 = 50;
+    /// The updates of a report can be divided among several entries, each with a write of records.
+    const PER_REPORT: usize = 6;
     let cluster = start(1, &[]).await?;
     let (admin, master) = (cluster.admin(), cluster.addresses());
     repeat_until_listed(async || {
         let before = admin.status(&master).await?.applied_index;
-        let started = Instant::now();
         let mut array = Array::submit(&cluster, 4 * COUNT, &json!({"command": "true"})).await?;
         array.succeeded_with_all_statuses().await?;
         let entries = usize::try_from(admin.status(&master).await?.applied_index - before)?;
-        let reports = usize::try_from(started.elapsed().as_millis() / REPORT_INTERVAL_MS)?;
         let launches = array.launches.count();
         ensure!(
-            entries <= PER_LAUNCH * (launches + 1) + 2 * reports,
-            "{entries} entries for {launches} launches and {reports} reports"
+            entries <= (PER_LAUNCH + PER_REPORT) * (launches + 1),
+            "{entries} entries for {launches} launches"
         );
         let is_mostly_listed = array.launches.finished_behind_others() >= array.count / 2;
         Ok(is_mostly_listed.then_some(()))

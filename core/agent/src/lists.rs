@@ -1,12 +1,12 @@
 //! Runs the tasks of a [list](caprock_model::job_task::list) one after another, with one sync for
-//! all their launches, and one for all results of [`REPORT_INTERVAL`].
+//! all their launches, and one for all their results.
 //!
 //! A task that waits is stored as a finished launch that was returned. Only the memory of this
 //! module permits it to start, which replaces that record. Every other path therefore returns it:
 //! the end of its list, a kill, a launch that is resent, and a restart of the agent. A power loss
 //! can undo the replacement, so after a reboot these tasks are lost attempts instead.
 //!
-//! Nothing of a task is synced or sent until the next report.
+//! Nothing of a task is synced or sent until the next report, which follows the end of a list.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,11 +24,9 @@ use crate::input::TimerKey;
 use crate::launch::LaunchRequest;
 use crate::view::{ExecutorKind, Phase};
 
-/// The longest time for which a status of a list is held back.
-const REPORT_INTERVAL: DurationMs = DurationMs(50);
-/// A report is sent early if one list has ended for this many that continue. Each report costs the
-/// masters three commits, and each list that waits for one leaves its resources idle.
-const OPEN_PER_ENDED: usize = 3;
+/// How long a list that has ended waits for half of all lists to end. Each report costs the masters
+/// three commits, and each list that waits for one leaves its resources idle.
+const REPORT_DELAY: DurationMs = DurationMs(50);
 const RETURNED: &str = "Returned to the queue before it has started";
 
 /// A task, or the list that it begins.
@@ -163,10 +161,13 @@ impl Agent {
             self.advance_list(&key);
         }
         let lists = &self.lists;
-        if lists.ended > 0 && lists.ended * OPEN_PER_ENDED >= lists.open.len() {
+        if lists.ended == 0 {
+            return;
+        }
+        if lists.ended >= lists.open.len() {
             self.report_lists();
-        } else if lists.report_at.is_none() && (lists.ended > 0 || !lists.unreported.is_empty()) {
-            let at = self.after(REPORT_INTERVAL);
+        } else if lists.report_at.is_none() {
+            let at = self.after(REPORT_DELAY);
             self.lists.report_at = Some(at);
             self.wake(at, TimerKey::ListReport);
         }

@@ -241,10 +241,28 @@ fn acknowledgement_of_the_end_covers_the_earlier_statuses() {
 }
 
 #[test]
-fn result_is_synced_and_sent_within_50_ms() {
+fn list_that_has_ended_waits_50_ms_for_half_of_all_lists() {
+    for (others, delay_ms) in [(1, 0), (2, 50)] {
+        let mut machine = Machine::new();
+        for id in &LIST[1..=others] {
+            machine.launch(in_list(id, id), INDEX);
+            machine.process = None;
+        }
+        machine.launch(in_list("a", "a"), INDEX);
+        machine.run(0, 0);
+        for _ in 0..delay_ms {
+            assert_eq!(machine.states_of("a"), []);
+            machine.wait(1);
+        }
+        assert_eq!(machine.states_of("a").last(), Some(&TaskFinished));
+    }
+}
+
+#[test]
+fn result_is_synced_and_sent_although_the_next_task_is_long() {
     let mut machine = Machine::with_list();
     machine.run(0, 0);
-    machine.wait(49);
+    machine.wait(249);
     assert_eq!(machine.states_of("a"), []);
     machine.wait(1);
     assert_eq!(machine.states_of("a").last(), Some(&TaskFinished));
@@ -384,7 +402,7 @@ fn label_means_nothing_for_another_framework() {
 /// acknowledgements.
 const STEPS: usize = 5 * LIST.len() + 1;
 
-/// Returns a machine after these steps of `LIST`. The waits put reports between any two others.
+/// Returns a machine after these steps of `LIST`.
 fn after_steps(steps: usize, wait_ms: i64) -> Machine {
     let mut machine = Machine::new();
     for step in 0..steps {
@@ -421,8 +439,8 @@ fn check_outcomes(mut machine: Machine, has_lost_power: bool, case: &str) {
     }
 }
 
-/// These waits let the list end before a report, between two reports, and after its 250 ms.
-const WAITS_MS: [i64; 3] = [1, 20, 60];
+/// These waits let the list finish, and let its 250 ms pass before and during a task.
+const WAITS_MS: [i64; 3] = [1, 60, 90];
 
 #[test]
 fn restart_after_any_step_neither_repeats_nor_loses_a_task() {
