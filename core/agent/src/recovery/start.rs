@@ -7,7 +7,7 @@ use caprock_model::exit::ExitReport;
 use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, Resources, TaskId, attribute};
-use caprock_proto::mesos::v1::AgentInfo;
+use caprock_proto::mesos::v1::{AgentInfo, TaskState};
 
 use super::load::{LostLaunch, orphans_of};
 use super::{ContainerProbe, Loaded, Recovered, reconfigure};
@@ -413,6 +413,13 @@ impl Agent {
             let task = self.task_mut(framework, id);
             if let Some(process) = task.and_then(|task| task.process.as_mut()) {
                 process.machine_crashed = probes.has_crashed_under(container);
+            }
+            // The start of a list's task is reported with its exit, also if the agent was down.
+            let is_silent =
+                |it: &Task| it.may_run_unreported() && it.state == TaskState::TaskStaging;
+            if wait_status.is_some() && self.task_in(container).is_some_and(is_silent) {
+                self.report(framework, executor, id, TaskState::TaskStarting);
+                self.report(framework, executor, id, TaskState::TaskRunning);
             }
             let task = self.task_in(container).filter(|_| wait_status.is_none());
             let may_have_run = task.is_some_and(Task::may_run_unreported);

@@ -494,3 +494,12 @@ fn full_history_keeps_the_tasks_that_wait() {
     machine.run(1, FAILURE);
     assert_eq!(machine.returned(), ["b", "c", "d"]);
 }
+
+#[test]
+fn task_that_has_run_while_the_agent_was_down_has_all_its_statuses() {
+    let mut machine = Machine::with_list();
+    machine.process = None;
+    machine.restart();
+    let expected = [TaskStarting, TaskRunning, TaskFinished];
+    assert_eq!(machine.states_of("a"), expected);
+}
