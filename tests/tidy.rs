@@ -198,6 +198,9 @@ fn every_regression_names_a_test_or_a_mark_and_every_mark_is_named() {
         }
     }
     assert_none(&problems, "regressions whose test or mark does not exist");
+    // These tests require that a scenario reaches its marks.
+    let required = std::fs::read_to_string(root().join("chaos/sim/tests/simulation.rs")).unwrap();
+    unnamed.retain(|mark| !required.contains(&format!("\"{mark}\"")));
     let unnamed = Vec::from_iter(unnamed.into_iter().map(str::to_owned));
     assert_none(&unnamed, "marks that no regression names");
 }
@@ -443,6 +446,13 @@ fn job_runner_is_a_special_framework_only_in_the_listed_places() {
         "core/registry/src/settings/in_use.rs",
         // Reported tasks that are not in the log, so the registry has no JobTask for them.
         "core/leader/src/agents/attach.rs",
+        // Lists, whose tasks and statuses are not in the log yet, or no longer.
+        "core/leader/src/offers/accept/plan.rs",
+        "core/leader/src/tasks/forward.rs",
+        "core/leader/src/tasks/updates.rs",
+        "core/registry/src/apply/task.rs",
+        "core/registry/src/lists.rs",
+        "master/mesos-api/src/operator/events.rs",
         // Claims and allocation.
         "core/explain/",
         "core/leader/src/allocate/",

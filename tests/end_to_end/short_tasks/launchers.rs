@@ -48,8 +48,7 @@ fn cgroups_of_launchers(work_dir: &Path) -> Result<Vec<String>> {
 }
 
 #[tokio::test]
-async fn idle_launchers_leave_no_cgroup_and_a_restarted_agent_deletes_their_sandboxes() -> Result<()>
-{
+async fn launchers_leave_no_cgroup_and_their_sandboxes_expire_after_a_restart() -> Result<()> {
     if skip_without_root() {
         return Ok(());
     }

@@ -10,7 +10,7 @@
 //!                  │   ├── output     its launcher, while that copies much output
 //!                  │   └── run        the processes of an OCI container
 //!                  │       └── exec-N
-//!                  ├── launcher-N     like CONTAINER, for the short tasks of one launcher: see `Kept`
+//!                  ├── launcher-N     like CONTAINER, for one launcher's short tasks (`Kept`)
 //!                  └── POD
 //!                      ├── leaf
 //!                      └── CONTAINER  a task of the pod, with limits of its own

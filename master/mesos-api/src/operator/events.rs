@@ -281,7 +281,7 @@ impl Maker<'_> {
         events.collect()
     }
 
-    /// Returns the end of a task that has left the state without a record, unless it is a duplicate.
+    /// Returns the end of a task that has left no record, unless the status is a duplicate.
     fn returned(&self, framework: &FrameworkId, status: TaskStatus) -> Option<Event> {
         let (id, state) = (TaskId::from(&status.task_id), status.state);
         let task = self.change.before.task(framework, &id)?;

@@ -160,11 +160,11 @@ fn schedule_skips_its_runs_while_the_state_is_full() {
 fn finished_jobs_keep_only_a_fraction_of_the_quota() {
     let mut world = World::new(&[4]);
     set_used(&mut world, 0);
-    let ids = world.submit_all(vec![large("old", 1); 8]).unwrap();
-    world.run(110);
+    let ids = world.submit_all(vec![large("old", 1); 16]).unwrap();
+    world.run(220);
     assert_eq!(world.starts("old"), ids.len());
-    assert_eq!(world.jobs.list(true).len(), 4);
-    assert!(world.records.values().map(Vec::len).sum::<usize>() < MB);
+    assert_eq!(world.jobs.list(true).len(), 8);
+    assert!(world.records.values().map(Vec::len).sum::<usize>() < 2 * MB);
 }
 
 fn lacks_space<T>(result: Result<T, Refusal>) -> bool {
