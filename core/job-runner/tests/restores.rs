@@ -804,7 +804,7 @@ proptest! {
 }
 
 #[test]
-fn restore_at_any_moment_of_a_list_repeats_no_task() {
+fn restore_at_any_moment_of_a_list_repeats_no_task_before_the_release() {
     const COUNT: usize = 40;
     for snapshot_ms in (0..200).step_by(15) {
         let mut rig = cluster();
@@ -824,13 +824,19 @@ fn restore_at_any_moment_of_a_list_repeats_no_task() {
             indexes.is_sorted_by(|a, b| a < b),
             "{snapshot_ms}: {indexes:?}"
         );
+        let before = rig.processes.len();
         if !quarantined(&rig).is_empty() {
             resolve(&mut rig, "short", false);
         }
         assert_eq!(state(&rig, id), State::Succeeded, "{snapshot_ms}");
-        let mut tasks = Vec::from_iter(rig.processes.iter().map(|it| &it.task));
-        tasks.sort_unstable();
-        assert!(tasks.is_sorted_by(|a, b| a < b), "{snapshot_ms}: {tasks:?}");
+        // The release repeats the tasks whose results the restore has lost.
+        let indexes_from = |first: usize| {
+            let tasks = rig.processes[first..].iter();
+            std::collections::BTreeSet::from_iter(tasks.map(|it| it.task.split('.').nth(2)))
+        };
+        assert_eq!(indexes_from(0).len(), COUNT, "{snapshot_ms}");
+        let released = rig.processes.len() - before;
+        assert_eq!(indexes_from(before).len(), released, "{snapshot_ms}");
     }
     assert!(marks::take().contains("list_continues") || !cfg!(debug_assertions));
 }
