@@ -72,9 +72,6 @@ fn passed_over<'a>(jobs: &'a [Detail], task: &str) -> Option<&'a Detail> {
                 && !evicts(job)
         })
     };
-    let mut queued = jobs.iter().filter(|job| job.summary.state == State::Queued);
-    let passes_a_hold = queued.any(|job| is_held_only_against(&job.spec));
-    marks::reach_if("preemptible_task_passes_a_hold", passes_a_hold);
     jobs.iter().find(|job| {
         job.summary.state == State::Queued
             && !job.spec.gang
@@ -210,5 +207,31 @@ mod tests {
             tasks.map(|it| heirs.inherits(it)),
             [false, true, true, false]
         );
+    }
+
+    #[test]
+    fn only_a_preemptible_task_may_pass_a_job_that_waits_behind_a_hold() {
+        for (preemptible, expected) in [(true, None), (false, Some("waiting"))] {
+            let job = |name: &str| Spec {
+                user: name.to_owned(),
+                ..Spec::new(name, "true")
+            };
+            let (mut started, mut holder) = (job("started"), job("holder"));
+            (started.count, started.preemptible) = (2, preemptible);
+            (holder.count, holder.gang, holder.priority) = (2, true, 1);
+            let submission = caprock_job_runner::Submission {
+                specs: vec![started, holder, job("waiting")],
+                ..Default::default()
+            };
+            let mut runner = Jobs::default();
+            let ids = runner.submit(Millis(0), submission).unwrap();
+            let detail = |id: &JobId| runner.detail(&id.to_string()).unwrap();
+            let mut jobs = Vec::from_iter(ids.iter().map(detail));
+            jobs[0].summary.state = State::Running;
+            jobs[0].runs[0].state = RunState::Running;
+
+            let passed = passed_over(&jobs, &format!("started.{}.1.1", ids[0]));
+            assert_eq!(passed.map(|it| it.spec.name.as_str()), expected);
+        }
     }
 }
