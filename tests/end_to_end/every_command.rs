@@ -200,6 +200,7 @@ const CASES: &[Case] = &[
     Prints("caprock maintenance cancel node-c > /dev/null", ""),
     Prints("caprock maintenance list | wc -l", "2"),
     Prints("caprock maintenance start node-b --yes", "down"),
+    Until("caprock agent list > agents && ! grep node-b agents", ""),
     Prints("caprock maintenance finish node-b", "no machines"),
     Prints("caprock status; echo exit $?", "exit 1"),
     Prints("caprock cluster audit --who ann", "db"),
