@@ -11,6 +11,7 @@ use caprock_tls::client::{HttpClient, StreamedBody};
 use http::header::{self, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body::Body as _;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
@@ -75,12 +76,17 @@ impl Relay {
         &self,
         method: &Method,
         url: &str,
-        headers: HeaderMap,
+        mut headers: HeaderMap,
         body: Body,
         timeout: Option<Duration>,
     ) -> Result<Response<Incoming>, NoResponse> {
         if !open_files::has_room_for(Rank::Client) {
             return Err(NoResponse::Failed(open_files::refusal()));
+        }
+        // A server that answers before the end of a stream closes the connection without saying so,
+        // which would fail the next request on it.
+        if body.size_hint().exact().is_none() {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         let request = Request::builder().method(method).uri(url).body(body);
         let mut request = request.map_err(|error| NoResponse::Failed(error.to_string()))?;
@@ -223,5 +229,49 @@ pub(crate) async fn through_master(
                 *error(StatusCode::SERVICE_UNAVAILABLE, text)
             }
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_tls::{Mode, Tls};
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// Answers one request, and closes the connection at the next one.
+    async fn answer_once(stream: TcpStream) -> std::io::Result<()> {
+        let mut lines = BufReader::new(stream).lines();
+        // The head and a chunked body both end with an empty line.
+        let mut ends = 1;
+        while ends > 0
+            && let Some(line) = lines.next_line().await?
+        {
+            ends += i32::from(line.ends_with("chunked")) - i32::from(line.is_empty());
+        }
+        let response = b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n";
+        lines.get_mut().write_all(response).await?;
+        lines.next_line().await.map(drop)
+    }
+
+    #[tokio::test]
+    async fn connection_of_a_stream_is_not_reused() -> anyhow::Result<()> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let url = format!("http://{}/", listener.local_addr()?);
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(answer_once(stream));
+            }
+        });
+        let relay = Relay::new(Tls::new(Mode::Off)?.client());
+        let timeout = Some(Duration::from_secs(60));
+        let send = |body| relay.send(&Method::POST, &url, HeaderMap::new(), body, timeout);
+        for _ in 0..3 {
+            let streamed = streaming(Bytes::from("input"), reply::full(""), send).await?;
+            assert_eq!(streamed.status(), StatusCode::NOT_FOUND);
+        }
+        assert_eq!(send(reply::full("")).await?.status(), StatusCode::NOT_FOUND);
+        Ok(())
     }
 }
