@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
@@ -29,6 +30,13 @@ pub(super) fn wait_for(child: u32) -> io::Result<i32> {
             return Ok(status.as_raw());
         }
     }
+}
+
+/// Reaps a child that has exited. Returns its wait(2) status, and the highest resident memory of it
+/// and of the processes that it has waited for.
+pub(super) fn reap(child: u32) -> io::Result<(i32, u64)> {
+    let ended = wait4::try_wait4_pid(child)?.ok_or(io::ErrorKind::WouldBlock)?;
+    Ok((ended.status.into_raw(), ended.rusage.maxrss))
 }
 
 /// Returns a descriptor that becomes readable when a process exits.

@@ -178,17 +178,16 @@ fn reaped_cpu_time() -> io::Result<Duration> {
     ))
 }
 
+/// Returns the current and the highest resident memory of a process, unless it has exited.
+pub(super) fn resident_memory(pid: u32) -> Option<(u64, u64)> {
+    let status = Process::new(pid.try_into().ok()?).ok()?.status().ok()?;
+    Some((status.vmrss? << 10, status.vmhwm? << 10))
+}
+
 /// Adds up the resident memory of the container's processes, if it has any.
 fn memory_of_members(run: &RunDir) -> Option<Memory> {
     let below = members::of(run, std::process::id());
-    // A process may exit at any point, so errors are skipped.
-    let sizes = below.iter().filter_map(|process| {
-        let status = Process::new(process.pid.try_into().ok()?)
-            .ok()?
-            .status()
-            .ok()?;
-        Some((status.vmrss? << 10, status.vmhwm? << 10))
-    });
+    let sizes = below.iter().filter_map(|it| resident_memory(it.pid));
     let (held, peak) = sizes.reduce(|sum, one| (sum.0 + one.0, sum.1.max(one.1)))?;
     let (cache, peak) = (0, Some(peak));
     Some(Memory { held, cache, peak })

@@ -12,7 +12,7 @@ use std::time::Instant;
 use caprock_cgroups::Kept;
 use caprock_model::Protection;
 
-use super::children::{end_descendants, exits_within, has_children, wait_for};
+use super::children::{end_descendants, exits_within, has_children, reap};
 use super::error::Error;
 use super::group::Group;
 use super::namespaces::Namespaces;
@@ -159,10 +159,13 @@ impl<'a> Series<'a> {
             None => exits_within(pid, SHORT_COMMAND),
         };
         if !has_exited {
+            let (_, resident) = meter::resident_memory(pid).unwrap_or_default();
+            self.kept.note_resident(resident);
             return Ok(None);
         }
-        let status = wait_for(pid)?;
+        let (status, resident) = reap(pid)?;
         command.status = Some(status);
+        self.kept.note_resident(resident);
         if self.needs_cleanup(task)? {
             return Ok(None);
         }

@@ -128,6 +128,9 @@ mod tests {
         tree.file("c1/memory.events", "oom_kill 1");
         assert_eq!(kept.cpu_time().unwrap(), Some(Duration::from_millis(2)));
         assert_eq!(kept.memory().unwrap().map(|it| it.held), Some(1000));
+        assert_eq!(kept.memory().unwrap().unwrap().peak, None);
+        kept.note_resident(7000);
+        assert_eq!(kept.memory().unwrap().unwrap().peak, Some(7000 + 2000));
         assert!(!kept.is_intact().unwrap());
     }
 

@@ -37,6 +37,8 @@ pub struct Kept {
     can_reset_peak: bool,
     earlier_cpu_ns: AtomicU64,
     earlier_peak: AtomicU64,
+    /// The highest resident memory of a process since the last reset, or 0 if that is unknown.
+    resident: AtomicU64,
 }
 
 impl Kept {
@@ -75,6 +77,7 @@ impl Kept {
             },
             earlier_cpu_ns: AtomicU64::new(0),
             earlier_peak: AtomicU64::new(0),
+            resident: AtomicU64::new(0),
         })
     }
 
@@ -111,13 +114,25 @@ impl Kept {
         Ok(self.total_cpu_time()?.map(|it| it.saturating_sub(earlier)))
     }
 
-    /// Measures the memory. A peak that cannot be reset is known only if it has risen since.
+    /// Records the highest resident memory of the current command.
+    pub fn note_resident(&self, bytes: u64) {
+        self.resident.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Measures the memory. A peak that cannot be reset is the current command's only if it has
+    /// risen. Otherwise it is a bound for the [resident memory](Self::note_resident).
     pub fn memory(&self) -> io::Result<Option<Memory>> {
         let (version, statistics) = &self.statistics;
-        let earlier = self.earlier_peak.load(Ordering::Relaxed);
-        let peak = number_in(self.peak.as_ref())?.filter(|peak| *peak > earlier);
+        let peak = number_in(self.peak.as_ref())?;
         let kernel = number_in(self.kernel_memory.as_ref())?;
-        Ok(Memory::parse(*version, &statistics.read()?, kernel, peak))
+        let mut memory = Memory::parse(*version, &statistics.read()?, kernel, peak);
+        let has_risen = peak.is_some_and(|it| it > self.earlier_peak.load(Ordering::Relaxed));
+        if let Some(memory) = memory.as_mut().filter(|_| !has_risen) {
+            let resident = self.resident.load(Ordering::Relaxed);
+            let estimate = (resident + memory.cache).min(peak.unwrap_or(u64::MAX));
+            memory.peak = (resident > 0).then_some(estimate);
+        }
+        Ok(memory)
     }
 
     /// Starts the counters again for the next command.
@@ -125,6 +140,7 @@ impl Kept {
         let total = self.total_cpu_time()?.unwrap_or_default().as_nanos();
         let total = u64::try_from(total).unwrap_or(u64::MAX);
         self.earlier_cpu_ns.store(total, Ordering::Relaxed);
+        self.note_resident(0);
         if let Some(peak) = self.peak.as_ref().filter(|_| self.can_reset_peak) {
             return peak.write("0");
         }

@@ -11,7 +11,9 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use caprock_cgroups::{Cgroup, Controller, Hierarchies, LAUNCHERS, Limits, Orphans, UNLIMITED};
+use caprock_cgroups::{
+    Cgroup, Controller, Hierarchies, Kept, LAUNCHERS, Limits, Orphans, UNLIMITED,
+};
 use rustix::process::Signal;
 use rustix::thread::CpuSet;
 
@@ -377,6 +379,39 @@ fn plain_layout_limits_and_kills_without_the_other_hierarchies() {
     assert_eq!(statistics.mem_limit_bytes, Some(64 << 20));
     group.remove().unwrap();
     assert!(!group.exists());
+}
+
+#[test]
+fn kept_cgroup_measures_each_command_and_notices_a_child_cgroup() {
+    let Some(mut test) = Group::new("kept") else {
+        return;
+    };
+    let [group, home] = ["command", "home"].map(|name| test.group.child(name).plain());
+    for it in [&group, &home] {
+        it.create().unwrap();
+    }
+    let kept = Kept::open(&group, &home).unwrap();
+    let mut measure = |script: &str, resident: u64| {
+        test.run_in(&group, script);
+        test.wait();
+        kept.note_resident(resident);
+        let memory = kept.memory().unwrap().unwrap();
+        let cpu = kept.cpu_time().unwrap().unwrap();
+        kept.reset().unwrap();
+        (cpu, memory.peak.unwrap().saturating_sub(memory.cache))
+    };
+    let heavy = "for i in 1 2 3 4; do dd if=/dev/zero of=/dev/null bs=64M count=4; done";
+    let (heavy_cpu, heavy_peak) = measure(heavy, 64 << 20);
+    let (light_cpu, light_peak) = measure("true", 2 << 20);
+    assert!(light_cpu < heavy_cpu, "{light_cpu:?} and {heavy_cpu:?}");
+    assert!(heavy_peak >= 60 << 20, "{heavy_peak}");
+    assert!(light_peak < 16 << 20, "{light_peak}");
+
+    assert!(kept.is_intact().unwrap());
+    let own = dirs(&group).swap_remove(0);
+    let inner = [own.join("leaf"), own].into_iter().find(|it| it.exists());
+    fs::create_dir(inner.unwrap().join("inner")).unwrap();
+    assert!(!kept.is_intact().unwrap());
 }
 
 #[test]
