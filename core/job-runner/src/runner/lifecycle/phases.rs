@@ -102,6 +102,9 @@ impl Jobs {
             }
             (None, None) => Phase::Succeeded,
         };
+        if phase == Phase::Failed {
+            self.report_readiness(now, id);
+        }
         self.finish(now, id, phase);
     }
 

@@ -362,16 +362,21 @@ impl Job {
         open.map_or(Readiness::Instances, |it| Readiness::Deployment(it.number))
     }
 
-    /// Returns whether each run has a running task of the current version, or has succeeded.
+    /// Returns whether each run has a running task of the current version, or has ended with one.
+    /// The end of a short task may be its only report.
     pub(crate) fn has_started(&self) -> bool {
         let runs = |task: &Live| {
             task.state == TaskState::TaskRunning
                 && (!self.is_service() || task.version == self.version)
         };
-        let has_started =
-            |run: &Run| run.outcome == Some(Outcome::Succeeded) || run.kept().any(runs);
+        let has_started = |run: &Run| match run.outcome {
+            Some(Outcome::Succeeded) => true,
+            Some(Outcome::Failed) => run.attempts.iter().any(|it| it.started_at.is_some()),
+            Some(Outcome::Cancelled) | None => run.kept().any(runs),
+        };
         // The counts spare an array that has waiting runs the scan.
-        let started_max = self.runs.count(Kind::Succeeded) + self.runs.count(Kind::Placed);
+        let kinds = [Kind::Succeeded, Kind::Failed, Kind::Placed];
+        let started_max: usize = kinds.into_iter().map(|it| self.runs.count(it)).sum();
         self.phase == Phase::Active
             && (self.is_service() || started_max >= self.runs.len())
             && self.used_runs().next().is_some()

@@ -54,10 +54,15 @@ impl Array {
 
     /// Runs tasks one after another, and reports only their ends.
     fn finish(&mut self, tasks: &[String], ms: u32) {
+        self.exit(tasks, ms, TaskState::TaskFinished);
+    }
+
+    fn exit(&mut self, tasks: &[String], ms: u32, state: TaskState) {
         for task in tasks {
             self.world.now += DurationMs(ms.into());
-            let mut status = self.status(task, TaskState::TaskFinished);
-            let mut exit = ExitReport::of_wait_status(0);
+            let mut status = self.status(task, state);
+            let code = i32::from(state != TaskState::TaskFinished);
+            let mut exit = ExitReport::of_wait_status(code << 8);
             exit.used.ran_ms = Some(ms.into());
             exit.write(&mut status);
             self.world.jobs.update(self.world.now, &status);
@@ -186,4 +191,17 @@ fn reconciliation_takes_back_the_tasks_that_the_log_has_dropped() {
     // The history may also have forgotten a task that has run.
     assert_eq!(array.launches()[0][0], "a.1.4.2");
     assert_eq!(array.attempts(4), 0);
+}
+
+#[test]
+fn job_has_started_if_its_tasks_report_only_their_failures() {
+    for count in [1, 2] {
+        let (mut array, first) = Array::new(count, count);
+        let after = |spec: &mut Spec| spec.after = vec!["a:started".to_owned()];
+        let waiting = array.world.submit("b", "ok 1", after);
+        assert_eq!(array.world.state(waiting), State::Blocked);
+        array.exit(&first, 1, TaskState::TaskFailed);
+        assert_eq!(array.world.state(array.id), State::Failed);
+        assert_eq!(array.launches(), [["b.2.0.1"]]);
+    }
 }
