@@ -245,8 +245,12 @@ impl Jobs {
     }
 
     fn next_place(&self, job: JobId, index: Index) -> Place {
-        let number = self.jobs[(job, index)].next_number();
-        let number = number.max(self.quarantine.lowest_task_number(job));
+        let run = &self.jobs[(job, index)];
+        let mut number = (run.next_number()).max(self.quarantine.lowest_task_number(job));
+        // The log keeps nothing of an evicted task that was returned, except its eviction.
+        if let Some(eviction) = run.eviction.as_ref().filter(|_| !self.jobs[&job].spec.gang) {
+            number = number.max(eviction.number.saturating_add(1));
+        }
         Place { job, index, number }
     }
 

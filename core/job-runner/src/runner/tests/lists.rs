@@ -205,3 +205,18 @@ fn job_has_started_if_its_tasks_report_only_their_failures() {
         assert_eq!(array.launches(), [["b.2.0.1"]]);
     }
 }
+
+#[test]
+fn eviction_of_a_task_that_the_log_has_dropped_spares_the_next_one() {
+    let (mut array, first) = Array::new(100, 1);
+    let eviction = crate::job::Eviction {
+        number: 1,
+        reason: "preempted".to_owned(),
+        for_job: None,
+        for_role: None,
+        by_agent: false,
+    };
+    array.world.jobs.evict(array.id, Index(1), &eviction);
+    array.finish(&first, 10);
+    assert_eq!(array.launches()[0][..2], ["a.1.1.2", "a.1.2.1"]);
+}
