@@ -226,6 +226,7 @@ impl Agent {
         {
             list.waiting.retain(|(waiting, _)| waiting != task);
         }
+        (self.lists.returns).retain(|(owner, id)| (owner, id) != (framework, task));
         let update = session::StatusUpdate {
             framework_id: framework.to_string(),
             executor_id: task.to_string(),

@@ -333,6 +333,22 @@ fn any_order_about_a_waiting_task_returns_only_that_task() {
 }
 
 #[test]
+fn kill_before_the_report_returns_a_task_once() {
+    let mut machine = Machine::new();
+    for id in ["x", "y"] {
+        machine.launch(in_list(id, id), INDEX);
+        machine.process = None;
+    }
+    for id in LIST {
+        machine.launch(in_list(id, "a"), INDEX);
+    }
+    machine.run(1, FAILURE);
+    machine.kill("c");
+    machine.wait(50);
+    assert_eq!(machine.returned(), ["c", "b", "d"]);
+}
+
+#[test]
 fn task_that_arrives_after_the_end_of_its_list_is_returned() {
     let mut machine = Machine::with_list();
     machine.run_all();
