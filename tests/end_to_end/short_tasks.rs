@@ -114,6 +114,10 @@ async fn each_task_of_a_list_has_its_own_id_sandbox_logs_statuses_and_timeline()
         for field in ["started_at", "exit_code", "cpu_ms", "peak_mem_bytes"] {
             ensure!(attempt[field].is_u64(), "no {field}: {attempt}");
         }
+        let page = format!("/console/jobs?id={}&task={id}", array.id);
+        let page = array.read(&page).await?;
+        let is_alone = page["total"] == 1 && page["job"]["timeline"][0]["id"] == id;
+        ensure!(is_alone, "{page}");
     }
     Ok(())
 }
@@ -173,6 +177,12 @@ async fn max_running_counts_a_list_as_one_task() -> Result<()> {
         let is_blocked = array.dir.join("every").exists() && levels.last() == Some(&2);
         let is_shown = job["tasks"]["running"] == 2;
         ensure!(is_blocked && is_shown, "{levels:?}, {job}");
+        Ok(())
+    })
+    .await;
+    eventually("two tasks on the console's map", async || {
+        let map = array.read("/console/agents?map").await?;
+        ensure!(elements(&map["rows"][0]["tasks"]).count() == 2, "{map}");
         Ok(())
     })
     .await;

@@ -156,8 +156,12 @@ impl Array {
 
     /// Fetches `/jobs/ID` followed by this text.
     pub async fn get(&self, rest: &str) -> Result<Value> {
-        let path = format!("/jobs/{}{rest}", self.id);
-        let body = self.operator.get_path(&path).await?;
+        self.read(&format!("/jobs/{}{rest}", self.id)).await
+    }
+
+    /// Reads any path of the leader.
+    pub async fn read(&self, path: &str) -> Result<Value> {
+        let body = self.operator.get_path(path).await?;
         Ok(serde_json::from_slice(&body)?)
     }
 

@@ -1,6 +1,6 @@
 //! `/console/agents`: the list, with `?map` the tasks on each agent, and with `?id` one agent.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_auth::acl::Action;
 use caprock_master_access::reads::Snapshot;
@@ -70,7 +70,10 @@ impl AgentRow<'_> {
     fn mapped_tasks(&self) -> Value {
         let tasks = tasks::live_on(self.snapshot, self.agent);
         let tasks = tasks.filter(|row| tasks::is_listed(self.reader, row.framework, row.task));
-        let mut tasks: Vec<_> = tasks.filter(|row| !row.task.has_ended()).collect();
+        let mut tasks = Vec::from_iter(tasks);
+        let holders = (self.snapshot.registry).holders(tasks.iter().map(|row| row.task));
+        let holders = BTreeSet::from_iter(holders.map(|task| (&task.framework_id, &task.id)));
+        tasks.retain(|row| holders.contains(&(&row.task.framework_id, &row.task.id)));
         tasks.sort_by_key(|row| {
             let resources = &row.task.resources;
             std::cmp::Reverse((resources.gpus(), resources.cpus()))

@@ -1,7 +1,8 @@
 //! `/console/jobs`: the list, and with `?id` one job and a page of its tasks.
 //!
 //! The list shows the runs of a schedule as part of its row. With `?runs` they have rows of their
-//! own, and `?schedule` lists only the runs of that schedule.
+//! own, and `?schedule` lists only the runs of that schedule. `?task` limits an array to the index
+//! of the task with that ID.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +11,10 @@ use caprock_health::{is_degraded, is_troubled};
 use caprock_http::{Reply, reply};
 use caprock_job_runner::access::{Census, Guarded};
 use caprock_jobs::view::{State, Summary, Task};
-use caprock_jobs::{JobId, Spec};
+use caprock_jobs::{Index, JobId, Spec};
 use caprock_master_access::admission::Kind;
 use caprock_master_access::owners;
+use caprock_model::job_task::JobTaskId;
 use caprock_model::{AgentId, Millis, team};
 use caprock_process::clock;
 use caprock_registry::Registry;
@@ -63,8 +65,10 @@ pub(super) async fn show(reader: Reader) -> Built<Shown> {
         Ok(_) => id,
         Err(_) => reader.selection.resolve(&id),
     };
-    let detail = (reader.console.jobs).show_as(&reader.caller, reader.last_known, id, |job| {
-        let mut detail = job.detail()?;
+    let task = reader.parameter("task").and_then(JobTaskId::parse);
+    let (index, jobs) = (task.map(|task| Index(task.index)), &reader.console.jobs);
+    let detail = jobs.show_as(&reader.caller, reader.last_known, id, move |job| {
+        let mut detail = job.detail_of(index)?;
         detail.summary = job.with_outlook(detail.summary);
         Ok(detail)
     });

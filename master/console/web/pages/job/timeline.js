@@ -145,6 +145,6 @@ export function timelineTab(job) {
 export function endingOf({ id, job, ended_ms }) {
   if (!job || !ended_ms) return undefined;
   /** @type {import("../../lib/live.js").Live<{job: JobDetail}>} */
-  const { data } = liveJson("console/jobs", { id: job.id, limit: 1 }, { isOptional: true });
+  const { data } = liveJson("console/jobs", { id: job.id, task: id }, { isOptional: true });
   return data?.job.timeline?.find((attempt) => attempt.id === id);
 }

@@ -59,7 +59,7 @@ async function tellingStream(task, signal) {
 function withJob(task) {
   if (!task.job || !task.ended_ms) return task;
   /** @type {import("../../lib/live.js").Live<{job: JobDetail}>} */
-  const { data } = liveJson("console/jobs", { id: task.job.id, limit: 1 }, JOB_OPTIONS);
+  const { data } = liveJson("console/jobs", { id: task.job.id, task: task.id }, JOB_OPTIONS);
   return { ...task, jobDetail: data?.job };
 }
 
