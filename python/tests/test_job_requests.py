@@ -83,6 +83,10 @@ def test_long_log_continues_as_bytes_or_as_json() -> None:
     assert play.urls[1:] == [f"http://m:1/jobs/7/logs?task=t&offset={it}" for it in (1, 2, 14)]
     assert RAW_LOG in play.requests[1].request.headers["Accept"]
 
+    play = Play([piece("a", 1, True), array("running", 0), piece("b", 2, False)])
+    assert play.run(requests(play).logs("sweep")) == "ab"
+    assert play.urls[1] == "http://m:1/jobs/sweep?runs=0"
+
 
 def version(release: str) -> Answer:
     return Answer(200, {}, json.dumps({"caprock_version": release}).encode())

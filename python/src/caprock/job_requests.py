@@ -326,7 +326,7 @@ class JobRequests:
         _warn_of_saved_end(piece)
         # A newer job may take the name, and a newer attempt the index.
         if piece["more"] and not isinstance(job, int):
-            path = _path("jobs", job) + ("" if age_ms is None else "?local")
+            path = _path("jobs", job) + "?runs=0" + ("" if age_ms is None else "&local")
             job = (yield from self._send("GET", path))["id"]
         has_more, offset = piece["more"], piece["next_offset"]
         headers = {"Accept": f"{RAW_LOG}, application/json, {PROBLEM}"}
