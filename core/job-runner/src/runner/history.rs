@@ -19,8 +19,8 @@ use crate::job::Job;
 
 /// However short the queue is, this many jobs can keep their details.
 pub(crate) const JOBS_MIN: usize = 1_000;
-/// A job of the largest size must not lose its details as soon as another one finishes.
-const RUNS_MIN: usize = COUNT_MAX as usize + 50_000;
+/// All that the default queue holds, because a failure can end a whole pipeline at once.
+const RUNS_MIN: usize = 2 * COUNT_MAX as usize + 50_000;
 const RUNS_PER_JOB: usize = 10;
 /// Finished jobs may take only these fractions of the quota, because no user can delete them.
 /// An eighth of the default quota is 64 MB, and a task with one attempt takes about 400 bytes.

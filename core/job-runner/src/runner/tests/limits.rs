@@ -71,9 +71,9 @@ fn full_queue_still_accepts_updates_and_skips_scheduled_runs() {
 }
 
 #[test]
-fn history_keeps_the_largest_job_and_fifty_thousand_other_tasks() {
+fn history_keeps_as_many_tasks_as_the_default_queue() {
     let mut world = World::new(&[]);
-    for (count, kept) in [(100_000, 1), (50_000, 2), (1, 2)] {
+    for (count, kept) in [(100_000, 1), (100_000, 2), (50_000, 3), (1, 3)] {
         let id = world.submit("array", "ok 1", |spec| spec.count = count);
         world.jobs.cancel(world.now, "array").unwrap();
         world.step();

@@ -140,8 +140,8 @@ fn new_array_keeps_its_details_although_its_owner_is_the_largest() {
         world.run(1);
         id
     };
-    let old = ["a", "b", "c", "d", "e"].map(|user| finish(user, 30_000));
-    let (large, report) = (finish("f", 52_500), finish("f", 1));
+    let old = ["a", "b", "c", "d", "e"].map(|user| finish(user, 50_000));
+    let (large, report) = (finish("f", 87_500), finish("f", 1));
     let kept = Vec::from_iter(world.jobs.list(true).iter().map(|it| it.id));
     assert_eq!(kept, [old[2], old[3], old[4], large, report]);
 }
