@@ -24,8 +24,10 @@ impl Guarded<'_> {
         edit: &Edit,
     ) -> Result<Retried, Rejection> {
         let job = self.jobs().jobs.get(&id);
-        // The refusal must not be hidden by that of an environment which has been deleted.
-        let request = if job.is_some_and(|job| job.check_repetition(indexes).is_err()) {
+        // The refusal must not be hidden by that of an environment or a role which is not kept.
+        let is_refused =
+            |job: &Job| job.expired.is_some() || job.check_repetition(indexes).is_err();
+        let request = if job.is_some_and(is_refused) {
             Request::Cancel(id)
         } else {
             Request::Retry(id)

@@ -4,7 +4,9 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::view::{Filter, LogName, NoLog, State};
 use caprock_jobs::{JobId, QueueLimits};
 
+use super::access::{by, in_team, submit};
 use super::world::{World, spec};
+use crate::runner::access::Edit;
 use crate::runner::history::JOBS_MIN;
 use crate::runner::{Action, Refusal, Submission};
 
@@ -144,4 +146,21 @@ fn new_array_keeps_its_details_although_its_owner_is_the_largest() {
     let (large, report) = (finish("f", 87_500), finish("f", 1));
     let kept = Vec::from_iter(world.jobs.list(true).iter().map(|it| it.id));
     assert_eq!(kept, [old[2], old[3], old[4], large, report]);
+}
+
+#[test]
+fn retry_of_a_teams_outcome_says_that_the_details_are_gone() {
+    let mut world = with_short_history(&[]);
+    let jobs = (0..=JOBS_MIN).map(|_| {
+        let id = submit(&mut world, "ann", in_team("shop", spec("a", "ok 1"))).unwrap();
+        world.jobs.cancel_id(world.now, id, false);
+        id
+    });
+    let oldest = jobs.min().unwrap();
+    world.run(1);
+    let refusal = by(&mut world, "ann", |jobs, _| {
+        jobs.retry(oldest, None, &Edit::default())
+    });
+    let text = refusal.unwrap_err().to_string();
+    assert!(text.contains("only its outcome is still known"), "{text}");
 }
