@@ -118,7 +118,10 @@ impl Lists {
 }
 
 fn may_have_lists(job: &Job) -> bool {
-    job.runs.len() > 1 && job.spec.is_batch() && !job.spec.gang && job.spec.sidecars.is_empty()
+    let spec = &job.spec;
+    // A reboot interrupts all tasks of a list, which would fail those that have never started.
+    let may_requeue = !spec.slurm.as_ref().is_some_and(|it| it.no_requeue);
+    job.runs.len() > 1 && spec.is_batch() && !spec.gang && spec.sidecars.is_empty() && may_requeue
 }
 
 /// Returns whether the next task can use a resource as soon as the previous one has exited.

@@ -1,5 +1,6 @@
 //! Lists of short tasks. These tests play the agent themselves, because the world's takes seconds.
 
+use caprock_jobs::spec::slurm::Slurm;
 use caprock_model::exit::ExitReport;
 use caprock_model::job_task::list;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
@@ -15,9 +16,13 @@ struct Array {
 impl Array {
     /// Submits an array with these slots, and returns it and the first task of each.
     fn new(count: u32, slots: u32) -> (Self, Vec<String>) {
+        Self::with(count, slots, None)
+    }
+
+    fn with(count: u32, slots: u32, slurm: Option<Slurm>) -> (Self, Vec<String>) {
         let mut world = World::new(&[100]);
         let id = world.submit("a", "ok 1000", |spec| {
-            (spec.count, spec.max_running) = (count, slots);
+            (spec.count, spec.max_running, spec.slurm) = (count, slots, slurm);
         });
         world.run(1);
         let first = world.lives().into_iter().cloned().collect();
@@ -124,6 +129,18 @@ fn older_masters_and_agents_get_no_lists() {
     array.world.agent("a1").lacks_store = true;
     array.world.step();
     assert_eq!(array.lengths(first, 1, 3), [1, 1, 1]);
+}
+
+#[test]
+fn script_with_no_requeue_gets_no_lists() {
+    for (no_requeue, length) in [(false, 4), (true, 1)] {
+        let slurm = Slurm {
+            no_requeue,
+            ..Slurm::default()
+        };
+        let (mut array, first) = Array::with(100, 1, Some(slurm));
+        assert_eq!(array.lengths(first, 1, 1), [length]);
+    }
 }
 
 #[test]
