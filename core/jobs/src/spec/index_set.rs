@@ -46,6 +46,10 @@ impl IndexSet {
         let inner = list.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
         let (mut ranges, mut named) = (Vec::new(), 0_u32);
         for part in inner.unwrap_or(list).split(',') {
+            if !ranges.is_empty() && part.split(':').next() == Some("000") {
+                let text = "a comma separates indexes: write thousands without one, as in 1-10000";
+                return Err(Invalid(text.to_owned()));
+            }
             let range = parse_range(part.trim())?;
             named = named.saturating_add(range.count());
             if named > COUNT_MAX {
@@ -237,6 +241,7 @@ mod tests {
             ("5", "5"),
             ("1-10", "1-10"),
             ("[0-3]", "0-3"),
+            ("000,001", "0-1"),
             ("3, 1,2,2", "1-3"),
             ("1,3,7-20:2", "1,3,7-19:2"),
             ("1,5-9", "1,5-9"),
@@ -278,6 +283,8 @@ mod tests {
             ("9-1", "lower number first"),
             ("1-9:0", "at least 1"),
             ("1-9%2", "max_running"),
+            ("1-100,000", "thousands"),
+            ("1-10,000:2", "thousands"),
             ("0-100000", "more than 100000"),
             ("0-4294967295", "more than 100000"),
         ] {
