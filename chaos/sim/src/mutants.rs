@@ -38,7 +38,7 @@ const LIST_FAULTS: [(&str, &str); 9] = [
     ("StartListsAtOnce", "of its list"),
     ("StartListsAtOnce", "exceed the memory"),
     ("StartListsAtOnce", "exceed max_running"),
-    ("StartListsAtOnce", "exceed the quota"),
+    ("IgnoreLimits", "exceed the quota"),
     ("ProlongLists", "starts too late"),
     ("KeepReturnedTasks", "starts although it was returned"),
     ("ReturnAfterReboot", "is returned although it has started"),

@@ -134,6 +134,7 @@ impl World {
             }
             self.judge_places(member);
             self.judge_limits(member);
+            self.note_quota_of_lists(member);
             self.judge_sizes(member, &entry.command);
             self.observe_certificates(member, &entry.command, outcome);
             if !matches!(outcome, Outcome::Rejected(_)) {

@@ -42,7 +42,7 @@ pub(super) struct Lists {
     returned: BTreeMap<String, bool>,
     /// The states of each task that are in the log.
     logged: BTreeSet<(String, TaskState)>,
-    /// When a runner first claimed resources under a quota.
+    /// When the quota of the jobs was committed.
     limited_since: Option<i64>,
     /// The CPUs of the quota under which each task was claimed.
     limits: BTreeMap<String, Scalar>,
@@ -267,6 +267,13 @@ impl World {
         Ok(())
     }
 
+    /// Observes the registry of a member that has applied an entry first.
+    pub(in crate::oracle) fn note_quota_of_lists(&mut self, member: usize) {
+        let quota = self.members[member].registry.quota(&Role::from("jobs"));
+        let since = &mut self.oracles.jobs.lists.limited_since;
+        *since = since.or(quota.map(|_| self.now));
+    }
+
     /// Observes a claim of the runner of the current leader.
     pub(super) fn note_claim_of_lists(&mut self, member: usize, call: &JobCall) {
         let history = &mut self.oracles.jobs;
@@ -276,8 +283,8 @@ impl World {
         let limit = quota.and_then(|it| it.limits.values().next().copied());
         // The leader learns of a quota a little later than its registry has it.
         let settled_at = self.now - self.case.pace.tick();
-        let limit =
-            limit.filter(|_| *history.lists.limited_since.get_or_insert(self.now) < settled_at);
+        let is_settled = (history.lists.limited_since).is_some_and(|at| at < settled_at);
+        let limit = limit.filter(|_| is_settled);
         for info in call.tasks() {
             let task = &info.task_id.value;
             let first = list::named_by(info.labels.as_ref()).map(str::to_owned);
