@@ -16,6 +16,9 @@ use tokio::runtime::Handle;
 use crate::output::{self, Format};
 use destination::Destination;
 
+/// An array can have an error for each of its tasks.
+const ERRORS_SHOWN: usize = 20;
+
 /// What a download holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Content {
@@ -93,13 +96,21 @@ impl Request<'_> {
         if error.is_empty() {
             return Ok(ExitCode::SUCCESS);
         }
-        for line in error.lines() {
-            eprintln!("caprock: {}", output::visible(line));
+        for line in abridged(&error) {
+            eprintln!("caprock: {}", output::visible(&line));
         }
         let (path, files) = (output::visible(self.path), destination.files);
         eprintln!("caprock: the copy of '{path}' is incomplete; files written: {files}");
         Ok(ExitCode::FAILURE)
     }
+}
+
+/// Returns the first lines of errors, and counts the others.
+fn abridged(errors: &str) -> impl Iterator<Item = String> {
+    let others = errors.lines().skip(ERRORS_SHOWN).count();
+    let rest = (others > 0).then(|| format!("{others} more errors: -o json lists all"));
+    let first = errors.lines().take(ERRORS_SHOWN);
+    first.map(str::to_owned).chain(rest)
 }
 
 /// A download, for a thread that may block.
@@ -119,5 +130,20 @@ impl Read for Input {
             }
         }
         (&mut self.rest).reader().read(buffer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_beyond_the_first_twenty_are_counted() {
+        let shown = |count| Vec::from_iter(abridged(&"failed\n".repeat(count)));
+        assert_eq!(shown(20), ["failed"; 20]);
+        assert_eq!(
+            shown(500)[19..],
+            ["failed", "480 more errors: -o json lists all"]
+        );
     }
 }
