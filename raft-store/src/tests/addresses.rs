@@ -36,18 +36,11 @@ async fn members_that_all_moved_find_each_other_through_the_quorum_flag() {
     cluster.propose("b").await;
     cluster.all_have(&["a", "b"].map(str::to_owned)).await;
     log_has(&cluster, &cluster.addresses.clone()).await;
-    let leader = cluster.leader().await;
+    let is_current = |status: &Status| {
+        (status.leader.as_ref()).is_some_and(|it| it.address == cluster.addresses[&it.member_id])
+    };
     for member in cluster.members.values() {
-        let reported = member
-            .wait("the leader", |status| status.leader.is_some())
-            .await;
-        if reported
-            .leader
-            .as_ref()
-            .is_some_and(|known| known.member_id == leader)
-        {
-            assert_eq!(reported.leader.unwrap().address, cluster.addresses[&leader]);
-        }
+        member.wait("the leader's new address", is_current).await;
     }
     cluster.stop_all().await;
 }
