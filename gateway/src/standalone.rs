@@ -38,6 +38,8 @@ use masters::MembersFile;
 use stand_in::StandIn;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// A session cannot be repeated, and its handshake waits behind those of all others in a burst.
+const RELAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long open requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_millis(500);
 
@@ -210,7 +212,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let link = tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
     let (link, given) = link.with_addresses(&config.masters);
     let leadership = masters::follow(given, members, file, known, link.clone());
-    let relay = relay::Relay::new(link.clone());
+    let relay = relay::Relay::new(link.clone().with_timeout(RELAY_CONNECT_TIMEOUT));
     let gateway = Gateway::new(settings, LeaderAddress::new(leadership.clone()), link);
     let directory = own_path("drivers");
     let advertised = advertised(&config, listener.local_addr()?).await;
