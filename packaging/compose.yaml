@@ -1,5 +1,5 @@
 # A cluster on one machine: three masters, an agent, and a gateway for schedulers.
-#   docker load -i target/packages/caprock-0.9.0-image.tar    # script/package image
+#   docker load -i target/packages/caprock-0.10.0-image.tar    # script/package image
 #   docker compose -f packaging/compose.yaml up -d
 #   docker compose -f packaging/compose.yaml exec agent caprock run --name hello --command 'echo hi'
 # The web UI is at https://localhost:5050, and schedulers connect to https://localhost:5060. Both
@@ -7,7 +7,7 @@
 #   docker compose -f packaging/compose.yaml exec master-1 cat /run/secrets/credentials
 
 x-cluster: &cluster
-  image: caprock:0.9.0
+  image: caprock:0.10.0
   restart: unless-stopped
   environment: &environment
     # This only forms the cluster. To replace a master, see docs/operating/installing.md.

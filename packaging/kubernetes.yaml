@@ -105,7 +105,7 @@ spec:
             matchLabels: {app: caprock-master}
       containers:
         - name: master
-          image: caprock:0.9.0
+          image: caprock:0.10.0
           args:
             - master
             - --data-dir=/var/lib/caprock/master
@@ -195,7 +195,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: agent
-          image: caprock:0.9.0
+          image: caprock:0.10.0
           args:
             - agent
             - --work-dir=/var/lib/caprock/agent
