@@ -116,7 +116,7 @@ fn lines_are_short() {
     assert_none(&problems, "lines too long");
 }
 
-/// Counts the pages that are written for users, without the long lists that are mostly generated.
+/// Counts the pages that are written for users, without the changelog and the generated lists.
 #[test]
 fn manual_stays_within_its_budget_of_words() {
     const MAX_WORDS: usize = 70_000;
@@ -125,6 +125,7 @@ fn manual_stays_within_its_budget_of_words() {
     let mut pages = files();
     pages.retain(|path| path.starts_with("docs/") && path.ends_with(".md"));
     pages.retain(|path| !path.starts_with("docs/internals/") && !lists.contains(path));
+    pages.retain(|path| !path.starts_with("docs/changelog/"));
     pages.push("README.md".to_owned());
     assert!(pages.len() > 30, "only {} pages were found", pages.len());
     let words_of = |path: &String| read(path).split_whitespace().count();
