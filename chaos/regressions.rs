@@ -25,7 +25,7 @@ struct Entry<'a> {
     rest: &'a str,
 }
 
-/// Parses the lines that have a seed. `tests/tidy.rs` checks those that name a test.
+/// Parses the lines that have a seed. `tests/tidy` checks those that name a test.
 fn entries(text: &str) -> Vec<Entry<'_>> {
     let lines = text.lines().enumerate();
     let lines = lines.filter(|(_, it)| !(it.is_empty() || it.starts_with('#')));

@@ -40,6 +40,7 @@ mod full_disk;
 mod gateway;
 mod guestbook;
 mod handover;
+mod harness;
 mod health;
 mod hold;
 mod honest_clients;

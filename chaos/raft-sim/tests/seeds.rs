@@ -1,5 +1,6 @@
 //! Runs a few seeds, and checks that runs are deterministic.
 
+mod raft_faults;
 #[cfg(debug_assertions)]
 #[path = "../../regressions.rs"]
 mod regressions;

@@ -1,4 +1,6 @@
 //! Checks that every deliberate fault is caught by the oracle of the property that it violates.
+//!
+//! This is a binary of its own, because it replaces the panic hook of the process.
 
 #![cfg(debug_assertions)]
 

@@ -6,6 +6,7 @@
 #[cfg(debug_assertions)]
 #[path = "../../regressions.rs"]
 mod regressions;
+mod shrink;
 
 use caprock_sim::run::{replay_command, run_traced};
 use caprock_sim::{Case, Cut, Trace, run_case};

@@ -74,7 +74,7 @@ caprock_model::declare_faults! {
     /// A task that its agent has returned counts as an attempt.
     CountReturns,
 
-    // The simulation of backfill (tests/backfill) detects the following faults.
+    // The simulation of backfill (tests/runner/backfill) detects the following faults.
 
     /// A job starts although it delays one that has booked the room.
     IgnoreBookings,

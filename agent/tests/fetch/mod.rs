@@ -1,8 +1,6 @@
 //! Tests of the fetcher process, which takes proxies and certificates from its environment and runs
 //! as the task's user.
 
-#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

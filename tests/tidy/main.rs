@@ -1,4 +1,7 @@
-//! Enforces the project's style rules.
+//! Enforces the project's style rules, and checks the manual against the code.
+
+mod links;
+mod quotes;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -549,7 +552,7 @@ fn version_is_newer_than_every_release() {
     let numbers = |version: &str| -> Option<Vec<u32>> {
         version.split('.').map(|part| part.parse().ok()).collect()
     };
-    let page = include_str!("../docs/internals/formats.md");
+    let page = include_str!("../../docs/internals/formats.md");
     let introduction = page.split("\n## ").next().expect("an introduction");
     let rows = introduction.lines();
     let releases = rows.filter_map(|row| numbers(row.split('|').nth(1)?.trim()));

@@ -1,7 +1,5 @@
 //! Tests a gateway whose leader fails at an awkward moment.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use std::time::Duration;
 
 use bytes::Bytes;

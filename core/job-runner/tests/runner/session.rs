@@ -1,7 +1,5 @@
 //! The first steps of the job runner, and those when it is behind with its events.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use std::ops::Deref;
 use std::sync::Arc;
 

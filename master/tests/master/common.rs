@@ -1,7 +1,5 @@
 //! In-process masters, each on its own runtime so that it can be stopped abruptly, and a minimal
 //! HTTP client that exposes the wire format.
-#![allow(dead_code, reason = "each test file uses a part of it")]
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a panic fails the test")]
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,14 +1,11 @@
 //! Tests how a leader handles batches of forwarded calls.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod common;
-
 use caprock_master_api::batch::{self, CALLS_MAX, QUEUED};
 use caprock_proto::caprock::gateway::forwarding_client::ForwardingClient;
 use caprock_proto::caprock::gateway::{CallBatch, ForwardedCall, Header};
-use common::{Cluster, Master, TIMEOUT};
 use tonic::{Code, Status};
+
+use crate::common::{self, Cluster, Master, TIMEOUT};
 
 const WRITE: &str =
     r#"{"type":"UPDATE_WEIGHTS","update_weights":{"weight_infos":[{"role":"r","weight":2}]}}"#;

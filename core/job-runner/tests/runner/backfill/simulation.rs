@@ -12,9 +12,9 @@ use caprock_proto::mesos::v1::AgentInfo;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use crate::case::{Agent, Case, FRAMEWORK, ROLES, Size};
-use crate::model::{self, Step};
-use crate::oracle::{Moment, UNKNOWN, Use, free, slots};
+use super::case::{Agent, Case, FRAMEWORK, ROLES, Size};
+use super::model::{self, Step};
+use super::oracle::{Moment, UNKNOWN, Use, free, slots};
 
 struct Simulation<'a> {
     case: &'a Case,

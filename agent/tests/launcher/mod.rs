@@ -1,8 +1,6 @@
 //! Tests of the launcher with real processes. They check the files that it writes, and that it
 //! leaves no process running.
 
-#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;

@@ -1,9 +1,8 @@
 //! Black-box tests of three masters: which member answers, and what a scheduler sees of a failover.
 
-mod common;
-
 use caprock_master::FollowerMode;
-use common::{Cluster, Stream, call, subscribe};
+
+use crate::common::{self, Cluster, Stream, call, subscribe};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_redirect_as_mesos_does() {

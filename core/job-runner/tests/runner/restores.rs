@@ -1,7 +1,5 @@
 //! What a restored cluster quarantines, with the real job runner, leader and agents.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use caprock_core_testing::cluster::{ClusterRig, Process};
 use caprock_job_runner::Action;
 use caprock_jobs::view::State;

@@ -2,7 +2,7 @@
 
 use caprock_jobs::Order;
 
-use crate::case::{Case, Size, Work};
+use super::case::{Case, Size, Work};
 
 /// A time that stands for the start of a run that waits for a task without a limit.
 pub const UNKNOWN: i64 = i64::MAX / 2;

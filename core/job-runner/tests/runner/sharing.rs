@@ -1,7 +1,5 @@
 //! Guarantees and revocable resources, with the real job runner, leader and agents.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use caprock_core_testing::ClusterRig;
 use caprock_core_testing::agent::{task, with_capabilities};
 use caprock_core_testing::leader::Scheduler;

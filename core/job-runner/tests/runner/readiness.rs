@@ -1,8 +1,6 @@
 //! The instances of a service whose agent stops answering or whose leader changes, with a real
 //! leader and default timers.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use caprock_core_testing::ClusterRig;
 use caprock_jobs::Spec;
 use caprock_jobs::spec::{Health, Service};

@@ -1,7 +1,5 @@
 //! Tests how a gateway batches calls, against a fake leader whose responses the test controls.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -1,7 +1,5 @@
 //! The choice of ports, with the real job runner, leader and agents.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 use caprock_core_testing::ClusterRig;
 use caprock_jobs::Spec;
 use caprock_model::lending::Lending;

@@ -7,7 +7,7 @@ use caprock_jobs::Order;
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use crate::oracle::{Moment, UNKNOWN, Use, free, slots};
+use super::oracle::{Moment, UNKNOWN, Use, free, slots};
 
 /// A run that starts, or has a booking.
 #[derive(Debug)]

@@ -29,7 +29,7 @@ fn run_child(end: &str, temporary: &Path) -> Result<(bool, String, Vec<PathBuf>)
     let runner = Path::new(env!("CARGO_MANIFEST_DIR")).join("../script/lib/run-test");
     let output = Command::new(runner)
         .arg(std::env::current_exe()?)
-        .args(["--exact", "child_ends_as_it_is_told"])
+        .args(["--exact", "harness::child_ends_as_it_is_told"])
         .env(END, end)
         .env("TMPDIR", temporary)
         .env_remove("CAPROCK_TEST_KEEP")

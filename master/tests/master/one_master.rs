@@ -1,8 +1,6 @@
 //! Black-box tests of a single-member cluster.
 
-mod common;
-
-use common::{Cluster, Stream, call, subscribe};
+use crate::common::{self, Cluster, Stream, call, subscribe};
 
 #[tokio::test]
 async fn endpoints_answer_as_mesos_does() {

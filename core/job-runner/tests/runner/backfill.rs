@@ -2,8 +2,6 @@
 //! a framework. It compares each plan with a slow model, and checks the promises that follow.
 //! `PROPTEST_CASES` and `PROPTEST_RNG_SEED` select other cases.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 mod case;
 mod model;
 mod oracle;
