@@ -16,8 +16,9 @@ use tokio::sync::{broadcast, watch};
 use tonic::service::Routes;
 
 use crate::machine::{AnyOutcome, Erased};
+use crate::node::Node;
 use crate::node::boxed_calls;
-use crate::node::{Applied, Node};
+use crate::node::writes::Applied;
 use crate::{
     Enrollment, Finding, Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options,
     ProposeError, Resignation, StateMachine, Status, Step, TransferError,

@@ -10,7 +10,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::machine::ErasedMachine;
-use crate::node::{Applied, Node};
+use crate::node::Node;
+use crate::node::writes::Applied;
 use crate::{
     Enrollment, LogIndex, MemberError, MemberId, OpenError, Options, ProposeError, TransferError,
 };

@@ -7,40 +7,38 @@ pub(crate) mod published;
 pub(crate) mod shared_state;
 pub(crate) mod startup;
 pub(crate) mod storage;
+pub(crate) mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use caprock_model::marks;
 use caprock_quorum::revision::Report;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::ClientWriteError;
-use openraft::impls::ProgressResponder;
 use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, broadcast, watch};
+use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
 use crate::disk::identity::MemberIdentity;
 use crate::election::leader_contact::Contact;
 use crate::election::timeouts::Timeouts;
 use crate::engine::state_machine::Raft;
-use crate::engine::types::{ClusterState, Command, CommittedLeaderId, Metrics};
+use crate::engine::types::{ClusterState, Metrics};
 use crate::faults::{self, Fault};
 use crate::lease::read_rounds::ReadRounds;
-use crate::lease::{engine_refuses_writes, followed_at, lease_left};
-use crate::machine::AnyOutcome;
+use crate::lease::{followed_at, lease_left};
 use crate::membership::changes::RemovalGuard;
 use crate::membership::epoch::Standing;
 use crate::node::lifecycle::{Lifecycle, Refusal};
 use crate::node::published::Published;
 use crate::node::shared_state::{Compaction, Followers, Integrity, Links};
 use crate::node::storage::Storage;
+use crate::node::writes::Writes;
 use crate::status::{self, Role, Status};
-use crate::{Leader, Leadership, LogIndex, MemberId, OpenError, Options, ProposeError, Step};
+use crate::{Leader, Leadership, MemberId, OpenError, Options, Step};
 
 /// How long `shutdown` waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,29 +74,6 @@ pub(crate) struct Node {
     pub(crate) storage: Storage,
 }
 
-/// Limits and orders the writes that are in flight.
-pub(crate) struct Writes {
-    proposals: Semaphore,
-    /// Keeps the writes that wait for the engine's lease in order.
-    waiting: tokio::sync::Mutex<()>,
-}
-
-impl Writes {
-    pub(crate) fn new(options: &Options) -> Self {
-        Self {
-            proposals: Semaphore::new(options.max_in_flight_proposals),
-            waiting: tokio::sync::Mutex::default(),
-        }
-    }
-}
-
-/// A proposal that was applied.
-pub(crate) struct Applied {
-    pub(crate) index: LogIndex,
-    pub(crate) term: u64,
-    pub(crate) outcome: Option<AnyOutcome>,
-}
-
 impl Node {
     pub(crate) fn id(&self) -> MemberId {
         self.options.member_id
@@ -110,107 +85,6 @@ impl Node {
 
     pub(crate) fn is_stopped(&self) -> bool {
         self.lifecycle.is_stopping() || self.raft.metrics().borrow_watched().running_state.is_err()
-    }
-
-    /// Proposes a command for the application's state machine.
-    pub(crate) async fn propose(
-        &self,
-        term: Option<u64>,
-        command: Bytes,
-    ) -> Result<Applied, ProposeError> {
-        if self.is_stopped() {
-            return Err(ProposeError::Stopped);
-        }
-        let (size, limit) = (command.len(), self.options.max_command_bytes);
-        if size > limit {
-            return Err(ProposeError::TooLarge { size, limit });
-        }
-        if self.leads() && !self.is_followed() {
-            return Err(ProposeError::NotLeader { leader: None });
-        }
-        let _permit = self
-            .writes
-            .proposals
-            .try_acquire()
-            .map_err(|_| ProposeError::Overloaded)?;
-        self.write(term, Command::User(command)).await
-    }
-
-    /// Logs a command and waits until it is applied here.
-    pub(crate) async fn write(
-        &self,
-        term: Option<u64>,
-        command: Command,
-    ) -> Result<Applied, ProposeError> {
-        if self.is_stopped() {
-            return Err(ProposeError::Stopped);
-        }
-        let (responder, answer) = ProgressResponder::complete_only();
-        let mut request = self.raft.write(command).responder(responder);
-        if let Some(term) = term {
-            request = request.with_leader(CommittedLeaderId::new(term));
-        }
-        let unknown = |reason: String| ProposeError::Unknown { reason };
-        let limit = Duration::from_millis(self.options.propose_timeout_ms);
-        let applied = async {
-            let turn = self.wait_for_engine_lease().await;
-            request.await.map_err(|error| unknown(error.to_string()))?;
-            drop(turn);
-            answer
-                .await
-                .map_err(|_| unknown("Raft has stopped".to_owned()))
-        };
-        let result = tokio::select! {
-            biased;
-            result = applied => result?,
-            () = self.without_progress_for(limit) => {
-                return Err(unknown(format!("no answer within {} ms", limit.as_millis())));
-            }
-        };
-        match result {
-            Ok(response) => Ok(Applied {
-                index: LogIndex(response.log_id.index()),
-                term: response.log_id.committed_leader_id().term,
-                outcome: response.data.into_outcome(),
-            }),
-            Err(ClientWriteError::ForwardToLeader(_)) => Err(ProposeError::NotLeader {
-                leader: self.other_leader(),
-            }),
-            Err(ClientWriteError::LogEntryDiscarded(_)) => Err(unknown(
-                "another leader was elected before it was committed".to_owned(),
-            )),
-            Err(error) => Err(unknown(error.to_string())),
-        }
-    }
-
-    /// Waits until the engine accepts writes, as long as this leader is followed. The engine has
-    /// one heartbeat in flight, so its lease lapses between slow responses. The caller holds the
-    /// result until it has submitted its write.
-    async fn wait_for_engine_lease(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        let lease = Duration::from_millis(self.options.lease_ms());
-        let refuses = || engine_refuses_writes(&self.raft.metrics().borrow_watched(), lease);
-        if self.writes.waiting.try_lock().is_ok() && !refuses() {
-            return None;
-        }
-        let turn = self.writes.waiting.lock().await;
-        while refuses() && self.is_followed() {
-            tokio::time::sleep(FOLLOWED_POLL).await;
-        }
-        Some(turn)
-    }
-
-    /// Waits until `limit` has passed, both from now and since bulk data last reached a voter.
-    async fn without_progress_for(&self, limit: Duration) {
-        let mut deadline = Instant::now() + limit;
-        while deadline > Instant::now() {
-            tokio::time::sleep_until(deadline).await;
-            let membership = self.metrics().membership_config;
-            let progress = self
-                .followers
-                .replicas
-                .last_bulk_progress(membership.voter_ids());
-            deadline = progress.map_or(deadline, |at| at + limit);
-        }
     }
 
     /// Takes a snapshot now, regardless of the snapshot policy.
