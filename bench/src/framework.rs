@@ -1,5 +1,5 @@
-//! A simulated framework. It keeps its share of the long-running tasks running, launches short
-//! tasks continuously, and records every effect of a failover that a scheduler can observe.
+//! The workload of one framework. It keeps its share of the long-running tasks running, launches
+//! short tasks continuously, and records every effect of a failover that a scheduler can observe.
 
 mod audit;
 mod calls;
@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use caprock_client::{ClientError, EventStream, Masters, Scheduler};
-use caprock_local_cluster::framework::info_of;
-use caprock_local_cluster::scheduler::subscribe_once;
+use caprock_client::{Masters, Scheduler};
+use caprock_local_cluster::framework::{Framework, Mode, info_of};
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::mesos::v1::{Offer, TaskState};
 use tokio::sync::{mpsc, oneshot};
@@ -97,10 +96,10 @@ struct Task {
     state: TaskState,
 }
 
-struct Framework {
+struct Workload {
     plan: Plan,
     world: Arc<World>,
-    scheduler: Scheduler,
+    framework: Framework,
     caller: Caller,
     offers: VecDeque<Offer>,
     tasks: HashMap<String, Task>,
@@ -123,20 +122,19 @@ struct Framework {
 pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handle> {
     let masters: Masters = gateway.parse()?;
     let info = info_of(&format!("bench-{}", plan.number), "root", &plan.role);
-    let mut scheduler = Scheduler::new(masters, info);
-    let stream = subscribe_once(&mut scheduler).await?;
+    let framework = Framework::subscribe_in(Mode::Passive, Scheduler::new(masters, info)).await?;
     let (orders, received) = mpsc::unbounded_channel();
     let (outcomes, done) = mpsc::unbounded_channel();
-    let framework = Framework {
+    let workload = Workload {
         caller: Caller::new(
-            scheduler.clone(),
+            framework.scheduler().clone(),
             outcomes,
             Arc::clone(&world),
             plan.frameworks,
         ),
         plan,
         world,
-        scheduler,
+        framework,
         offers: VecDeque::new(),
         tasks: HashMap::new(),
         steady: 0,
@@ -147,14 +145,13 @@ pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handl
         probe: None,
         audit: None,
     };
-    let task = tokio::spawn(framework.run(stream, received, done));
+    let task = tokio::spawn(workload.run(received, done));
     Ok(Handle { orders, task })
 }
 
-impl Framework {
+impl Workload {
     async fn run(
         mut self,
-        mut stream: EventStream<Event>,
         mut orders: mpsc::UnboundedReceiver<Order>,
         mut outcomes: mpsc::UnboundedReceiver<Outcome>,
     ) {
@@ -163,10 +160,11 @@ impl Framework {
         let mut heard = Instant::now();
         loop {
             tokio::select! {
-                event = stream.next() => {
+                event = self.framework.next() => {
                     heard = Instant::now();
-                    if let Err(why) = self.event(event) {
-                        stream = self.subscribe_again(&why.to_string()).await;
+                    match event {
+                        Ok(event) => self.event(event),
+                        Err(why) => self.subscribe_again(&why.to_string()).await,
                     }
                 }
                 order = orders.recv() => match order {
@@ -177,7 +175,7 @@ impl Framework {
                 _ = tick.tick() => {
                     self.tick();
                     if heard.elapsed() > SILENCE_MAX {
-                        stream = self.subscribe_again("no heartbeat received").await;
+                        self.subscribe_again("no heartbeat received").await;
                         heard = Instant::now();
                     }
                 }
@@ -186,18 +184,15 @@ impl Framework {
     }
 
     /// Resubscribes, which counts as a failure that the scheduler has noticed.
-    async fn subscribe_again(&mut self, why: &str) -> EventStream<Event> {
+    async fn subscribe_again(&mut self, why: &str) {
         let number = self.plan.number;
         count(&self.world.counts.streams_broken);
         self.world
             .note(format!("the stream of framework {number} broke: {why}"));
         self.offers.clear();
         loop {
-            match subscribe_once(&mut self.scheduler).await {
-                Ok(stream) => {
-                    self.caller.use_stream_of(&self.scheduler);
-                    return stream;
-                }
+            match self.framework.connect().await {
+                Ok(()) => return self.caller.use_stream_of(self.framework.scheduler()),
                 Err(error) => self
                     .world
                     .note(format!("framework {number} cannot resubscribe: {error:#}")),
@@ -206,15 +201,8 @@ impl Framework {
         }
     }
 
-    /// Handles an event. Returns an error if the stream is no longer usable.
-    fn event(&mut self, event: Result<Option<Event>, ClientError>) -> anyhow::Result<()> {
-        let event = event?.ok_or_else(|| anyhow::anyhow!("closed by the server"))?;
+    fn event(&mut self, event: Event) {
         match event.r#type() {
-            event::Type::Subscribed => anyhow::bail!("a second SUBSCRIBED"),
-            event::Type::Error => {
-                let text = event.error.map(|error| error.message).unwrap_or_default();
-                anyhow::bail!("ERROR: {text}");
-            }
             event::Type::Offers => {
                 self.take_offers(event.offers.unwrap_or_default().offers);
             }
@@ -240,7 +228,6 @@ impl Framework {
             }
             _ => {}
         }
-        Ok(())
     }
 
     fn take_offers(&mut self, offers: Vec<Offer>) {

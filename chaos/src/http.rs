@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use bytes::{Bytes, BytesMut};
+use anyhow::Result;
+use bytes::Bytes;
+use caprock_local_cluster::raw_http::Connection;
+use caprock_local_cluster::wire::WireScheduler;
+use caprock_proto::MediaType;
 use caprock_tls::Connector;
 use http::request::Builder;
 use http::{Method, Request, header};
@@ -25,6 +28,7 @@ const JSON: &str = "application/json";
 #[derive(Debug, Clone)]
 pub struct Http {
     client: Client<Connector, Full<Bytes>>,
+    connector: Connector,
     authorization: Option<&'static str>,
 }
 
@@ -33,7 +37,8 @@ impl Default for Http {
         let (connector, authorization) = security::http_client();
         let connector = connector.with_timeout(Duration::from_secs(3));
         Http {
-            client: Client::builder(TokioExecutor::new()).build(connector),
+            client: Client::builder(TokioExecutor::new()).build(connector.clone()),
+            connector,
             authorization,
         }
     }
@@ -118,23 +123,43 @@ impl Http {
         }
     }
 
-    /// Sends SUBSCRIBE and returns the stream.
+    /// Sends a scheduler's SUBSCRIBE, and reads no event yet.
+    pub async fn scheduler(
+        &self,
+        address: &str,
+        path: &str,
+        call: &Value,
+    ) -> Result<WireScheduler> {
+        let scheduler = async {
+            let connection = self.open(address, path, call).await?;
+            WireScheduler::on(connection, address, MediaType::Json).await
+        };
+        tokio::time::timeout(CALL_TIMEOUT, scheduler).await?
+    }
+
+    /// Sends any SUBSCRIBE, such as an executor's, and returns the stream.
     pub async fn subscribe(&self, address: &str, path: &str, call: &Value) -> Result<Stream> {
-        let response = self.send(Request::post(url(address, path)), call.to_string().into());
-        let response = tokio::time::timeout(CALL_TIMEOUT, response).await??;
-        let status = response.status();
-        if !status.is_success() {
-            let body = response.into_body().collect();
-            let body = tokio::time::timeout(CALL_TIMEOUT, body).await??.to_bytes();
-            anyhow::bail!("{status}: {}", String::from_utf8_lossy(&body));
+        let stream = async {
+            let mut connection = self.open(address, path, call).await?;
+            let head = connection.stream_head().await?;
+            let id = head.header(STREAM_ID).unwrap_or_default().to_owned();
+            anyhow::Ok(Stream { id, connection })
+        };
+        tokio::time::timeout(CALL_TIMEOUT, stream).await?
+    }
+
+    /// Sends a call on a connection of its own.
+    async fn open(&self, address: &str, path: &str, call: &Value) -> Result<Connection> {
+        let mut headers = vec![("Content-Type", JSON), ("Accept", JSON)];
+        if let Some(authorization) = self.authorization {
+            headers.push(("Authorization", authorization));
         }
-        let id = response.headers().get(STREAM_ID);
-        let id = id.and_then(|v| v.to_str().ok()).unwrap_or_default();
-        Ok(Stream {
-            id: id.to_owned(),
-            body: response.into_body(),
-            unread: BytesMut::new(),
-        })
+        let (request, body) = (format!("POST {path}"), call.to_string());
+        let mut connection = Connection::connect(self.connector.clone(), address).await?;
+        connection
+            .write(address, &request, &headers, body.as_bytes())
+            .await?;
+        Ok(connection)
     }
 
     async fn send(&self, request: Builder, body: Bytes) -> Result<http::Response<Incoming>> {
@@ -187,61 +212,23 @@ fn answer(status: u16, body: &Bytes) -> Answer {
     Answer { end, body }
 }
 
-/// A RecordIO stream. Each record consists of its length in decimal digits, a newline, and its
-/// bytes.
+/// A stream of events.
 #[derive(Debug)]
 pub struct Stream {
     pub id: String,
-    body: Incoming,
-    unread: BytesMut,
+    connection: Connection,
 }
 
 impl Stream {
     /// Returns the next event, or `None` at the end. It is safe to cancel this call and repeat it.
     pub async fn next(&mut self) -> Result<Option<Value>> {
-        loop {
-            if let Some(record) = take_record(&mut self.unread)? {
-                return Ok(Some(serde_json::from_slice(&record)?));
-            }
-            match self.body.frame().await {
-                None if self.unread.is_empty() => return Ok(None),
-                None => anyhow::bail!("the stream ends within a record"),
-                Some(frame) => {
-                    if let Ok(data) = frame.context("the connection broke")?.into_data() {
-                        self.unread.extend_from_slice(&data);
-                    }
-                }
-            }
-        }
+        self.connection.json_record().await
     }
-}
-
-fn take_record(unread: &mut BytesMut) -> Result<Option<BytesMut>> {
-    let Some(newline) = unread.iter().position(|b| *b == b'\n') else {
-        return Ok(None);
-    };
-    let digits = std::str::from_utf8(&unread[..newline])?;
-    let length: usize = digits.parse().context("a record without length")?;
-    let end = newline + 1 + length;
-    if unread.len() < end {
-        return Ok(None);
-    }
-    let mut record = unread.split_to(end);
-    Ok(Some(record.split_off(newline + 1)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn records_are_split_at_their_lengths() {
-        let mut unread = BytesMut::from("5\nhello2\nhi3\nx");
-        assert_eq!(take_record(&mut unread).unwrap().unwrap(), "hello");
-        assert_eq!(take_record(&mut unread).unwrap().unwrap(), "hi");
-        assert!(take_record(&mut unread).unwrap().is_none());
-        assert!(take_record(&mut BytesMut::from("x\ny")).is_err());
-    }
 
     #[test]
     fn only_a_rejection_counts_as_a_definite_failure() {

@@ -1,4 +1,4 @@
-//! The scheduler of the end-to-end tests, and of the benchmarks with real agents.
+//! The scheduler on the SDK, for the end-to-end tests and the benchmarks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,6 +39,15 @@ pub enum Mode {
     /// It resubscribes despite any error, acknowledges in the background and keeps no statuses, so
     /// that it does not limit a measurement.
     Measuring,
+    /// It fails if its stream breaks, and leaves all offers and updates to the caller. It sends no
+    /// call while it waits for an event, so [`Framework::next`] may be cancelled and repeated.
+    Passive,
+}
+
+impl Mode {
+    fn resubscribes(self) -> bool {
+        matches!(self, Self::Resilient | Self::Measuring)
+    }
 }
 
 /// A task that the framework has launched, and whose first status it has not received yet.
@@ -60,7 +69,8 @@ impl Launch {
     }
 }
 
-/// A scheduler whose events the caller consumes one at a time. It acknowledges every update.
+/// A scheduler whose events the caller consumes one at a time. Unless it is passive, it
+/// acknowledges every update.
 #[derive(Debug)]
 pub struct Framework {
     scheduler: Arc<Scheduler>,
@@ -136,7 +146,7 @@ impl Framework {
     pub async fn connect(&mut self) -> Result<()> {
         let scheduler = Arc::make_mut(&mut self.scheduler);
         self.stream = Some(match self.mode {
-            Mode::Strict => subscribe_once(scheduler).await?,
+            Mode::Strict | Mode::Passive => subscribe_once(scheduler).await?,
             Mode::Resilient => subscribe(scheduler).await?,
             Mode::Measuring => subscribe_despite(scheduler, |_| true).await?,
         });
@@ -173,7 +183,7 @@ impl Framework {
                     }
                     return Ok(event);
                 }
-                Ok(None) | Err(ClientError::Broken { .. }) if self.mode != Mode::Strict => {
+                Ok(None) | Err(ClientError::Broken { .. }) if self.mode.resubscribes() => {
                     self.failures.fetch_add(1, Ordering::Relaxed);
                     self.stream = None;
                 }
@@ -185,6 +195,9 @@ impl Framework {
 
     async fn take(&mut self, event: &Event) -> Result<()> {
         match event.r#type() {
+            event::Type::Subscribed if !self.mode.resubscribes() => bail!("a second SUBSCRIBED"),
+            event::Type::Error => bail!("ERROR: {:?}", event.error),
+            _ if self.mode == Mode::Passive => {}
             event::Type::Offers => {
                 self.offers
                     .extend(event.offers.clone().unwrap_or_default().offers);
@@ -203,8 +216,6 @@ impl Framework {
                     self.call_in_background(call);
                 }
             }
-            event::Type::Subscribed if self.mode == Mode::Strict => bail!("a second SUBSCRIBED"),
-            event::Type::Error => bail!("ERROR: {:?}", event.error),
             _ => {}
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Building blocks for a cluster on one machine: command lines, processes that can be killed and
-//! restarted, certificates, port allocation, a proxied network, disks that can be filled, and a
-//! framework that launches tasks.
+//! restarted, certificates, port allocation, a proxied network, disks that can be filled, and two
+//! schedulers: [`framework`] uses the SDK, and [`wire`] uses raw HTTP. Every workload of a test or
+//! a benchmark should be built on one of them.
 //!
 //! `caprock dev`, `caprock bench`, the end-to-end tests and the chaos runs are built on it.
 
@@ -15,6 +16,7 @@ pub mod scheduler;
 mod small_disk;
 mod status;
 mod wait;
+pub mod wire;
 
 pub use certificates::Certificates;
 pub use launcher::{EVERYWHERE, LOOPBACK, Launcher, OPEN, quorum_flag};

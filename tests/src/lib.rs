@@ -21,9 +21,8 @@ pub mod process;
 pub mod slow_disk;
 pub mod steady;
 pub mod wait;
-pub mod wire;
 
-pub use caprock_local_cluster::{framework, scheduler};
+pub use caprock_local_cluster::{framework, scheduler, wire};
 pub use cluster::Cluster;
 pub use framework::Framework;
 pub use process::Process;

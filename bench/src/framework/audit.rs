@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use caprock_proto::mesos::v1::TaskState;
 use tokio::sync::oneshot;
 
-use super::{AuditResult, Framework};
+use super::{AuditResult, Workload};
 use crate::world::count;
 
 /// The number of tasks in one probe.
@@ -39,7 +39,7 @@ pub struct Audit {
     reply: oneshot::Sender<AuditResult>,
 }
 
-impl Framework {
+impl Workload {
     pub(super) fn begin_probe(&mut self) {
         let running = self
             .tasks

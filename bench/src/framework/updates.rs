@@ -2,11 +2,11 @@
 
 use caprock_proto::mesos::v1::{TaskState, TaskStatus, task_status::Reason};
 
-use super::Framework;
+use super::Workload;
 use crate::ledger::Life;
 use crate::world::count;
 
-impl Framework {
+impl Workload {
     pub(super) fn update(&mut self, status: &TaskStatus) {
         self.caller.acknowledge(status);
         let id = status.task_id.value.as_str();

@@ -1,4 +1,5 @@
-//! A scheduler on the raw v1 API, with one stream and asynchronous calls.
+//! The workload of a [`WireScheduler`]. It records every call and event, and sends its calls in the
+//! background, on pooled connections.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,17 +7,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use caprock_local_cluster::wire::WireScheduler;
 use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use serde_json::Value;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use super::book::Book;
 use super::calls::{self, Tasks};
 use crate::history::{Ended, History, Op, Outcome, TaskKind, What};
-use crate::http::{Http, Stream};
+use crate::http::Http;
 use crate::world::World;
 
 pub const PATH: &str = "/api/v1/scheduler";
@@ -224,11 +226,10 @@ pub(super) struct Scheduler {
     kill_all: bool,
 }
 
-/// An event stream and the address that serves it.
+/// A subscription, and the number of its stream in the history.
 pub(super) struct Connected {
-    pub address: String,
     pub number: u64,
-    pub stream: Stream,
+    wire: WireScheduler,
 }
 
 impl Scheduler {
@@ -241,7 +242,8 @@ impl Scheduler {
                     continue;
                 }
             };
-            self.address.send_replace(Some(connected.address.clone()));
+            self.address
+                .send_replace(Some(connected.wire.address().to_owned()));
             let (reason, away) = self.serve(&mut connected).await;
             self.address.send_replace(None);
             let stream = connected.number;
@@ -266,7 +268,7 @@ impl Scheduler {
         let subscribe = calls::subscribe(&name, self.framework.as_deref());
         let again = self.framework.is_some();
         let call = history.invoke(&name, Op::Subscribe { again });
-        let stream = self.http.subscribe(&address, PATH, &subscribe).await;
+        let stream = self.http.scheduler(&address, PATH, &subscribe).await;
         let end = Ended {
             outcome: if stream.is_ok() {
                 Outcome::Ok
@@ -281,19 +283,15 @@ impl Scheduler {
                 .unwrap_or_default(),
         };
         history.complete(&name, call, &end, None);
-        let stream = stream.context("SUBSCRIBE")?;
+        let wire = stream.context("SUBSCRIBE")?;
         self.streams += 1;
         let number = self.streams;
         let opened = What::Opened {
             stream: number,
-            address: address.clone(),
+            address,
         };
         history.note(&name, opened);
-        Ok(Connected {
-            address,
-            number,
-            stream,
-        })
+        Ok(Connected { number, wire })
     }
 
     /// Handles a stream until it ends. Returns the reason, and how long to stay disconnected.
@@ -303,7 +301,7 @@ impl Scheduler {
         let mut last = Instant::now();
         loop {
             tokio::select! {
-                event = tokio::time::timeout_at(last + self.silence, connected.stream.next()) => {
+                event = timeout_at(last + self.silence, connected.wire.next_json()) => {
                     last = Instant::now();
                     match event {
                         Ok(Ok(Some(event))) => self.take(connected, &event),
@@ -381,8 +379,8 @@ impl Scheduler {
         then: impl FnOnce(&Ended) + Send + 'static,
     ) {
         let (history, name) = (self.shared.history.clone(), self.shared.name.clone());
-        let (http, address) = (self.http.clone(), connected.address.clone());
-        let stream = connected.stream.id.clone();
+        let (http, address) = (self.http.clone(), connected.wire.address().to_owned());
+        let stream = connected.wire.stream_id.clone();
         tokio::spawn(async move {
             let number = history.invoke(&name, op);
             let answer = http.call(&address, PATH, Some(&stream), &call).await;

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
-pub use caprock_local_cluster::raw_http::Answer;
-use caprock_local_cluster::raw_http::Connection;
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
 use caprock_proto::{MediaType, MesosMessage};
 use tokio::time::timeout;
 
+pub use crate::raw_http::Answer;
+use crate::raw_http::Connection;
 use crate::wait::WAIT_TIMEOUT;
 
 const SCHEDULER: &str = "/api/v1/scheduler";
@@ -176,23 +176,37 @@ impl WireScheduler {
         let body = encoded(media, &call);
         let headers = [("Content-Type", media.as_str()), ("Accept", media.as_str())];
         let request = format!("POST {SCHEDULER}");
-        let mut connection = Connection::open(address, &request, &headers, &body).await?;
-        let head = timeout(WAIT_TIMEOUT, connection.head()).await??;
-        ensure!(head.status == 200, "SUBSCRIBE is answered {}", head.status);
+        let connection = Connection::open(address, &request, &headers, &body).await?;
+        let scheduler = timeout(WAIT_TIMEOUT, Self::on(connection, address, media));
+        let mut scheduler = scheduler.await??;
+        let first = scheduler.next().await?.context("the stream is empty")?;
+        let subscribed = first.subscribed.context("not SUBSCRIBED first")?;
+        scheduler.framework_id = subscribed.framework_id.value;
+        Ok(scheduler)
+    }
+
+    /// Takes over a connection on which SUBSCRIBE was sent, without a timeout. It reads no event,
+    /// so the framework's id is still empty.
+    ///
+    /// # Errors
+    /// Fails unless the response is a stream of this media type, with an id.
+    pub async fn on(mut connection: Connection, address: &str, media: MediaType) -> Result<Self> {
+        let head = connection.stream_head().await?;
         let content_type = head.header("content-type");
         ensure!(content_type == Some(media.as_str()), "{content_type:?}");
         let stream_id = head.header("mesos-stream-id").context("no stream id")?;
-        let mut scheduler = Self {
+        Ok(Self {
             address: address.to_owned(),
             media,
             stream_id: stream_id.to_owned(),
             connection,
             framework_id: String::new(),
-        };
-        let first = scheduler.next().await?.context("the stream is empty")?;
-        let subscribed = first.subscribed.context("not SUBSCRIBED first")?;
-        scheduler.framework_id = subscribed.framework_id.value;
-        Ok(scheduler)
+        })
+    }
+
+    /// Returns the address that serves its stream.
+    pub fn address(&self) -> &str {
+        &self.address
     }
 
     /// Returns the next event, or `None` at the end of the stream.
@@ -200,16 +214,20 @@ impl WireScheduler {
     /// # Errors
     /// Fails if the connection breaks or times out.
     pub async fn next(&mut self) -> Result<Option<Event>> {
-        let chunk = timeout(WAIT_TIMEOUT, self.connection.chunk()).await;
-        let Some(chunk) = chunk.context("no event in time")?? else {
+        let record = timeout(WAIT_TIMEOUT, self.connection.record()).await;
+        let Some(record) = record.context("no event in time")?? else {
             return Ok(None);
         };
-        // Some clients rely on each record being one chunk.
-        let end = chunk.iter().position(|byte| *byte == b'\n');
-        let (length, record) = chunk.split_at(end.context("no RecordIO")? + 1);
-        let length: usize = std::str::from_utf8(length)?.trim().parse()?;
-        ensure!(length == record.len(), "a record is no chunk");
-        Ok(Some(caprock_proto::decode(self.media, record.to_vec())?))
+        Ok(Some(caprock_proto::decode(self.media, record)?))
+    }
+
+    /// Returns the next event of a JSON stream without Caprock's decoder, which would hide a
+    /// mistake that the encoder shares. It has no timeout, and may be cancelled and repeated.
+    ///
+    /// # Errors
+    /// Fails if the connection breaks.
+    pub async fn next_json(&mut self) -> Result<Option<serde_json::Value>> {
+        self.connection.json_record().await
     }
 
     /// Returns the next event of this type, and passes all earlier events to `other`.
