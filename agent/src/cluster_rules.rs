@@ -14,8 +14,8 @@ use caprock_proto::caprock::access::access_client::AccessClient;
 use caprock_proto::caprock::access::{ClusterRules, RulesRequest};
 use caprock_tls::{IpNet, Tls};
 use tokio::sync::{Mutex, watch};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 /// The name of the stored copy in the work directory.
 const FILE: &str = "cluster-rules";
@@ -112,12 +112,8 @@ impl RuleFollower {
     /// Follows one master over the connection of its session. It never returns.
     pub async fn follow(&self, channel: Channel) {
         loop {
-            match self.receive(channel.clone()).await {
-                Err(status) if status.code() == Code::Unimplemented => {
-                    return std::future::pending().await;
-                }
-                Err(status) => tracing::debug!(%status, "cannot follow the rules of the cluster"),
-                Ok(()) => {}
+            if let Err(status) = self.receive(channel.clone()).await {
+                tracing::debug!(%status, "cannot follow the rules of the cluster");
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }

@@ -69,9 +69,6 @@ impl Work {
         if world.settings.jobs {
             let jobs = jobs::run(Arc::clone(world), Arc::clone(&stop));
             background.push(tokio::spawn(jobs));
-        }
-        // The previous release has no store.
-        if world.settings.jobs && world.settings.upgrade_to.is_none() {
             let pipelines = jobs::projects::run(Arc::clone(world), Arc::clone(&stop));
             background.push(tokio::spawn(pipelines));
         }

@@ -167,10 +167,7 @@ impl Admin {
             true => self.first_address().await?,
         };
         let mut client = connect_within(&address, SNAPSHOT_TIMEOUT).await?;
-        let request = SaveSnapshotRequest {
-            stale,
-            accepts_unknown_records: true,
-        };
+        let request = SaveSnapshotRequest { stale };
         let answer = client.save_snapshot(request).await;
         let pieces = answer.map_err(|s| refused(&address, &s))?.into_inner();
         let address = caprock_resolver::without_ip(&address).into_owned();

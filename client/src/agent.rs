@@ -110,7 +110,7 @@ impl Agent {
     /// Starts to download a file or a directory as a tar.
     ///
     /// # Errors
-    /// Fails like [`Self::read`]. Mesos agents, and those of Caprock 0.8.0, respond with 404.
+    /// Fails like [`Self::read`]. Mesos agents respond with 404.
     pub async fn archive(&mut self, path: &str) -> Result<Download, ClientError> {
         let (address, response) = self.get(&with_path("/files/archive", path)).await?;
         Ok(Download::new(address, response.into_body(), TIMEOUT))

@@ -71,7 +71,7 @@ impl LogReader {
             let parts = match self.agent.get_bytes(&target).await {
                 Ok(body) => decode(body),
                 Err(error) if error.is_agent_unavailable() => return Err(error),
-                // Mesos and Caprock 0.8.0 lack the route, and a refusal may concern one log only.
+                // Mesos lacks the route, and a refusal may concern one log only.
                 Err(_) => None,
             };
             let parts = parts.unwrap_or_else(|| vec![None; paths.len()]);

@@ -93,11 +93,11 @@ def version(release: str) -> Answer:
 
 
 def test_older_master_gets_no_filter_and_no_team() -> None:
-    play = Play([version("0.7.0")] * 2)
-    with pytest.raises(CaprockError, match=r"runs Caprock 0\.7\.0"):
+    play = Play([version("0.8.0")] * 2)
+    with pytest.raises(CaprockError, match=r"runs Caprock 0\.8\.0"):
         play.run(requests(play).summaries(False, {"run": "17"}))
     in_team = JobRequests(Masters("m:1"), None, 30, play.clock, "shop")
-    with pytest.raises(CaprockError, match=r"runs Caprock 0\.7\.0"):
+    with pytest.raises(CaprockError, match=r"runs Caprock 0\.8\.0"):
         play.run(in_team.delete_secret("pw"))
     assert play.urls == ["http://m:1/version"] * 2
 

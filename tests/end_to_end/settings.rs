@@ -1,7 +1,9 @@
 //! The settings of a cluster survive failovers, joins and restores, and flags remain their input.
 
 use anyhow::{Result, ensure};
-use caprock_local_cluster::Signal;
+use caprock_local_cluster::{Signal, loopback};
+use caprock_tests::cluster::{free_ports, test_dir};
+use caprock_tests::process::launcher;
 use caprock_tests::{Cluster, Process};
 
 use crate::command::run;
@@ -135,18 +137,19 @@ async fn opening_cannot_set_the_backup_command() -> Result<()> {
 }
 
 #[tokio::test]
-async fn pinned_masters_use_their_flags_and_an_event_names_those_that_lose() -> Result<()> {
-    let mut cluster = Cluster::start_with(3, 0, &["--pin-revision=11"]).await?;
-    let refused = refusal(&cluster, "settings set cluster other").await?;
-    ensure!(refused.contains("--pin-revision"), "{refused}");
-    let flags = [
-        &["--cluster=one"][..],
-        &["--cluster=two"],
-        &["--offer-timeout=77secs"],
-    ];
-    for (master, flags) in cluster.masters.iter_mut().zip(flags) {
-        restart(master, flags, "--pin-revision").await?;
-    }
+async fn event_names_the_flags_that_lose_when_the_first_masters_disagree() -> Result<()> {
+    let (dir, ports) = (test_dir()?, free_ports(3)?);
+    let addresses = Vec::from_iter(ports.iter().copied().map(loopback));
+    let specs = launcher(dir.path()).masters(&addresses, &addresses);
+    let flags = ["--cluster=one", "--cluster=two", "--offer-timeout=77secs"];
+    let masters = specs.into_iter().zip(flags).zip(ports);
+    let masters = masters.map(|((spec, flag), port)| Process::launch(spec.args([flag]), port));
+    let cluster = Cluster {
+        agents: Vec::new(),
+        masters: masters.collect::<Result<_>>()?,
+        dir,
+    };
+    cluster.leader().await;
     shows(
         &cluster,
         "events --kind setting -o json",

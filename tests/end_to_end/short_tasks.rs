@@ -309,14 +309,3 @@ async fn each_confined_task_of_a_list_has_its_own_temporary_directories() -> Res
     listed(&cluster, &fields).await?;
     Ok(())
 }
-
-#[tokio::test]
-async fn array_runs_without_lists_while_the_revision_is_pinned() -> Result<()> {
-    let cluster = start(1, &["--pin-revision=11"]).await?;
-    let mut array = Array::submit(&cluster, COUNT, &json!({})).await?;
-    let job = array.succeeded_with_all_statuses().await?;
-    array.check_single_attempts(&job)?;
-    let lists = array.launches.lists();
-    ensure!(lists.is_empty(), "{lists:?}");
-    Ok(())
-}

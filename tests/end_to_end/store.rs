@@ -347,13 +347,3 @@ async fn memory_does_not_grow_with_what_a_master_stores_and_serves() -> Result<(
     }
     Ok(())
 }
-
-#[tokio::test]
-async fn pinned_cluster_refuses_uploads_and_says_why() -> Result<()> {
-    let cluster = Cluster::start_with(1, 0, &["--pin-revision=11"]).await?;
-    let uploader = Uploader::new(&cluster.masters[0], "user=a");
-    expect(uploader.missing(&chunks(0..1, 1)).await, 400, "pinned")?;
-    expect(uploader.put(b"a").await, 400, "--pin-revision")?;
-    ensure!(files(&cluster, 0).is_empty());
-    Ok(())
-}

@@ -49,9 +49,9 @@ fn package_checks_the_floor_of_this_version() {
 #[tokio::test]
 async fn pin_must_be_a_revision_that_this_version_can_keep() -> Result<()> {
     for (value, expected) in [
-        ("9", "remove the pin from every master"),
+        ("11", "remove the pin from every master"),
         ("1000", "expected a log revision"),
-        ("0.8.0", "expected a log revision"),
+        ("0.9.0", "expected a log revision"),
     ] {
         let ended = run(&["master", "--pin-revision", value]).await?;
         ensure!(ended.stderr.contains(expected), "{ended:?}");

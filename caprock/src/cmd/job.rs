@@ -320,18 +320,14 @@ impl Client {
 
     /// Works like [`Self::detail`], but may omit the runs of an array that have another index.
     pub(super) async fn detail_of(&self, job: &str, index: Option<u32>) -> anyhow::Result<Detail> {
-        if let Some(index) = index {
-            let whole = self.in_team(&path_of(job)).await?;
-            let separator = if whole.contains('?') { '&' } else { '?' };
-            let path = format!("{whole}{separator}index={index}");
-            match Box::pin(self.operator.get_tagged(&path, None)).await {
-                Ok((body, _)) => return read(&body),
-                // A master of 0.8.0 rejects the parameter.
-                Err(ClientError::Status { status: 400, .. }) => {}
-                Err(error) => return Err(plain(error)),
-            }
-        }
-        self.detail(job).await
+        let Some(index) = index else {
+            return self.detail(job).await;
+        };
+        let whole = self.in_team(&path_of(job)).await?;
+        let separator = if whole.contains('?') { '&' } else { '?' };
+        let path = format!("{whole}{separator}index={index}");
+        let answer = Box::pin(self.operator.get_tagged(&path, None)).await;
+        read(&answer.map_err(plain)?.0)
     }
 
     /// Returns a job with at most this many runs of an array, and its entity tag. With the tag of

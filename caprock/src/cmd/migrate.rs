@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use caprock_auth::acl::Action;
-use caprock_client::{ClientError, Operator};
+use caprock_client::Operator;
 use caprock_mesos::migrate::{self, Assessment, Finding, Level, Progress, Source};
 use caprock_model::opening::Purpose;
 use caprock_proto::mesos::v1::master::{Call, call};
@@ -187,18 +187,7 @@ async fn import_settings(operator: &Operator, source: &Source) -> anyhow::Result
 async fn status(query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let operator = lookup::operator(&query.target);
     let progress = progress(&operator).await?;
-    let callers = match openings::fetch(&operator).await {
-        // Masters of the previous release have no openings.
-        Err(error)
-            if matches!(
-                error.downcast_ref(),
-                Some(ClientError::Status { status: 404, .. })
-            ) =>
-        {
-            Vec::new()
-        }
-        list => list?.callers,
-    };
+    let callers = openings::fetch(&operator).await?.callers;
     let refused = |purpose| {
         let all = callers.iter().filter(|it| it.purpose == Some(purpose));
         let (refused, admitted): (Vec<_>, Vec<_>) = all.partition(|it| it.admitted_by.is_none());

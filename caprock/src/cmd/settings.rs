@@ -139,12 +139,6 @@ fn text_of(value: &toml::Value) -> anyhow::Result<String> {
 fn parse(answer: &[u8]) -> anyhow::Result<Vec<ClusterSetting>> {
     let answer: ClusterSettings =
         serde_json::from_slice(answer).context("cannot parse the leader's answer")?;
-    if !answer.replicated {
-        eprintln!(
-            "note: each master uses its own flags until the upgrade is finished; these are the \
-             leader's"
-        );
-    }
     Ok(answer.settings)
 }
 

@@ -260,7 +260,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
             leader_member_id: 1,
             cluster_id: "cluster".to_owned(),
             ping_timeout_ms: 15_000,
-            takes_digest: true,
         })),
         from(from_master::Message::Attached(Attached {
             agent_id: "S0".to_owned(),

@@ -46,7 +46,6 @@ pub use identity::Identity;
 pub use index_set::{COUNT_MAX, INSTANCES_MAX, IndexSet};
 pub use named_ports::{NamedPorts, placeholder_port, port_position, port_variable};
 pub use options::{Fetch, Pool, Port, Variable, Volume};
-use revision::Since;
 pub use route::{Protocol, Route};
 use schema::{closed, field_names};
 pub use signal::signal_name;
@@ -262,30 +261,25 @@ pub struct Spec {
     /// A directory that is uploaded at submission, and unpacked where each task starts. In a job
     /// file it is relative to that file. The HTTP API takes the name that `POST /trees` returns.
     #[serde(default, skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(12))]
     pub workspace: Option<String>,
     /// Files and directories of the sandbox that are stored when a batch task exits, with the end
     /// of its logs. A task fails if one is missing, except above rank 0 of a gang. Its next attempt
     /// finds them in `inputs/NAME`.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
-    #[schemars(transform = Since(12))]
     pub results: Vec<String>,
     /// Jobs that must succeed first, and whose `results` are unpacked into `inputs/JOB`. Each task
     /// of an array has a subdirectory there, named after its index.
     #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
-    #[schemars(transform = Since(12))]
     pub inputs: Vec<String>,
     /// Runs one task for each of these values, which it finds in `$CAPROCK_JOB_VALUE` exactly as it
     /// is written. It sets `count`, and `array` may give the tasks their indexes. The HTTP API
     /// takes a fraction only in quotes.
     #[serde(default, skip_serializing_if = "is_default", with = "Words")]
-    #[schemars(transform = Since(12))]
     pub values: Arc<[String]>,
     /// An array gives up when this many tasks have failed after all their `retries`. Running tasks
     /// finish, but none starts or is retried, and the job fails. `caprock job retry` runs the
     /// failed and the skipped tasks, and starts the count again. The default is no limit.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
-    #[schemars(transform = Since(12))]
     pub max_failures: u32,
     /// What `workspace`, `results` and `inputs` refer to. The leader sets it at submission.
     #[serde(skip)]

@@ -1,16 +1,11 @@
 //! The releases whose running processes this one works with.
 
 /// The previous release, which is the oldest one that masters and agents may run.
-pub const PREVIOUS: &str = "0.8.0";
+pub const PREVIOUS: &str = "0.9.0";
 
 /// Returns whether a version is [`PREVIOUS`] or a later one. Only its first two numbers count.
 pub fn is_supported(version: &str) -> bool {
     numbers(version).ge(numbers(PREVIOUS))
-}
-
-/// Returns whether an agent of this version transfers the workspaces, results and inputs of jobs.
-pub fn has_store(version: &str) -> bool {
-    numbers(version).ge([0, 9])
 }
 
 fn numbers(version: &str) -> impl Iterator<Item = u32> {
@@ -23,10 +18,10 @@ mod tests {
 
     #[test]
     fn versions_are_compared_by_their_numbers() {
-        for version in [PREVIOUS, "0.100.0 (confines=0)", "10.0.0"] {
+        for version in [PREVIOUS, "0.10.0", "0.100.0 (confines=0)", "10.0.0"] {
             assert!(is_supported(version), "{version}");
         }
-        for version in ["0.7.9", "0.1.0", "unknown", ""] {
+        for version in ["0.8.9", "0.1.0", "unknown", ""] {
             assert!(!is_supported(version), "{version}");
         }
     }

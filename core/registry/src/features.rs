@@ -10,7 +10,7 @@ pub const REVISION: u32 = 12;
 /// The floor: the oldest revision that this build writes, which is the newest one of
 /// [the previous release](caprock_model::release::PREVIOUS). A leader commits it before it serves.
 /// Entries and snapshots of every older revision are still read.
-pub const OLDEST_REVISION: u32 = 11;
+pub const OLDEST_REVISION: u32 = 12;
 
 macro_rules! features {
     ($($revision:literal => { $($(#[$doc:meta])+ $name:ident,)+ })*) => {
@@ -41,25 +41,10 @@ impl Feature {
     }
 }
 
-features! {
-    12 => {
-        /// Narrow openings admit programs without credentials, and gateways vouch only for those.
-        Openings,
-        /// The settings of the cluster are part of the state.
-        Settings,
-        /// A logout ends the tokens or the certificate of a login.
-        Logout,
-        /// The record of a run counts how often a machine has crashed under its task.
-        MachineCrashes,
-        /// A token admits several spares, and the leader evicts failed members while it is valid.
-        ReusableTokens,
-        /// A join token records the CA that it pins.
-        TokenAuthority,
-        /// Jobs have workspaces, results and inputs, and the job runner records their trees.
-        Store,
-        /// A write of the job runner completes the tasks whose ends it records.
-        WritesAcknowledge,
-        /// The tasks of a list share their resources, and their agent can return them.
-        Lists,
-    }
-}
+// A row has this form:
+//
+//     13 => {
+//         /// What the feature adds.
+//         Name,
+//     }
+features! {}

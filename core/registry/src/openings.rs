@@ -8,7 +8,16 @@ use caprock_proto::caprock::registry::{ChangeOpenings, IdentityRole};
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
 
+/// The log revision that has added the openings.
+const FIRST_REVISION: u32 = 12;
+
 impl Registry {
+    /// Returns whether this is the state of a release without openings, for which no leader has
+    /// committed the floor yet. Its gateways are inherited when one does.
+    pub fn predates_openings(&self) -> bool {
+        self.revision < FIRST_REVISION
+    }
+
     /// Returns the narrow openings. The pointer changes only when they do.
     pub fn openings(&self) -> &Arc<Openings> {
         &self.openings
@@ -41,7 +50,6 @@ mod tests {
     use caprock_proto::caprock::registry::entry::Command;
 
     use super::*;
-    use crate::Feature;
     use crate::testing::{Cluster, framework, subscribe};
 
     fn change(close: bool) -> Command {
@@ -73,7 +81,7 @@ mod tests {
             let mut info = framework(principal, &[]);
             info.principal = Some(principal.to_owned());
             cluster.done(subscribe(info));
-            cluster.done(Command::RaiseRevision(Feature::Openings.revision()));
+            cluster.done(Command::RaiseRevision(FIRST_REVISION));
         }
         let restored = Registry::restore(cluster.registry.chunks()).unwrap();
         let principals = Vec::from_iter(restored.openings().earlier_principals());

@@ -4,8 +4,7 @@
 
 use caprock_proto::caprock::registry::{Entry, entry::Command};
 
-use crate::pki::is_reusable;
-use crate::{FORMAT, Feature, REVISION};
+use crate::{FORMAT, REVISION};
 
 /// An entry that this build cannot apply. The member must stop, because others may have applied it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,24 +49,11 @@ pub(crate) fn check_revision(found: u32) -> Result<(), Unsupported> {
 }
 
 /// Removes from an entry what members of this revision do not support, and would therefore apply
-/// differently. It has one branch for each [`Feature`] that can be left out.
+/// differently. It has one branch for each [`Feature`](crate::Feature) that can be left out.
 ///
 /// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
 /// [`needed_revision`].
-pub fn to_revision(entry: &mut Entry, revision: u32) {
-    if !Feature::TokenAuthority.is_in(revision)
-        && let Some(Command::CreateJoinToken(create)) = &mut entry.command
-        && let Some(token) = &mut create.token
-    {
-        token.authority.clear();
-    }
-    // The runner's ACKNOWLEDGE calls then complete the tasks.
-    if !Feature::WritesAcknowledge.is_in(revision)
-        && let Some(Command::WriteJobs(write)) = &mut entry.command
-    {
-        write.acknowledged.clear();
-    }
-}
+pub fn to_revision(_entry: &mut Entry, _revision: u32) {}
 
 /// Returns the revision that all members need for an entry of the leader's state machine, because
 /// [`to_revision`] cannot remove the addition without changing what the entry means. The master
@@ -75,21 +61,8 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
 ///
 /// Jobs, certificates, secrets, teams and users have their own proposers, which check their
 /// features themselves.
-pub fn needed_revision(entry: &Entry) -> u32 {
-    match entry.command {
-        Some(Command::ChangeOpenings(_)) => Feature::Openings.revision(),
-        Some(Command::ChangeSettings(_)) => Feature::Settings.revision(),
-        Some(Command::EndLogin(_)) => Feature::Logout.revision(),
-        Some(Command::ClaimJoinToken(ref claim)) if claim.is_return => {
-            Feature::ReusableTokens.revision()
-        }
-        Some(Command::CreateJoinToken(ref create))
-            if (create.token.iter()).any(|it| is_reusable(it) || !it.claims.is_empty()) =>
-        {
-            Feature::ReusableTokens.revision()
-        }
-        _ => 0,
-    }
+pub fn needed_revision(_entry: &Entry) -> u32 {
+    0
 }
 
 #[cfg(test)]

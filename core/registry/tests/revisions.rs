@@ -18,50 +18,7 @@ const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");
 const OLDEST_FIELDS: &str = include_str!("oldest_revision.txt");
 
 /// The later additions, each with its feature, such as `(Feature::Name, "Entry.name = 210")`.
-const ADDED: &[(Feature, &str)] = &[
-    (Feature::Openings, "Entry.change_openings = 240"),
-    (Feature::Openings, "ChangeOpenings.source = 1"),
-    (Feature::Openings, "ChangeOpenings.purposes = 2"),
-    (Feature::Openings, "ChangeOpenings.principal = 3"),
-    (Feature::Openings, "ChangeOpenings.close = 4"),
-    (Feature::Openings, "SnapshotChunk.openings = 240"),
-    (Feature::Openings, "OpeningsRecord.openings = 1"),
-    (Feature::Openings, "OpeningsRecord.earlier_gateways = 2"),
-    (Feature::Openings, "OpeningsRecord.earlier_principals = 3"),
-    (Feature::Openings, "OpeningRecord.source = 1"),
-    (Feature::Openings, "OpeningRecord.purpose = 2"),
-    (Feature::Openings, "OpeningRecord.principal = 3"),
-    (Feature::Settings, "Entry.change_settings = 230"),
-    (Feature::Settings, "ChangeSettings.settings = 1"),
-    (Feature::Settings, "ChangeSettings.sealed = 2"),
-    (Feature::Settings, "SnapshotChunk.settings = 230"),
-    (Feature::Settings, "SettingsRecord.version = 1"),
-    (Feature::Settings, "SettingsRecord.plain = 2"),
-    (Feature::Settings, "SettingsRecord.encrypted = 3"),
-    (Feature::Settings, "SettingsRecord.founders = 4"),
-    (Feature::Settings, "SettingsRecord.submitters = 5"),
-    (Feature::Settings, "SettingRecord.name = 1"),
-    (Feature::Settings, "SettingRecord.value = 2"),
-    (Feature::Settings, "SettingRecord.by_command = 3"),
-    (Feature::Settings, "SettingRecord.given = 4"),
-    (Feature::Settings, "GivenFlag.member = 1"),
-    (Feature::Settings, "GivenFlag.digest = 2"),
-    (Feature::Settings, "HeldAction.backup_command = 6"),
-    (Feature::Logout, "Entry.end_login = 210"),
-    (Feature::Logout, "EndLogin.principal = 1"),
-    (Feature::Logout, "EndLogin.tokens = 2"),
-    (Feature::Logout, "EndLogin.certificate = 3"),
-    (Feature::Logout, "SnapshotChunk.ended_tokens = 210"),
-    (Feature::Logout, "EndedTokensRecord.principal = 1"),
-    (Feature::Logout, "EndedTokensRecord.digests = 2"),
-    (Feature::ReusableTokens, "ClaimJoinToken.is_return = 230"),
-    (Feature::ReusableTokens, "JoinTokenRecord.claims = 230"),
-    (Feature::ReusableTokens, "QuorumPlace.reusable = 230"),
-    (Feature::ReusableTokens, "TokenClaim.claimant = 1"),
-    (Feature::ReusableTokens, "TokenClaim.member_id = 2"),
-    (Feature::TokenAuthority, "JoinTokenRecord.authority = 231"),
-    (Feature::WritesAcknowledge, "WriteJobs.acknowledged = 2"),
-];
+const ADDED: &[(Feature, &str)] = &[];
 
 /// A field of a message, or a value of an enum.
 struct Field<'a> {

@@ -22,8 +22,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::{Code, transport};
 
-use super::everywhere;
-
 /// The delay before reconnecting to a master.
 const RETRY: Duration = Duration::from_millis(200);
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -307,11 +305,8 @@ impl Masters {
             return;
         }
         // The leader admits the clients in its wide opening, so they may use plaintext here too.
-        // The previous release reports none, and its gateways accepted plaintext from everywhere.
-        let networks = status.wide_opening.map_or_else(everywhere, |wide| {
-            let networks = wide.networks.iter();
-            networks.filter_map(|it| it.parse().ok()).collect()
-        });
+        let wide = status.wide_opening.unwrap_or_default();
+        let networks = Vec::from_iter(wide.networks.iter().filter_map(|it| it.parse().ok()));
         let tls = self.connector.tls();
         if tls.open_mode() != Mode::Require {
             tls.set_narrow_sources(&networks);

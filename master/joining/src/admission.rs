@@ -11,7 +11,6 @@ use caprock_pki::names::host_of;
 use caprock_proto::caprock::identity::{CreateTokenRequest, JoinQuorumRequest, JoinQuorumResponse};
 use caprock_proto::caprock::registry::{IdentityRole, QuorumPlace};
 use caprock_raft_store::{Enrollment, MemberError, MemberStatus};
-use caprock_registry::Feature;
 use caprock_tls::{Identity, Peer, Role};
 use tonic::Status;
 
@@ -46,12 +45,6 @@ pub(crate) fn check_new_token(
         return Err(Status::invalid_argument(
             "a token for a place in the quorum has the role master and no name, and one use \
              unless it is for spares",
-        ));
-    }
-    if place.reusable && !Feature::ReusableTokens.is_in(pki.store.common_revision()) {
-        return Err(Status::invalid_argument(
-            "a token for several spares needs log revision 12: finish the upgrade of all masters, \
-             and remove --pin-revision",
         ));
     }
     if !request.replaces.is_empty() {

@@ -16,7 +16,6 @@ use caprock_model::opening::{Openings, Purpose, Source};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{ChangeOpenings, IdentityRole};
-use caprock_registry::Feature;
 use http::StatusCode;
 use http::request::Parts;
 
@@ -159,24 +158,12 @@ fn conflict(text: String) -> Box<caprock_http::Reply> {
     Box::new(reply::text(StatusCode::CONFLICT, text))
 }
 
-fn check_revision(console: &Console) -> Answer<()> {
-    if Feature::Openings.is_in(console.store.common_revision()) {
-        return Ok(());
-    }
-    Err(conflict(format!(
-        "Openings cannot change before the cluster has log revision {}: upgrade all masters, and \
-         remove --pin-revision",
-        Feature::Openings.revision()
-    )))
-}
-
 async fn commit(
     console: &Console,
     caller: &Caller,
     call: ChangeOpenings,
     changed: ChangedOpening,
 ) -> Answer<Json<ChangedOpening>> {
-    check_revision(console)?;
     let answer = Json::of(&changed);
     let mut entry = caprock_registry::entry(clock::now(), Command::ChangeOpenings(call));
     (caller.principal().unwrap_or_default()).clone_into(&mut entry.principal);

@@ -20,7 +20,7 @@ use caprock_registry::Registry;
 use caprock_tls::{IpNet, Mode};
 
 /// The file that marks a data directory as one that needs no choice. It saves reading the log twice
-/// at each start, and identifies a new cluster that is pinned to an earlier revision.
+/// at each start, and identifies a new cluster that has not stored its settings yet.
 const MARK: &str = "closed-by-default";
 const LOOPBACK: &str = "127.0.0.0/8,::1/128";
 const EVERYWHERE: &str = "0.0.0.0/0,::/0";
@@ -50,7 +50,7 @@ impl Checked {
 pub(super) fn check(config: &MasterConfig) -> anyhow::Result<Checked> {
     let requires_tls = config.tls.tls == Some(Mode::Require);
     let has_chosen = config.tls.is_open() || (requires_tls && config.acls.is_some());
-    // Flags leave no mark, because a pinned cluster needs them at every start.
+    // Flags leave no mark, because the cluster needs them until it has stored its settings.
     if has_chosen || config.data_dir.join(MARK).exists() {
         return Ok(Checked { needs_mark: false });
     }

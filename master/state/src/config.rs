@@ -170,7 +170,7 @@ pub struct MasterConfig {
     #[arg(value_name = "DURATION", help_heading = "Tuning")]
     pub digest_check_interval_ms: u64,
     /// Keep the cluster at this log revision, so that the masters can return to the release that
-    /// introduced it (11 for 0.8.0). Without it, the revision rises once all masters are upgraded
+    /// introduced it (12 for 0.9.0). Without it, the revision rises once all masters are upgraded
     #[arg(long, value_name = "REVISION", value_parser = values::revision)]
     pub pin_revision: Option<u32>,
     /// The binary that runs `watchdog::run`. If unset, the leader has no watchdog.

@@ -133,9 +133,8 @@ impl Effective {
         let mut inner = self.inner.lock();
         let own = Arc::clone(&self.own.borrow());
         let mut settings = read(registry, self.keys.as_deref());
-        // This master applies its changed flags before the leader has committed them, which is also
-        // all that happens while the revision is pinned. Only the leader knows whether a default
-        // would cut anything off.
+        // This master applies its changed flags before the leader has committed them. Only the
+        // leader knows whether a default would cut anything off.
         settings.submit(Submission {
             member: own.id,
             flags: &own.given,

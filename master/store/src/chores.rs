@@ -9,7 +9,6 @@ use caprock_job_runner::quarantine;
 use caprock_master_state::chores::restarting;
 use caprock_model::DurationMs;
 use caprock_process::clock;
-use caprock_registry::Feature;
 use caprock_store_core::Key;
 use futures::{StreamExt, stream};
 use tokio::task::JoinSet;
@@ -189,12 +188,7 @@ async fn check_files(store: Arc<Store>) {
 
 async fn collect_reports(store: Arc<Store>) {
     loop {
-        // The masters of the previous release have no store.
-        if Feature::Store.is_in(store.raft.common_revision()) {
-            Box::pin(store.ask_members()).await;
-            sleep(REPORT_INTERVAL).await;
-        } else {
-            sleep(TICK).await;
-        }
+        Box::pin(store.ask_members()).await;
+        sleep(REPORT_INTERVAL).await;
     }
 }

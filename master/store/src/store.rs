@@ -10,7 +10,7 @@ use caprock_master_state::config::StoreSize;
 use caprock_master_state::machine::{Leading, RegistryStore};
 use caprock_master_state::published::Published;
 use caprock_proto::caprock::store::MemberReport;
-use caprock_registry::{Feature, Limits, Registry};
+use caprock_registry::{Limits, Registry};
 use caprock_store_core::{changes, disk};
 use parking_lot::Mutex;
 
@@ -166,25 +166,13 @@ impl Store {
     /// Checks that the cluster can record trees.
     ///
     /// # Errors
-    /// Fails during an upgrade, and without a job runner.
+    /// Fails without a job runner.
     pub fn check_enabled(&self) -> Result<(), StoreError> {
         if !self.published.config().job_runner {
             let text = "the cluster stores no files, because its setting job-runner is false";
             return Err(StoreError::Disabled(text.into()));
         }
-        let (revision, needed) = (self.published.registry().revision(), Feature::Store);
-        if needed.is_in(revision) {
-            return Ok(());
-        }
-        // The leader raises the revision soon after all masters support it.
-        if needed.is_in(self.raft.common_revision()) {
-            return Err(StoreError::not_leader());
-        }
-        Err(StoreError::Disabled(format!(
-            "workspaces and results need log revision {}, and the cluster is pinned to {revision} \
-             or still being upgraded: upgrade all masters, and remove --pin-revision from them",
-            needed.revision()
-        )))
+        Ok(())
     }
 
     /// Returns a registry that has all entries that were committed before this call, and brings the

@@ -44,7 +44,7 @@ CURRENT_SECONDS = 1
 POLLED_RUNS_MAX = 50
 DEFAULT_TEAM = "default"
 # The oldest release whose masters this client supports.
-PREVIOUS_RELEASE = (0, 8)
+PREVIOUS_RELEASE = (0, 9)
 KEY_HEADER = "Caprock-Idempotency-Key"
 # The media type in which a master may send a long piece of a log, instead of JSON.
 RAW_LOG = "application/vnd.caprock.log"
@@ -376,8 +376,7 @@ class JobRequests:
         try:
             response = yield from self._look_up(path)
         except Refused as error:
-            # Masters of 0.8.0 send the general code.
-            if error.code in ("service_not_found", "not_found"):
+            if error.code == "service_not_found":
                 return []
             raise
         return list(response["instances"])

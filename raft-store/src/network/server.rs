@@ -445,7 +445,6 @@ impl pb::raft_server::Raft for Service {
         let results = self.raft.stream_append(requests).map(move |result| {
             Ok(pb::AppendResponse {
                 guaranteed_ms,
-                takes_pieces: true,
                 received_messages: arrivals.count(),
                 is_syncing: !wants_receipts && syncs.in_flight().is_some(),
                 keys: keys.take(),
@@ -458,7 +457,6 @@ impl pb::raft_server::Raft for Service {
         let receipts = receipts.map(move |received_messages| {
             Ok(pb::AppendResponse {
                 guaranteed_ms,
-                takes_pieces: true,
                 received_messages,
                 ..pb::AppendResponse::default()
             })

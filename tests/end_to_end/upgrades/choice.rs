@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_local_cluster::{OPEN, loopback};
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::fixtures::{self, secure};
-use caprock_tests::process::{binary, launcher};
+use caprock_tests::process::launcher;
 use caprock_tests::{Cluster, Process, eventually};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -13,7 +13,7 @@ const PASSWORDS: &str = r#"--credentials={"credentials":[{"principal":"ann","sec
 const PIPELINES: &str = r#"--oidc={"pipelines":[{"name":"deploy","issuer":"https://127.0.0.1:9",
     "audience":"caprock","claims":{"repository":"acme/shop"}}]}"#;
 
-fn data_of_previous_release(archive: &str) -> Result<TempDir> {
+fn data_of_open_release(archive: &str) -> Result<TempDir> {
     let dir = test_dir()?;
     fixtures::unpack(&fixtures::release("af0a75d").join(archive), dir.path())?;
     Ok(dir)
@@ -59,7 +59,7 @@ async fn restart(master: &mut Process) -> Result<()> {
 
 #[tokio::test]
 async fn open_cluster_exits_and_prints_the_opening_that_keeps_it_running() -> Result<()> {
-    let dir = data_of_previous_release("masters.tar.gz")?;
+    let dir = data_of_open_release("masters.tar.gz")?;
     // ACLs alone have left the ports open.
     ensure!(refusal(&dir, &["--acls={}"]).await?.contains("--open="));
     let message = refusal(&dir, &[]).await?;
@@ -86,7 +86,7 @@ async fn open_cluster_exits_and_prints_the_opening_that_keeps_it_running() -> Re
 
 #[tokio::test]
 async fn cluster_without_acls_is_shown_those_that_keep_its_logins() -> Result<()> {
-    let dir = data_of_previous_release("secure.tar.gz")?;
+    let dir = data_of_open_release("secure.tar.gz")?;
     // With TLS required, an opening has no effect and is no choice.
     let flags = ["--tls=require", "--open=10.0.0.0/8", PASSWORDS, PIPELINES];
     let message = refusal(&dir, &flags).await?;
@@ -95,34 +95,13 @@ async fn cluster_without_acls_is_shown_those_that_keep_its_logins() -> Result<()
     let binding = json!({"role": "admin", "principals": ["ann", "ci:deploy"]});
     ensure!(serde_json::from_str::<Value>(&acls)? == json!({"role_bindings": [binding]}));
 
-    // A pinned cluster has no stored settings, so it needs the flag at every start.
-    let port = free_ports(1)?[0];
-    let acls = format!("--acls={acls}");
-    let flags = ["--tls=require", "--pin-revision=11", &acls];
+    // The next command presents the master's certificate.
+    let acls = format!("--acls={}", acls.replace("ann", "master-1"));
     let mut cluster = Cluster {
         agents: Vec::new(),
-        masters: vec![start(&dir, port, &flags)?],
+        masters: vec![start(&dir, free_ports(1)?[0], &["--tls=require", &acls])?],
         dir,
     };
-    let mut login = tokio::process::Command::new(std::path::absolute(binary())?);
-    login
-        .args(["login", "--name=bob", "--data-dir=master-1"])
-        .current_dir(cluster.dir.path())
-        .env("CAPROCK_MASTERS", cluster.addresses())
-        .env("CAPROCK_IDENTITY", "bob");
-    eventually("a login", async || {
-        let output = login.output().await?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(())
-    })
-    .await;
-    cluster.masters[0].stop().await;
-    let message = refusal(&cluster.dir, &flags[..2]).await?;
-    ensure!(message.contains(r#""principals": ["bob"]"#), "{message}");
-
-    // The next command presents the master's certificate.
-    let acls = acls.replace("ann", "master-1");
-    cluster.masters[0] = start(&cluster.dir, port, &["--tls=require", &acls])?;
     // A change succeeds only after the flags have been stored.
     secure::run(&cluster, &["settings", "set", "cluster", "upgraded"]).await;
     let master = &mut cluster.masters[0];
@@ -131,11 +110,11 @@ async fn cluster_without_acls_is_shown_those_that_keep_its_logins() -> Result<()
 }
 
 #[tokio::test]
-async fn new_cluster_needs_no_choice_even_if_it_is_pinned() -> Result<()> {
+async fn new_cluster_needs_no_choice() -> Result<()> {
     let dir = test_dir()?;
     let mut cluster = Cluster {
         agents: Vec::new(),
-        masters: vec![start(&dir, free_ports(1)?[0], &["--pin-revision=11"])?],
+        masters: vec![start(&dir, free_ports(1)?[0], &[])?],
         dir,
     };
     secure::run(&cluster, &["token", "create", "--role=agent"]).await;

@@ -18,7 +18,6 @@ use super::retry::name_tasks;
 use super::{Client, encoded, list, name_of, path_of};
 use crate::cli::QueryFlags;
 use crate::cli::job::{Condition, ListFilter};
-use crate::older_master::Rejection;
 use crate::output::{self, Format};
 use crate::{block_on, connection};
 
@@ -53,7 +52,7 @@ pub fn run(
             let mut jobs = block_on(list::select(&client, None, submitter, filter))??;
             jobs.retain(|job| !job.state.is_finished());
             if filter.name.is_some() && submitter.is_none() {
-                let own = block_on(select_own(&client, filter))??;
+                let own = block_on(list::select(&client, Some("own"), None, filter))??;
                 spare_colleagues(&mut jobs, &own);
             }
             if !filter.states.is_empty() && filter.name.is_none() {
@@ -116,17 +115,6 @@ fn spare_services(jobs: &mut Vec<Summary>) {
             "note: --state does not select services; to cancel them, run 'caprock job cancel {}'",
             ids.join(" ")
         );
-    }
-}
-
-/// Returns the unfinished jobs that the user's names refer to.
-async fn select_own(client: &Client, filter: &ListFilter) -> anyhow::Result<Vec<Summary>> {
-    match list::select(client, Some("own"), None, filter).await {
-        // A master of the previous release rejects the parameter, and shares all names in a team.
-        Err(error) if matches!(error.downcast_ref(), Some(Rejection { status: 400, .. })) => {
-            list::select(client, None, None, filter).await
-        }
-        other => other,
     }
 }
 

@@ -72,14 +72,13 @@ pub async fn copy(
     let path = found.path_of(request.path) + suffix;
     let unreadable = match found.agent.archive(&path).await {
         Ok(archive) => return request.receive(archive, Content::Archive).await,
-        // Mesos agents, and those of Caprock 0.8.0, serve only single files.
+        // Mesos agents serve only single files.
         Err(ClientError::Status {
             status: 403 | 404, ..
         }) => match found.agent.download(&path).await {
             Ok(file) => return request.receive(file, Content::File).await,
             Err(ClientError::Status { status: 400, .. }) => bail!(
-                "the agent of task {} or the masters cannot send directories: upgrade them, or \
-                 name a file",
+                "the agent of task {} cannot send directories: upgrade it, or name a file",
                 found.task.id()
             ),
             Err(error) => error,

@@ -9,8 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterSettings {
     pub settings: Vec<ClusterSetting>,
-    /// False during an upgrade, while each master uses its own flags. Those of the leader are
-    /// shown.
+    /// Always true: every master uses these settings.
     pub replicated: bool,
 }
 

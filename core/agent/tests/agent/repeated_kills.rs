@@ -60,7 +60,7 @@ fn repetition_is_dropped_also_after_a_restart() {
 #[test]
 fn every_new_request_is_delivered() {
     let mut rig = running();
-    // A leader of 0.8.0 sends no index, and a restore from a backup can lower it.
+    // The index is optional, and a restore from a backup can lower it.
     for index in [Some(7), Some(8), None, None, Some(3)] {
         assert_eq!(delivers(&mut rig, kill(index, None)), 1, "{index:?}");
     }

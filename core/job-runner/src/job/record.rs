@@ -9,7 +9,6 @@ use caprock_jobs::record::{
 };
 use caprock_jobs::timeline::{Ended, Timeline};
 use caprock_model::{DurationMs, Millis};
-use caprock_registry::Feature;
 
 use super::{
     Counted, Dependency, Eviction, Fallback, Job, Outcome, Phase, Readiness, Run, Runs,
@@ -244,12 +243,6 @@ impl Stored for Run {
                 for_role: eviction.for_role.clone(),
                 by_agent: eviction.by_agent,
             }),
-        }
-    }
-
-    fn withhold(record: &mut RunRecord, revision: u32) {
-        if !Feature::MachineCrashes.is_in(revision) {
-            record.crashes.clear();
         }
     }
 

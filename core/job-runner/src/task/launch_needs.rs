@@ -16,7 +16,7 @@ pub(crate) struct LaunchNeeds {
     store: bool,
 }
 
-const LACKS_STORE: &str = "it runs Mesos or a release before 0.9, which does not support \
+const LACKS_STORE: &str = "it runs Mesos or an outdated release, which does not support \
                            'workspace', 'results' and 'inputs': upgrade it";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ impl LaunchNeeds {
 
     /// Returns the problem because of which the launch would fail on an agent.
     pub fn problem_on<'a>(&self, agent: &'a Stock) -> Option<&'a str> {
-        if self.store && agent.lacks_store {
+        if self.store && agent.is_legacy {
             return Some(LACKS_STORE);
         }
         agent

@@ -13,17 +13,12 @@ use schemars::transform::Transform;
 use schemars::{JsonSchema, Schema};
 use serde_json::{Value, json};
 
-use super::{IndexSet, Spec};
+use super::Spec;
 
 /// The keyword that holds the revision in the schema of a field.
 const KEYWORD: &str = "x-revision";
 /// Stands for any name of a map in a path.
 const ANY_NAME: &str = "*";
-
-/// The number of tasks that a job can have before [`LARGE_JOBS`].
-const EARLIER_COUNT_MAX: usize = 10_000;
-/// The first log revision whose members can read the indexes of a larger job.
-const LARGE_JOBS: u32 = 12;
 
 /// The revision of each field by its path, such as `.service.parallel` or `.env.*.template`.
 type Revisions = BTreeMap<String, u32>;
@@ -49,13 +44,6 @@ pub fn needed_by(spec: &Spec) -> Need {
     let mut highest = (OLDEST_REVISION, "jobs".to_owned());
     // Fields that were added later are only serialized if they differ from their defaults.
     visit(&REVISIONS, "", &json!(spec), &mut highest);
-    let count = spec.array.as_ref().map_or(spec.count, IndexSet::count) as usize;
-    if count.max(spec.values.len()) > EARLIER_COUNT_MAX && LARGE_JOBS > highest.0 {
-        highest = (
-            LARGE_JOBS,
-            format!("more than {EARLIER_COUNT_MAX} tasks in one job"),
-        );
-    }
     highest
 }
 

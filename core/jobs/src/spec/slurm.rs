@@ -11,7 +11,6 @@ use caprock_model::{Invalid, shell};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::revision::Since;
 use super::{Spec, is_default};
 
 /// The names of stored environments begin with this. No secret of a user can.
@@ -67,7 +66,6 @@ pub struct Slurm {
     pub singleton: bool,
     /// A task that is interrupted, for example by a drain, fails instead of starting again.
     #[serde(skip_serializing_if = "is_default")]
-    #[schemars(transform = Since(12))]
     pub no_requeue: bool,
     /// Each task gets all CPUs of an agent that has at least `cpus`.
     #[serde(skip_serializing_if = "is_default")]

@@ -45,12 +45,6 @@ impl Agents {
         self.health.get(agent).map_or(&[], |it| &it.conditions)
     }
 
-    /// Returns whether an attached agent is too old to exchange files with the store.
-    pub fn lacks_store(&self, id: &AgentId) -> bool {
-        let link = self.attached_session(id).and_then(|it| self.links.get(&it));
-        link.is_some_and(|it| it.lacks_store)
-    }
-
     /// Returns whether an agent is from before the previous release.
     pub fn is_outdated(&self, id: &AgentId) -> bool {
         self.conditions(id).iter().any(|it| it.kind == OUTDATED)

@@ -117,8 +117,6 @@ struct Link {
     predates_election: bool,
     /// Whether its agent is older than the previous release.
     is_outdated: bool,
-    /// Whether its agent is too old for jobs with a workspace, results or inputs.
-    lacks_store: bool,
     /// The problems last reported on it.
     health: Option<Arc<Health>>,
     /// The agent that reported on it that it is in sync with the log.
@@ -302,7 +300,6 @@ impl Agents {
             let mut link = Link {
                 name,
                 is_outdated: version.is_some_and(|it| !release::is_supported(it)),
-                lacks_store: version.is_some_and(|it| !release::has_store(it)),
                 ..Link::default()
             };
             // An agent without problems sends no report.

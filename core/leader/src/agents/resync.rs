@@ -250,7 +250,7 @@ impl LeaderState {
             };
             if !not_there.contains(&(framework_id, task_id)) {
                 // Some executors take a second KILL as the order to stop without a clean shutdown.
-                // An agent drops a repetition, unless it is from Mesos or Caprock 0.8.0.
+                // An agent drops a repetition, unless it runs Mesos or is outdated.
                 if task.kill.is_some()
                     && !task.has_ended()
                     && !cx.registry.kill_request(task).is_answered

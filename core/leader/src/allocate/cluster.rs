@@ -171,7 +171,6 @@ impl<'a> Cluster<'a> {
             },
             is_drain_postponed: self.agents.drains.is_postponed(&agent.id),
             is_legacy: agent.is_mesos() || self.agents.is_outdated(&agent.id),
-            lacks_store: agent.is_mesos() || self.agents.lacks_store(&agent.id),
             conditions: conditions.map(|it| it.kind.clone()).collect(),
             launch_problems: health.map_or_else(Vec::new, |it| it.launch_problems.clone()),
             missing_features: health.map_or_else(Vec::new, |it| it.missing_features.clone()),

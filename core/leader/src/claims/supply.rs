@@ -62,10 +62,9 @@ pub struct Stock {
     /// Whether its drain is waiting for jobs, and kills no task yet.
     pub is_drain_postponed: bool,
     /// Whether it runs Mesos, or a release before the previous one. Such an agent knows no orders
-    /// that Caprock has added, such as to rename a volume or to extend a time limit.
+    /// that Caprock has added, such as to rename a volume or to extend a time limit, and runs
+    /// neither lists nor jobs with a workspace, results or inputs.
     pub is_legacy: bool,
-    /// Whether it cannot run jobs with a workspace, results or inputs.
-    pub lacks_store: bool,
     /// The kinds of the conditions that it reports.
     pub conditions: Vec<String>,
     /// The kinds of container that it cannot start.
@@ -148,7 +147,7 @@ impl Stock {
     /// Returns whether the agent has changed in more than its use.
     fn differs_from(&self, old: &Self) -> bool {
         self.state != old.state
-            || self.lacks_store != old.lacks_store
+            || self.is_legacy != old.is_legacy
             || self.conditions != old.conditions
             || self.launch_problems != old.launch_problems
             || self.missing_features != old.missing_features

@@ -58,7 +58,6 @@ pub(crate) fn greet(cx: &mut StepContext<'_>, agents: &Agents, session: AgentSes
         leader_member_id: cx.config.member_id,
         cluster_id: cx.registry.cluster_id().unwrap_or_default().to_owned(),
         ping_timeout_ms: u32::try_from(ping_timeout).unwrap_or(u32::MAX),
-        takes_digest: true,
     };
     cx.to_agent(session, from_master::Message::Standing(standing));
     agents.await_attachment(cx, session);

@@ -225,11 +225,7 @@ fn agents_are_asked_to_attach_at_a_limited_rate() {
 /// Counts how often the stream was invited to attach immediately.
 fn greetings(harness: &Harness, session: AgentSessionId) -> usize {
     let greets = |message: &from_master::Message| match message {
-        from_master::Message::Standing(Standing {
-            is_leader,
-            takes_digest,
-            ..
-        }) => *is_leader && *takes_digest,
+        from_master::Message::Standing(Standing { is_leader, .. }) => *is_leader,
         _ => false,
     };
     harness.messages(session).into_iter().filter(greets).count()

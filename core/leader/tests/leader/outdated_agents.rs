@@ -29,7 +29,7 @@ fn only_agent(harness: &Harness) -> AgentId {
 
 #[test]
 fn outdated_agent_is_attached_but_not_offered_until_it_is_upgraded() {
-    for (old, new) in [("0.7.0", Some(release::PREVIOUS)), ("", None)] {
+    for (old, new) in [("0.8.0", Some(release::PREVIOUS)), ("", None)] {
         let mut harness = Harness::new();
         let session = attach(&mut harness, "", Some(old));
         let (id, scheduler) = (only_agent(&harness), harness.subscribe(framework_info(&[])));
@@ -49,7 +49,7 @@ fn outdated_agent_is_attached_but_not_offered_until_it_is_upgraded() {
 
 #[test]
 fn new_leader_does_not_offer_an_outdated_agent_that_is_in_sync() {
-    for (version, offers) in [("0.7.0", 0), (release::PREVIOUS, 1)] {
+    for (version, offers) in [("0.8.0", 0), (release::PREVIOUS, 1)] {
         let mut harness = Harness::with(Config {
             reattach_rate: 1,
             ..Config::default()

@@ -2,8 +2,8 @@
 
 use caprock_proto::caprock::registry::CreateCluster;
 
+use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
-use crate::{Feature, Registry};
 
 /// Sets the cluster ID once. Members that start together may each propose one.
 pub(super) fn create(
@@ -22,10 +22,11 @@ pub(super) fn create(
 
 /// Commits a log revision. Two leaders in a row may each propose one.
 pub(super) fn raise_revision(registry: &mut Registry, revision: u32) -> Outcome {
-    if Feature::Openings.is_in(revision) && !Feature::Openings.is_in(registry.revision) {
+    let predated_openings = registry.predates_openings();
+    registry.revision = registry.revision.max(revision);
+    if predated_openings && !registry.predates_openings() {
         registry.inherit_gateways();
     }
-    registry.revision = registry.revision.max(revision);
     Outcome::Applied
 }
 

@@ -20,7 +20,6 @@ use caprock_master_api::responses::openings::OpeningKind;
 use caprock_master_api::route::{self, Endpoint};
 use caprock_model::opening::{Origin, Purpose};
 use caprock_proto::caprock::registry::IdentityRole;
-use caprock_registry::Feature;
 use caprock_tls::{Identity, Peer, Role, Tls, is_master_principal};
 use http::StatusCode;
 use http::header::{AUTHORIZATION, ORIGIN};
@@ -206,11 +205,11 @@ impl Authenticator {
         let openings = registry.openings();
         let endpoint = route::find(parts.uri.path()).map(|it| it.endpoint);
         // The cluster has no record of the gateways of an external PKI.
-        let is_inherited = endpoint == Ok(Endpoint::SchedulerApi)
-            && openings.earlier_principals().contains(&name)
+        let is_inherited = openings.earlier_principals().contains(&name)
             && (openings.earlier_gateways().contains(gateway.id()) || !is_own(published, gateway));
-        // A pinned cluster cannot have the openings that its frameworks would need.
-        if is_inherited || is_open(parts) || !Feature::Openings.is_in(registry.revision()) {
+        // On the data of an older release, a framework can arrive before its gateway is inherited.
+        let may_vouch = is_inherited || registry.predates_openings();
+        if (may_vouch && endpoint == Ok(Endpoint::SchedulerApi)) || is_open(parts) {
             return;
         }
         parts.headers.remove(PRINCIPAL);

@@ -102,7 +102,6 @@ impl Driver {
                 .unwrap_or_default()
                 .to_owned(),
             ping_timeout_ms: u32::try_from(timeout_ms).unwrap_or(u32::MAX),
-            ..session::Standing::default()
         }
     }
 

@@ -23,13 +23,6 @@ pub(super) async fn appoint(secrets: &SecretStore, by: &str, name: &str) -> Resu
     let failed = |error: ChangeError| format!("cannot make '{name}' an administrator: {error}");
     match settings::change(secrets, Some(by), &values).await {
         Ok(()) => Ok(()),
-        Err(ChangeError::Pinned) => {
-            tracing::warn!(
-                name,
-                "cannot store an administrator at this log revision; add it to --administrators"
-            );
-            Ok(())
-        }
         Err(error @ ChangeError::Invalid(_)) => Err(Status::invalid_argument(failed(error))),
         Err(error @ ChangeError::Commit(_)) => Err(Status::unavailable(failed(error))),
     }

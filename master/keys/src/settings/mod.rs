@@ -14,8 +14,8 @@ use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
     AuditRecord, ChangeSettings, Entry, SecretRecord, SettingsRecord,
 };
+use caprock_registry::Registry;
 use caprock_registry::settings::{Settings, secret_name};
-use caprock_registry::{Feature, Registry};
 use futures::future::BoxFuture;
 use http::StatusCode;
 
@@ -29,11 +29,6 @@ pub(crate) use submission::{keep, receive};
 pub enum ChangeError {
     #[error("{0}")]
     Invalid(String),
-    #[error(
-        "the cluster stores no settings at its log revision, so each master uses its flags: \
-         upgrade all masters, and remove --pin-revision"
-    )]
-    Pinned,
     #[error(transparent)]
     Commit(#[from] SecretError),
 }
@@ -43,7 +38,6 @@ impl ChangeError {
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Invalid(_) => StatusCode::BAD_REQUEST,
-            Self::Pinned => StatusCode::CONFLICT,
             Self::Commit(error) => status_of(error),
         }
     }
@@ -156,9 +150,6 @@ async fn commit(
     principal: Option<&str>,
     edit: impl FnOnce(&mut Settings, &Registry) -> Result<Vec<AuditRecord>, ChangeError>,
 ) -> Result<(), ChangeError> {
-    if !Feature::Settings.is_in(secrets.store.common_revision()) {
-        return Err(ChangeError::Pinned);
-    }
     let _writing = secrets.keys.keyring.writing.lock().await;
     let registry = secrets.published.registry_to_keep();
     let encrypted = registry.encrypted_settings();

@@ -1,5 +1,4 @@
-//! Brings the flags of each master to the leader: at its start, after SIGHUP, and when the log
-//! revision first allows it.
+//! Brings the flags of each master to the leader: at its start, and after SIGHUP.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +14,8 @@ use caprock_proto::caprock::registry::AuditRecord;
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::secrets::SubmitFlagsRequest;
 use caprock_proto::caprock::secrets::secrets_client::SecretsClient;
+use caprock_registry::Registry;
 use caprock_registry::settings::{Effect, Flags, Settings, Submission};
-use caprock_registry::{Feature, Registry};
 use caprock_tls::{Mode, Peer};
 use tonic::Status;
 
@@ -45,9 +44,8 @@ pub(crate) async fn keep(secrets: Arc<SecretStore>) {
             settled = None;
         }
         let config = Arc::clone(&own.borrow_and_update());
-        let may_submit = Feature::Settings.is_in(store.common_revision())
-            && leadership.borrow_and_update().leader().is_some()
-            && store.readiness().is_ok();
+        let may_submit =
+            leadership.borrow_and_update().leader().is_some() && store.readiness().is_ok();
         if may_submit && settled.as_ref().is_none_or(|it| !Arc::ptr_eq(it, &config)) {
             match Box::pin(submit(&secrets, &config.given)).await {
                 Ok(()) => (settled, warn_at) = (Some(config), None),

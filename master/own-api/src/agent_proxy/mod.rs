@@ -363,7 +363,7 @@ impl Proxied<'_> {
         let response = self.exchange(reply::full(""), Some(TIMEOUT)).await?;
         if response.status() == StatusCode::NOT_FOUND {
             let text = format!(
-                "agent {} cannot forward ports: upgrade it to Caprock 0.9.0 or later",
+                "agent {} cannot forward ports: it runs Mesos or an outdated release",
                 self.agent
             );
             return Err(error(StatusCode::NOT_IMPLEMENTED, text));

@@ -13,7 +13,6 @@ use caprock_master_keys::secrets::SecretStore;
 use caprock_master_keys::settings as store;
 use caprock_master_state::settings::{self, BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE};
 use caprock_master_store::Store;
-use caprock_registry::Feature;
 use http::StatusCode;
 use http::request::Parts;
 
@@ -115,6 +114,6 @@ fn view(secrets: &SecretStore) -> ClusterSettings {
     };
     ClusterSettings {
         settings: TABLE.iter().map(row).collect(),
-        replicated: Feature::Settings.is_in(secrets.store.common_revision()),
+        replicated: true,
     }
 }

@@ -9,7 +9,6 @@ use caprock_master_state::audit::{self, Requester};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::EndLogin;
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_registry::Feature;
 use http::StatusCode;
 use serde_json::{Value, json};
 
@@ -44,11 +43,6 @@ pub(crate) async fn log_out(
         let text = "There is no login to end: send this request with its token or certificate";
         return Err(refuse(StatusCode::BAD_REQUEST, text));
     };
-    if !Feature::Logout.is_in(console.store.common_revision()) {
-        let text = "The masters cannot end a login until all of them are upgraded and none has \
-                    --pin-revision";
-        return Err(refuse(StatusCode::CONFLICT, text));
-    }
     let command = Command::EndLogin(EndLogin {
         principal: principal.clone(),
         tokens,

@@ -16,7 +16,7 @@ use caprock_registry::Registry;
 use caprock_registry::closing::{self, Dependents, Ways};
 use http::request::Parts;
 
-use super::{callers_of_all, check_revision, commit, conflict, names, parse};
+use super::{callers_of_all, commit, conflict, names, parse};
 use crate::api::{Answer, Body, Head, Json, State};
 use crate::console::Console;
 
@@ -33,7 +33,6 @@ pub(crate) async fn close(
     body: Body<CloseOpening>,
 ) -> Answer<Json<ChangedOpening>> {
     let request = body.expecting(r#"{"source": "10.1.0.0/16"}"#)?;
-    check_revision(&console)?;
     let source = request.source.as_deref().map(parse).transpose()?;
     let (wide, config) = (console.tls.open_networks(), console.published.config());
     let narrow = Arc::clone(console.published.registry().openings());

@@ -12,7 +12,6 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::job_task::list;
 use caprock_model::{AgentId, DurationMs, Millis, Resource, marks};
 use caprock_proto::mesos::v1::TaskState;
-use caprock_registry::Feature;
 
 use super::need::Allotment;
 use super::round::Start;
@@ -141,7 +140,7 @@ impl Jobs {
         lengths.retain(|id, _| self.queue.has_ready(*id));
         self.queue.lists.lengths = lengths;
         let mut followers = Followers::new();
-        if self.is_dry_run || !Feature::Lists.is_in(self.mode.revision()) {
+        if self.is_dry_run {
             return followers;
         }
         let (mut started, mut firsts) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
@@ -174,8 +173,7 @@ impl Jobs {
     }
 
     fn suits_list(&self, agent: &AgentId, allotment: &Allotment) -> bool {
-        // The release that has added the store has also added lists.
-        (self.hosts.get(agent)).is_some_and(|host| !host.stock.lacks_store)
+        (self.hosts.get(agent)).is_some_and(|host| !host.stock.is_legacy)
             && allotment.volumes.resources.is_empty()
             && allotment.resources.iter().all(can_be_passed_on)
             && allotment.resources.gpus() == Default::default()

@@ -9,7 +9,6 @@ use caprock_model::Millis;
 use caprock_model::account::Work;
 use caprock_model::tree::TreeId;
 use caprock_proto::mesos::v1::TaskState;
-use caprock_registry::Feature;
 
 use super::{Store, TreeKey};
 use crate::faults::{self, Fault};
@@ -168,9 +167,7 @@ impl Jobs {
     }
 
     pub(super) fn require_store(&self) -> Result<(), NotStored> {
-        let (mode, revision) = (&self.mode, Feature::Store.revision());
-        let checked = mode.require_enabled();
-        let checked = checked.and_then(|()| mode.require_revision(revision, "workspaces"));
+        let checked = self.mode.require_enabled();
         checked.map_err(|refusal| NotStored::Unavailable(refusal.to_string()))
     }
 

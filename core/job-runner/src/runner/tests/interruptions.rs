@@ -9,7 +9,6 @@ use caprock_leader::AgentState;
 use caprock_model::exit::ExitReport;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
-use caprock_registry::OLDEST_REVISION;
 
 use super::rollouts::{deploy, web};
 use super::world::{World, host, spec};
@@ -134,17 +133,6 @@ fn service_starts_again_after_any_number_of_crashes() {
         reboot_first(&mut world, true);
     }
     assert_eq!(world.lives(), ["web.1.0.7"]);
-}
-
-#[test]
-fn pinned_cluster_stores_no_crashes_and_refuses_no_requeue() {
-    let mut world = World::new(&[1]);
-    world.jobs.set_common_revision(OLDEST_REVISION);
-    deploy(&mut world, batch());
-    reboot_first(&mut world, true);
-    let record = String::from_utf8_lossy(&world.records["run/1/0"]);
-    assert!(!record.contains("crashes"), "{record}");
-    assert!(world.submit_all(vec![no_requeue()]).is_err());
 }
 
 #[test]

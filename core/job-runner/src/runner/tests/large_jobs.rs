@@ -1,6 +1,6 @@
 //! Tests of jobs of the largest size. They count work and bytes instead of time.
 
-use caprock_jobs::spec::{COUNT_MAX, IndexSet};
+use caprock_jobs::spec::COUNT_MAX;
 use caprock_jobs::view::{Detail, LogName, LogSource, State};
 use caprock_jobs::{Index, JobId};
 use caprock_model::sizes::SizeLimits;
@@ -8,7 +8,7 @@ use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
 
 use super::standby::Follower;
-use super::world::{World, spec};
+use super::world::World;
 use crate::runner::view::excerpt::Selection;
 use crate::runner::view::reason::Reader;
 
@@ -117,24 +117,4 @@ fn steps_beside_a_view_copy_and_write_as_much_as_in_a_small_array() {
     };
     let small = cost(1_000);
     assert_eq!((small.0, cost(COUNT_MAX)), (32, small));
-}
-
-#[test]
-fn pinned_revision_keeps_the_earlier_limit() {
-    let mut world = World::new(&[]);
-    world.jobs.set_common_revision(11);
-    world.submit("fits", "ok 1", |it| it.count = 10_000);
-    let (mut counted, mut listed) = (spec("a", "ok 1"), spec("b", "ok 1"));
-    counted.count = 10_001;
-    listed.array = Some(IndexSet::parse("0-10000").unwrap());
-    for spec in [&counted, &listed] {
-        let refusal = world
-            .submit_all(vec![spec.clone()])
-            .unwrap_err()
-            .to_string();
-        let expected = "does not support more than 10000 tasks in one job: finish the upgrade";
-        assert!(refusal.contains(expected), "{refusal}");
-    }
-    world.jobs.set_common_revision(12);
-    world.submit_all(vec![counted, listed]).unwrap();
 }

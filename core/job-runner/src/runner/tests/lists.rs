@@ -4,7 +4,6 @@ use caprock_jobs::spec::slurm::Slurm;
 use caprock_model::exit::ExitReport;
 use caprock_model::job_task::list;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
-use caprock_registry::OLDEST_REVISION;
 
 use super::*;
 
@@ -120,13 +119,9 @@ fn lists_grow_until_they_hold_200_ms_of_work() {
 }
 
 #[test]
-fn older_masters_and_agents_get_no_lists() {
+fn mesos_agents_get_no_lists() {
     let (mut array, first) = Array::new(100, 1);
-    array.world.jobs.set_common_revision(OLDEST_REVISION);
-    assert_eq!(array.lengths(first, 1, 3), [1, 1, 1]);
-
-    let (mut array, first) = Array::new(100, 1);
-    array.world.agent("a1").lacks_store = true;
+    array.world.agent("a1").is_legacy = true;
     array.world.step();
     assert_eq!(array.lengths(first, 1, 3), [1, 1, 1]);
 }

@@ -10,7 +10,7 @@ use caprock_jobs::view::dry_run::DryRunAction;
 use caprock_jobs::{Index, JobId};
 use caprock_model::job_task::{Saving, Transfers};
 use caprock_model::tree::{Digest, TreeId};
-use caprock_registry::{Accounts, OLDEST_REVISION};
+use caprock_registry::Accounts;
 
 use super::access::{self, in_team};
 use super::rollouts::{deploy, web};
@@ -155,10 +155,6 @@ fn submission_needs_a_tree_of_its_own_owner() {
     let workspace = Some(".".to_owned());
     assert!(refusal(&mut world, Spec { workspace, ..job() }).contains("POST /trees"));
     upload(&mut world, "me", "code");
-    world.jobs.set_common_revision(OLDEST_REVISION);
-    assert!(refusal(&mut world, job()).contains("finish the upgrade"));
-    let added = world.jobs.add_tree(world.now, "me", tree("more"), SIZE);
-    assert!(matches!(added, Err(NotStored::Unavailable(_))));
     world.elect();
     let id = start(&mut world, job());
     assert_eq!(world.state(id), State::Succeeded);
@@ -332,13 +328,13 @@ fn waiting_result_is_explained_and_trips_no_time_limit() {
 #[test]
 fn job_waits_for_an_agent_that_can_transfer_its_files() {
     let mut world = World::new(&[4]);
-    world.agent("a1").lacks_store = true;
+    world.agent("a1").is_legacy = true;
     let id = start(&mut world, producer("fit"));
     let plain = start(&mut world, spec("plain", "ok 1"));
     assert_eq!(world.state(plain), State::Succeeded);
     let reason = world.reason(id);
     assert!(
-        reason.contains("a1: it runs Mesos or a release"),
+        reason.contains("a1: it runs Mesos or an outdated release"),
         "{reason}"
     );
     world.agents.insert("a2".into(), host(4));

@@ -86,6 +86,6 @@ fn amounts(host: Host<'_>) -> Option<([Quantities; 2], Vec<Missing<'_>>, bool)> 
         let amounts = [stock.total.counts(), stock.vacancy.unused.counts()];
         let missing = stock.missing_features.iter();
         let missing = missing.map(|it| (it.kind, it.except.as_slice()));
-        (amounts, missing.collect(), stock.lacks_store)
+        (amounts, missing.collect(), stock.is_legacy)
     })
 }

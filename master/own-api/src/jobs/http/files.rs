@@ -293,7 +293,7 @@ impl Copier {
         if !matches!(response.status().as_u16(), 403 | 404) {
             return Err(self.refused(agent, response));
         }
-        // Mesos agents, and those of Caprock 0.8.0, serve only single files.
+        // Mesos agents serve only single files.
         let response = self.ask_agent(agent, "download", &path)?;
         let length = response.headers().get(CONTENT_LENGTH);
         let length = length.and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
