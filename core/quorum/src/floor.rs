@@ -47,7 +47,10 @@ impl Floor {
     /// not count towards the failure tolerance.
     pub fn prevents_running(&self, responds: impl Fn(MemberId) -> bool) -> Members {
         let below = self.prevents_start();
-        let is_previous = |id: &MemberId| self.reports.get(id).is_some_and(|it| it.committed == 0);
+        let is_previous = |id: &MemberId| {
+            let report = self.reports.get(id);
+            report.is_some_and(|it| it.oldest < self.revision)
+        };
         let leader = self.leader.filter(is_previous);
         let with_leader = below.iter().copied().chain(leader).collect();
         if self.has_majority(responds) && !is_majority(&with_leader, &self.voters) {
@@ -72,18 +75,19 @@ mod tests {
     /// Describes members from 1 on, of which the first three vote.
     fn floor(members: &str) -> Floor {
         let report = |(id, kind)| {
-            let (allowed, supported, committed) = match kind {
-                "new" => (11, 11, 9),
-                "raised" => (11, 11, 11),
-                "previous" => (11, 11, 0),
-                "pinned" => (9, 11, 0),
-                "old" => (9, 9, 0),
+            let (allowed, supported, committed, oldest) = match kind {
+                "new" => (11, 11, 9, 11),
+                "raised" => (11, 11, 11, 11),
+                "previous" => (11, 11, 9, 9),
+                "pinned" => (9, 11, 9, 9),
+                "old" => (9, 9, 0, 0),
                 _ => return None,
             };
             let report = Report {
                 allowed,
                 supported,
                 committed,
+                oldest,
             };
             Some((id, report))
         };

@@ -13,6 +13,8 @@ pub struct Report {
     pub supported: u32,
     /// The revision that it knows to be committed, or 0. Releases up to 0.8.0 do not report it.
     pub committed: u32,
+    /// The oldest revision that it writes, or 0. Releases up to 0.9.0 do not report it.
+    pub oldest: u32,
 }
 
 /// What a member knows of another one.
@@ -41,6 +43,7 @@ mod tests {
         allowed: 13,
         supported: 13,
         committed: 11,
+        oldest: 11,
     };
 
     fn peer(allowed: u32, supported: u32) -> Peer {

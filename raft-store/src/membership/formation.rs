@@ -463,6 +463,7 @@ impl AdmitJoin for Node {
                 allowed: request.revision,
                 supported: request.supported_revision,
                 committed: request.committed_revision,
+                oldest: request.oldest_revision,
             };
             self.links.revisions.note(request.member_id, report);
         }
@@ -484,6 +485,7 @@ impl AdmitJoin for Node {
             revision: revisions.allowed,
             supported_revision: revisions.supported,
             committed_revision: revisions.committed,
+            oldest_revision: revisions.oldest,
             acknowledged: self.integrity.rollback.acknowledged(),
             voted: self.integrity.rollback.voted(),
             entry_checksum,

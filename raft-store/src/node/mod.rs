@@ -278,6 +278,7 @@ impl Node {
             supported,
             // The identity has it even before the log is replayed.
             committed: self.identity.value().revision,
+            oldest: self.options.oldest_revision,
         }
     }
 

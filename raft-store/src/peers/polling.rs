@@ -35,6 +35,7 @@ pub(crate) fn revisions_of(answer: &pb::IdentifyResponse) -> Report {
         allowed: answer.revision,
         supported: answer.supported_revision,
         committed: answer.committed_revision,
+        oldest: answer.oldest_revision,
     }
 }
 
@@ -83,6 +84,7 @@ pub(crate) async fn identify_through(
         revision: revisions.allowed,
         supported_revision: revisions.supported,
         committed_revision: revisions.committed,
+        oldest_revision: revisions.oldest,
         rolled_back: matches!(loss, Some(Loss::Entry(_) | Loss::Vote(_))),
         claim: node.claim().to_string(),
         gives_way_to: node.standing.gives_way_to(),
