@@ -296,7 +296,7 @@ fn reachable<'a>(edges: &'a BTreeSet<(String, String)>, start: &'a str) -> BTree
 }
 
 #[test]
-fn readers_of_jobs_do_not_depend_on_their_runner() {
+fn crates_do_not_depend_on_large_ones_for_a_few_types() {
     let mut edges = BTreeSet::new();
     for path in files().iter().filter(|it| it.ends_with("/Cargo.toml")) {
         let text = read(path);
@@ -320,6 +320,8 @@ fn readers_of_jobs_do_not_depend_on_their_runner() {
         ("caprock-health", &[runner]),
         ("caprock-marathon", &[runner]),
         ("caprock-master-state", &[runner]),
+        (runner, &[leader]),
+        ("caprock-gateway", &[leader]),
     ] {
         let needed = reachable(&edges, reader);
         assert!(needed.contains("caprock-model"), "{reader} was not read");

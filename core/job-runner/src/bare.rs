@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_allocator::{Booked, Holder, Quota, RoleUsage};
-use caprock_leader::{ClaimRefusal, JobCall, Stock, Supply};
+use caprock_leader_api::{ClaimRefusal, JobCall, Stock, Supply};
 use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::mesos::v1::{AgentInfo, TaskState, TaskStatus};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_leader::{AgentState, Stock, Supply};
+use caprock_leader_api::{AgentState, Stock, Supply};
 use caprock_model::{AgentId, Millis};
 
 /// The running time at which the leader lost contact, for each agent without contact.

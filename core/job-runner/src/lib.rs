@@ -1,9 +1,9 @@
 //! The job runner behind `caprock job`: a queue for batch jobs, and a supervisor for services.
 //!
 //! It is a part of the leader, written as a pure state machine. Time, status updates and the
-//! allocator's [`Supply`](caprock_leader::Supply) are inputs, and each step produces [`Effects`]:
-//! records for the replicated log, then claims and calls. `master/driver` adds the I/O. To
-//! operators its tasks belong to the framework `jobs`, which receives no offers.
+//! allocator's [`Supply`](caprock_leader_api::Supply) are inputs, and each step produces
+//! [`Effects`]: records for the replicated log, then claims and calls. `master/driver` adds the
+//! I/O. To operators its tasks belong to the framework `jobs`, which receives no offers.
 //!
 //! ```text
 //!   submit, cancel ──┐                 ┌──► records ──► the log, on all members

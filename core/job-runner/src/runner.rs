@@ -55,7 +55,7 @@ use caprock_jobs::spec::zones::ZoneRules;
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::usage::Ledger;
 use caprock_jobs::{Index, JobId, QueueLimits};
-use caprock_leader::JobCall;
+use caprock_leader_api::JobCall;
 use caprock_model::Millis;
 use caprock_model::team::Teams;
 use caprock_proto::mesos::v1::scheduler::Call;

@@ -14,7 +14,7 @@ mod contact;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use caprock_leader::{JobCall, LeaderView, Reply};
+use caprock_leader_api::{JobCall, LeaderView, Reply};
 use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
 use caprock_proto::mesos::v1::scheduler::{Event, call, event};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};

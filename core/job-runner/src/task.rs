@@ -17,7 +17,7 @@ use caprock_jobs::spec::Spec;
 use caprock_jobs::spec::prologue::slurm;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::JobCall;
+use caprock_leader_api::JobCall;
 use caprock_model::job_task::{JobTask, JobTaskId};
 use caprock_model::{AgentId, Millis, Ranges, Resource, Resources};
 use caprock_proto::mesos::v1::{

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use caprock_leader_api::sessions::{AgentSessionId, SessionId, Term};
 use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
 use caprock_proto::call::OperatorChange;
 use caprock_proto::caprock::gateway::SchedulerView;
@@ -14,20 +15,9 @@ use caprock_registry::{LogIndex, Outcome};
 use crate::claims::JobCall;
 use crate::config::Config;
 
-/// A Raft term. Every election starts a new one.
-pub type Term = u64;
-
 /// A request of one scheduler or operator that waits for a [`crate::Effect::Reply`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
-
-/// One event stream of a scheduler (one accepted SUBSCRIBE request).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SessionId(pub u64);
-
-/// One gRPC stream of an agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AgentSessionId(pub u64);
 
 /// Identifies a command that has been proposed to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

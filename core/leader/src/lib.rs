@@ -66,8 +66,8 @@ mod standby;
 mod state;
 mod sweep;
 mod tasks;
-mod view;
 
+use caprock_leader_api::view;
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::session::from_agent;
 use caprock_registry::Registry;
@@ -81,7 +81,6 @@ pub use claims::{
 };
 pub use config::Config;
 pub use effect::{Effect, Effects, Reply, SubscribeError};
-pub use frameworks::event_streams::driver_key;
 pub use input::{
     AgentSessionId, Applied, Caller, Input, MigrationStep, Now, ProposalFailure, ProposalId,
     ProposedEntry, RequestId, SessionId, Term, TimerKey,

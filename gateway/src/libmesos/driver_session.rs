@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_http::{Body, reply};
-use caprock_leader::{MOVED, driver_key};
+use caprock_leader_api::sessions::driver_key;
 use caprock_libprocess::scheduler::{self, FromScheduler};
 use caprock_libprocess::{Link, is_gone};
 use caprock_master_api::headers;
 use caprock_model::scheduler_view;
+use caprock_model::scheduler_view::MOVED;
 use caprock_process::clock;
 use caprock_process::pauses::{Stopwatch, timeout};
 use caprock_proto::caprock::drivers::SchedulerRecord;

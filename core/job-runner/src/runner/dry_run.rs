@@ -14,7 +14,7 @@ use caprock_jobs::view::dry_run::{
     AgentTasks, DryRun, DryRunAction, JobTasks, change_of_inputs, diff,
 };
 use caprock_jobs::{Index, JobId};
-use caprock_leader::{JobCall, Stock};
+use caprock_leader_api::{JobCall, Stock};
 use caprock_model::Millis;
 use caprock_proto::caprock::session::missing_feature::Kind;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};

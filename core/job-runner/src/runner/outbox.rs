@@ -2,7 +2,7 @@
 
 use caprock_jobs::Record;
 use caprock_jobs::changes::JobChange;
-use caprock_leader::JobCall;
+use caprock_leader_api::JobCall;
 use caprock_proto::caprock::registry::AcknowledgeTask;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskStatus};

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::{InstancePlaces, JobCall, Kept};
+use caprock_leader_api::{InstancePlaces, JobCall, Kept};
 use caprock_model::{AgentId, Ranges, Resources};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1;

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use caprock_allocator::Booked;
 use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::Demand;
+use caprock_leader_api::Demand;
 use caprock_model::{AgentId, DurationMs, Millis, Quantities, Role, Scalar};
 
 use super::roles::Roles;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_jobs::timeline::{self, Cause, EndReason};
-use caprock_leader::LeaderView;
+use caprock_leader_api::LeaderView;
 use caprock_model::exit::ExitReport;
 use caprock_model::job_task::Saving;
 use caprock_model::task::is_terminal;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use caprock_leader::{JobCall, LeaderView};
+use caprock_leader_api::{JobCall, LeaderView};
 use caprock_model::{AgentId, DurationMs, Millis};
 
 use crate::runner::Jobs;

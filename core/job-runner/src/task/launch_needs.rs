@@ -1,7 +1,7 @@
 //! What the launch of a task needs from its machine, besides resources.
 
 use caprock_jobs::spec::{Spec, Volume};
-use caprock_leader::Stock;
+use caprock_leader_api::Stock;
 use caprock_proto::caprock::session::MissingFeature;
 use caprock_proto::caprock::session::missing_feature::Kind;
 

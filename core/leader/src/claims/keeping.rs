@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 
 use caprock_allocator::Booked;
+use caprock_leader_api::places::{
+    Instance, InstancePlace, InstancePlaces, Kept, divide, instance_of,
+};
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Resource, Resources, Role};
 use caprock_registry::{Agent, Registry};
 
-use super::places::{Instance, InstancePlace, InstancePlaces, Kept, divide, instance_of};
 use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::input::ProposalId;

@@ -8,27 +8,18 @@
 //! ```
 //!
 //! The runner decides on a copy that may be out of date, so the leader judges each claim again,
-//! with the same code. `supply` has that code, and `waiting` keeps the runner's demand.
-//! `places` and `keeping` set aside the resources of instances that are between two tasks.
+//! with the same code, which is in `caprock-leader-api`. `waiting` keeps the runner's demand.
+//! `keeping` sets aside the resources of instances that are between two tasks.
 //! `held` makes a claim wait for agents that have not answered recently.
 
 pub(crate) mod held;
 pub(crate) mod keeping;
-mod places;
-mod reach;
-mod supply;
 pub(crate) mod waiting;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use caprock_allocator::Booked;
-use caprock_model::{AgentId, DurationMs, Resource, Resources, Role, TaskId};
-use caprock_proto::mesos::v1::TaskInfo;
-use caprock_proto::mesos::v1::offer::Operation;
-
-pub use places::{InstancePlace, InstancePlaces, Kept, quota_allows};
-pub use reach::Reach;
-pub use supply::{AgentState, ClaimRefusal, Offered, Stock, Supply, Window};
+pub use caprock_leader_api::{
+    AgentState, ClaimRefusal, Demand, InstancePlace, InstancePlaces, JobCall, Kept, Offered, Reach,
+    ResourceClaim, Share, Stock, Supply, VolumeMove, Window, quota_allows,
+};
 
 use crate::call::Admitted;
 use crate::context::StepContext;
@@ -36,75 +27,6 @@ use crate::effect::{Effect, Reply};
 use crate::metrics;
 use crate::state::LeaderState;
 use held::Held;
-
-/// A request that only the job runner can make.
-#[derive(Clone, Debug, PartialEq)]
-pub enum JobCall {
-    Claim(ResourceClaim),
-    Demand(Demand),
-    /// Replaces the places of all instances of services.
-    Keep(InstancePlaces),
-    /// Pings these agents. The view shows which of them have not answered.
-    Ping(Vec<AgentId>),
-    MoveVolume(VolumeMove),
-    /// Sends longer time limits to the agents of these tasks, if they are attached.
-    Extend(Vec<(TaskId, DurationMs)>),
-}
-
-/// The volume of a service that has moved to another team.
-#[derive(Clone, Debug, PartialEq)]
-pub struct VolumeMove {
-    pub agent: AgentId,
-    /// The volume as the agent has it, in unallocated form.
-    pub from: Resource,
-    /// The same disk space with the role and the ID that it has in the new team.
-    pub to: Resource,
-}
-
-/// Launches that succeed or fail together.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ResourceClaim {
-    pub role: Role,
-    /// What it takes from each agent.
-    pub shares: BTreeMap<AgentId, Share>,
-    /// Whether the job has waited so long for several offers that all of them yield to it.
-    pub takes_any_offer: bool,
-}
-
-/// The part of a claim that is on one agent.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Share {
-    /// The resources that the operations consume, in unallocated form.
-    pub resources: Resources,
-    pub operations: Vec<Operation>,
-}
-
-/// What the job runner waits for. It holds until the next one, or until the runner's stream ends.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Demand {
-    /// The roles with waiting jobs.
-    pub roles: BTreeSet<Role>,
-    /// The amounts on each agent that must not be offered, because waiting jobs have booked them.
-    pub booked: BTreeMap<AgentId, Vec<Booked>>,
-    /// The [`Supply::serial`] of which the runner has claimed all that it can use.
-    pub seen: u64,
-}
-
-impl JobCall {
-    /// Returns the tasks that this call launches.
-    pub fn tasks(&self) -> impl Iterator<Item = &TaskInfo> {
-        let shares = match self {
-            Self::Claim(claim) => Some(claim.shares.values()),
-            Self::Demand(_)
-            | Self::Keep(_)
-            | Self::Ping(_)
-            | Self::MoveVolume(_)
-            | Self::Extend(_) => None,
-        };
-        let operations = shares.into_iter().flatten().flat_map(|it| &it.operations);
-        operations.flat_map(crate::offers::accept::tasks_of)
-    }
-}
 
 impl LeaderState {
     fn job_call(&mut self, cx: &mut StepContext<'_>, held: Held) {

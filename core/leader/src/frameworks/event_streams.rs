@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_leader_api::sessions::DRIVER;
 use caprock_model::log_line::LogLine;
 use caprock_model::{FrameworkId, Millis};
 use caprock_proto::caprock::registry::SubscribeAttempt;
@@ -38,16 +39,6 @@ pub(crate) struct Session {
     pub knows_id: bool,
     /// Whether the stream continues an earlier one, whose missed events the leader has to send.
     pub catches_up: bool,
-}
-
-/// The prefix of the subscription keys that [`driver_key`] creates.
-const DRIVER: &str = "driver-";
-
-/// Creates the key for a subscription of a libmesos driver. A driver switches to another member
-/// without notifying the previous one, which keeps resuming the driver's stream. The leader
-/// compares the keys to find out which stream is newer.
-pub fn driver_key(driver: &str, now: Millis) -> String {
-    format!("{DRIVER}{driver}~{:020}", now.0)
 }
 
 impl Session {

@@ -12,7 +12,7 @@ use caprock_jobs::usage::{Day, Ledger, Query, Report};
 use caprock_jobs::view::dry_run::DryRun;
 use caprock_jobs::view::{Detail, Filter, LogName, LogSource, NoLog, Queue, StoredResult, Summary};
 use caprock_jobs::{Index, JobId};
-use caprock_leader::LeaderView;
+use caprock_leader_api::LeaderView;
 use caprock_model::{Millis, account, team};
 use caprock_registry::Registry;
 

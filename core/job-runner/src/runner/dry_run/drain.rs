@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_jobs::{Index, JobId};
-use caprock_leader::{AgentState, Stock, Supply};
+use caprock_leader_api::{AgentState, Stock, Supply};
 use caprock_model::Millis;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 

@@ -7,7 +7,7 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::INSTANCES_MAX;
 use caprock_jobs::spec::constraint::Constraints;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::AgentState;
+use caprock_leader_api::AgentState;
 use caprock_model::{DurationMs, Millis};
 
 use super::end::End;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::{JobCall, LeaderView};
+use caprock_leader_api::{JobCall, LeaderView};
 use caprock_model::{DurationMs, Millis, TaskId};
 use caprock_proto::mesos::v1::TaskState;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_jobs::JobId;
-use caprock_leader::Kept;
+use caprock_leader_api::Kept;
 use caprock_model::{Quantities, Role};
 
 use crate::cluster::Host;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use caprock_allocator::{Accounts, Booked, Holder, Vacancy};
 use caprock_jobs::spec::Spec;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::{Kept, quota_allows};
+use caprock_leader_api::{Kept, quota_allows};
 use caprock_model::{AgentId, Millis, Resources};
 
 use super::RunId;

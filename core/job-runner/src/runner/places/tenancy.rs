@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::{AgentState, InstancePlace};
+use caprock_leader_api::{AgentState, InstancePlace};
 use caprock_model::{AgentId, Amount, DurationMs, Resources};
 
 use super::rule::{ByAgent, Facts, Holding, Standing, next_holding};

@@ -8,7 +8,7 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::prologue::slurm::node_name;
 use caprock_jobs::timeline::Agent;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::{JobCall, ResourceClaim, Share, Supply};
+use caprock_leader_api::{JobCall, ResourceClaim, Share, Supply};
 use caprock_model::job_task::list;
 use caprock_model::{AgentId, DurationMs, Millis, Resources, Role, sizes};
 use caprock_proto::mesos::v1::offer::{Operation, operation};

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use caprock_jobs::JobId;
 use caprock_jobs::deployment::DeploymentRequest;
 use caprock_jobs::spec::Spec;
-use caprock_leader::{JobCall, VolumeMove};
+use caprock_leader_api::{JobCall, VolumeMove};
 use caprock_model::team::{self, Teams};
 use caprock_model::{Millis, Resource};
 

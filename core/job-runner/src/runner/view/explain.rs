@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_allocator::{Accounts, Holder};
 use caprock_jobs::queue::Order;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::AgentState;
+use caprock_leader_api::AgentState;
 use caprock_model::{Quantities, Ranges, Resources, Role};
 
 use super::reason::{Reader, Reason};

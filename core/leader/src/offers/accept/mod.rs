@@ -22,12 +22,13 @@ mod unauthorized;
 
 use std::sync::Arc;
 
+use caprock_leader_api::tasks_of;
 use caprock_model::task::state_for;
 use caprock_model::{AgentId, OfferId, Resources};
 use caprock_proto::mesos::v1::offer::{Operation, operation::Type};
 use caprock_proto::mesos::v1::scheduler::call::Accept;
 use caprock_proto::mesos::v1::task_status::Reason;
-use caprock_proto::mesos::v1::{Filters, TaskInfo, TaskState, TaskStatus};
+use caprock_proto::mesos::v1::{Filters, TaskState, TaskStatus};
 use caprock_registry::{Agent, Framework, KEY_REUSED};
 
 use crate::call::Admitted;
@@ -302,21 +303,6 @@ struct Accepted {
     basis: Basis,
     todo: Todo,
     filters: Option<Filters>,
-}
-
-/// Returns the tasks that an operation launches.
-pub(crate) fn tasks_of(operation: &Operation) -> &[TaskInfo] {
-    match operation.r#type() {
-        Type::Launch => operation
-            .launch
-            .as_ref()
-            .map_or(&[][..], |launch| &launch.task_infos[..]),
-        Type::LaunchGroup => {
-            let group = operation.launch_group.as_ref();
-            group.map_or(&[][..], |group| &group.task_group.tasks[..])
-        }
-        _ => &[],
-    }
 }
 
 /// Builds the statuses for tasks that were dropped although they are not themselves invalid.

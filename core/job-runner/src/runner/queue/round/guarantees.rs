@@ -3,7 +3,7 @@
 //! The allocator keeps a guarantee as amounts anywhere in the cluster. That is of no use to a
 //! framework if they are on agents with GPUs, or on agents that its constraints exclude.
 
-use caprock_leader::Reach;
+use caprock_leader_api::Reach;
 use caprock_model::{Resources, Role};
 
 use super::Round;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Index;
 
 use caprock_allocator::{Accounts, Holder, Vacancy};
-use caprock_leader::Stock;
+use caprock_leader_api::Stock;
 use caprock_model::{AgentId, Name, Quantities, Resources, Role, Scalar};
 
 use super::amounts::Amounts;

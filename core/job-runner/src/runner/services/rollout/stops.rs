@@ -10,7 +10,7 @@ use std::sync::Arc;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::{Index, JobId};
-use caprock_leader::AgentState;
+use caprock_leader_api::AgentState;
 use caprock_model::{DurationMs, Millis};
 
 use crate::faults::{self, Fault};

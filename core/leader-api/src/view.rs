@@ -13,8 +13,8 @@ use caprock_proto::mesos::v1::{InverseOffer, MasterInfo, Offer, OperationState, 
 use caprock_registry::Agent;
 use rpds::RedBlackTreeMapSync;
 
-use crate::claims::Supply;
-use crate::input::{AgentSessionId, Term};
+use crate::Supply;
+use crate::sessions::{AgentSessionId, Term};
 
 /// The state that only the leader has.
 #[derive(Debug, Clone, Default)]

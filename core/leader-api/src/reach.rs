@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_model::capabilities::region_of;
 use caprock_model::{AgentTraits, OfferConstraints, Role};
 
-use super::Stock;
+use crate::Stock;
 
 /// What limits the agents of a framework that wants offers.
 #[derive(Clone, Debug)]

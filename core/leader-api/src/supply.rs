@@ -11,7 +11,7 @@ use caprock_proto::caprock::session::{LaunchProblem, MissingFeature};
 use caprock_proto::mesos::v1::{AgentInfo, Unavailability};
 use caprock_registry::{FreedPorts, Map};
 
-use super::{Kept, Reach, ResourceClaim, quota_allows};
+use crate::{Kept, Reach, ResourceClaim, quota_allows};
 
 /// All agents and roles. Versions share their unchanged parts, so a copy costs little.
 #[derive(Clone, Debug, Default)]

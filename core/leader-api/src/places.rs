@@ -11,8 +11,7 @@ use caprock_model::job_task::JobTaskId;
 use caprock_model::{AgentId, Quantities, Resources, Role};
 use caprock_registry::Map;
 
-use super::{ResourceClaim, Supply};
-use crate::offers::accept::tasks_of;
+use crate::{ResourceClaim, Supply, tasks_of};
 
 /// The ID of a service, and the index of one of its instances.
 pub type Instance = (u64, u32);
@@ -44,7 +43,7 @@ pub struct Kept {
 }
 
 /// Returns the instance that a task or an executor of the job runner belongs to.
-pub(super) fn instance_of(id: &str) -> Option<Instance> {
+pub fn instance_of(id: &str) -> Option<Instance> {
     JobTaskId::parse(id).map(|id| (id.job, id.index))
 }
 
@@ -55,7 +54,7 @@ fn footprint(place: &Resources) -> Resources {
 }
 
 /// Divides the `free` resources of an agent among the places that are not in full use.
-pub(super) fn divide(
+pub fn divide(
     places: &BTreeMap<Instance, InstancePlace>,
     used_by: impl Fn(Instance) -> Resources,
     mut free: Resources,
@@ -136,7 +135,8 @@ impl Supply {
         self.set_kept(agent, kept);
     }
 
-    pub(crate) fn set_kept(&mut self, agent: &AgentId, kept: Vec<Kept>) {
+    /// Replaces what is kept on an agent, without changing any vacancy or total.
+    pub fn set_kept(&mut self, agent: &AgentId, kept: Vec<Kept>) {
         match kept.is_empty() {
             true => drop(self.kept.remove_mut(agent)),
             false => self.kept.insert_mut(agent.clone(), kept),
@@ -165,7 +165,7 @@ impl Supply {
     }
 
     /// Returns the agent and what is kept there, if a claim starts one instance in its place.
-    pub(super) fn kept_for<'c>(&self, claim: &'c ResourceClaim) -> Option<(&'c AgentId, &Kept)> {
+    pub fn kept_for<'c>(&self, claim: &'c ResourceClaim) -> Option<(&'c AgentId, &Kept)> {
         let (agent, share) = claim.shares.first_key_value()?;
         let kept = self.kept.get(agent)?;
         let tasks = share.operations.iter().flat_map(tasks_of);
