@@ -308,7 +308,8 @@ fn describe_subject(members: &Members) -> String {
 /// An error from proposing a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This member is not the leader, has no quorum, or is in another term. Nothing was logged.
+    /// This member is not the leader, has no quorum, or is in another leadership. Nothing was
+    /// logged.
     #[error("this member is not the leader{}", describe_leader(.leader))]
     NotLeader {
         /// The current leader, if known.

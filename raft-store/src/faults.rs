@@ -49,6 +49,10 @@ caprock_model::declare_faults! {
     DifferenceIgnored,
     /// A damaged snapshot is not replaced.
     DamagedSnapshotKept,
+    /// A leader resumes in its term before the entries that were in flight are applied.
+    ResumedEarly,
+    /// A proposal of a leadership that has ended enters the log during the next one.
+    EndedLeadershipWrites,
 
     // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 

@@ -4,14 +4,20 @@
 //!   elected ──► Preparing ──► Ready ──► (the application calls `Store::serve`) ──► Leading
 //!               catches up with the log
 //! ```
+//!
+//! A leader that is without its lease for a while ends its leadership. If its followers return
+//! without an election, it resumes: it prepares another leadership in the same term.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_model::marks;
 use tokio::time::Instant;
 
+use crate::faults::{self, Fault};
 use crate::membership::{epoch, formation};
 use crate::node::Node;
+use crate::node::writes::Author;
 use crate::peers::upgrade;
 use crate::status::{Leadership, Role, Status};
 use crate::{Leader, MemberId, ProposeError};
@@ -29,7 +35,7 @@ const HEARTBEATS_MISSED: u32 = 3;
 pub(crate) async fn run(node: Arc<Node>) {
     let mut status = node.published.watch_status();
     let mut without_lease_since = None;
-    let mut serial = 0;
+    let (mut serial, mut last_term) = (0, None);
     while *node.published.leadership() != Leadership::Stopped {
         let now = node.current_status();
         node.contact.catch_up.note_applied(now.applied_index);
@@ -48,8 +54,12 @@ pub(crate) async fn run(node: Arc<Node>) {
             node.published.set_leadership(Leadership::Preparing);
         } else {
             without_lease_since = None;
-            let led = node.published.leadership().own().map(|(term, _)| term);
+            let led = node.published.leadership().own().map(|own| own.term);
             if led != Some(now.term) {
+                marks::reach_if(
+                    "leader_resumes_before_its_log_is_committed",
+                    last_term == Some(now.term) && now.last_log_index > now.committed_index,
+                );
                 node.published.set_leadership(Leadership::Preparing);
                 match prepare(&node, now.term).await {
                     Ok(true) => {}
@@ -62,6 +72,7 @@ pub(crate) async fn run(node: Arc<Node>) {
                 }
                 serial += 1;
                 let term = now.term;
+                last_term = Some(term);
                 node.published
                     .set_leadership(Leadership::Ready { term, serial });
             }
@@ -126,12 +137,12 @@ fn as_follower(node: &Node, status: Status) -> Leadership {
     }
 }
 
-/// Waits until this member has applied everything that was committed before, proposes the first
-/// command of a new cluster, and commits at least the oldest revision that this version writes.
+/// Waits until this member has applied its whole log, proposes the first command of a new cluster,
+/// and commits at least the oldest revision that this version writes.
 /// Returns whether the member may serve, which another epoch can prevent.
 async fn prepare(node: &Node, term: u64) -> Result<bool, ProposeError> {
     let begun = Instant::now();
-    Box::pin(node.ensure_linearizable()).await?;
+    Box::pin(catch_up(node, term)).await?;
     let first = node
         .raft
         .with_state_machine(|state| {
@@ -146,11 +157,46 @@ async fn prepare(node: &Node, term: u64) -> Result<bool, ProposeError> {
     let is_new_cluster = first.is_some();
     if let Some(command) = first {
         Box::pin(formation::wait_for_late_members(node)).await;
-        Box::pin(node.propose(Some(term), command)).await?;
+        Box::pin(node.propose(Author::StoreInTerm(term), command)).await?;
     }
     Box::pin(upgrade::raise(node, term, is_new_cluster)).await?;
     node.published.set_caught_up_in(begun.elapsed());
     Ok(true)
+}
+
+/// Confirms this leader with a quorum, and waits until it has applied its whole log.
+///
+/// After an election, the log ends with the first entry of the term, for which the confirmation
+/// waits anyway. A leader that resumes may have entries that are not committed yet. If the new
+/// leadership began before they are, it would not carry them out.
+async fn catch_up(node: &Node, term: u64) -> Result<(), ProposeError> {
+    let end = while_leased(node, term, node.end_of_log()).await??;
+    node.ensure_linearizable().await?;
+    if faults::is(Fault::ResumedEarly) {
+        return Ok(());
+    }
+    let wait = node.raft.wait(None);
+    let applied = wait.applied_index_at_least(end, "the end of the log");
+    let applied = while_leased(node, term, applied).await?;
+    applied.map(drop).map_err(|_| ProposeError::Stopped)
+}
+
+/// Runs `work` until this member loses the term or its lease, which [`run`] must then publish.
+async fn while_leased<T>(
+    node: &Node,
+    term: u64,
+    work: impl Future<Output = T>,
+) -> Result<T, ProposeError> {
+    let mut work = std::pin::pin!(work);
+    loop {
+        if let Ok(result) = tokio::time::timeout(TICK, &mut work).await {
+            return Ok(result);
+        }
+        let now = node.current_status();
+        if now.role != Role::Leader || now.term != term || !now.has_quorum_lease {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
+    }
 }
 
 impl Node {

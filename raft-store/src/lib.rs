@@ -75,7 +75,7 @@ pub use membership::seats::Enrollment;
 pub use options::Options;
 pub use peers::keys::KeySource;
 pub use snapshot::CHUNK_BYTES_MAX;
-pub use status::{Leadership, MemberStatus, Role, Status};
+pub use status::{Leadership, LeadershipId, MemberStatus, Role, Status};
 pub use store::{Proposed, Store};
 
 /// The default log filter for openraft, which would otherwise warn about every heartbeat that a

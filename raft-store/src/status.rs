@@ -88,6 +88,15 @@ impl Status {
     }
 }
 
+/// Identifies a leadership of this process. A later one is greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LeadershipId {
+    /// The term in which this member was elected.
+    pub term: u64,
+    /// Distinguishes the leaderships within one term, as in [`Leadership::Ready`].
+    pub serial: u64,
+}
+
 /// This member's view of the cluster's leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Leadership {
@@ -96,9 +105,10 @@ pub enum Leadership {
     Unknown,
     /// Another member is the leader.
     Following(Leader),
-    /// This member was elected, and is applying the entries of earlier terms.
+    /// This member was elected, and is applying the entries of earlier leaderships.
     Preparing,
-    /// This member has caught up. It becomes the leader once the application calls `Store::serve`.
+    /// This member has caught up, and no proposal of an earlier leadership can still be applied. It
+    /// becomes the leader once the application calls `Store::serve`.
     Ready {
         /// The term in which it was elected.
         term: u64,
@@ -141,11 +151,16 @@ impl Leadership {
         matches!(self, Self::Preparing | Self::Ready { .. })
     }
 
-    /// Returns the term and serial number of this member's leadership, once it has caught up.
-    pub fn own(&self) -> Option<(u64, u64)> {
-        match self {
+    /// Returns the leadership that this member serves.
+    pub fn serving(&self) -> Option<LeadershipId> {
+        self.own().filter(|_| !self.is_preparing())
+    }
+
+    /// Returns this member's leadership, once it has caught up.
+    pub fn own(&self) -> Option<LeadershipId> {
+        match *self {
             Self::Ready { term, serial } | Self::Leading { term, serial, .. } => {
-                Some((*term, *serial))
+                Some(LeadershipId { term, serial })
             }
             _ => None,
         }

@@ -18,10 +18,10 @@ use tonic::service::Routes;
 use crate::machine::{AnyOutcome, Erased};
 use crate::node::Node;
 use crate::node::boxed_calls;
-use crate::node::writes::Applied;
+use crate::node::writes::{Applied, Author};
 use crate::{
-    Enrollment, Finding, Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options,
-    ProposeError, Resignation, StateMachine, Status, Step, TransferError,
+    Enrollment, Finding, Leadership, LeadershipId, LogIndex, MemberError, MemberId, NotReady,
+    OpenError, Options, ProposeError, Resignation, StateMachine, Status, Step, TransferError,
 };
 
 /// A proposal that is committed, and applied on this leader.
@@ -77,19 +77,21 @@ impl<S: StateMachine> Store<S> {
         &self.node
     }
 
-    /// Proposes a command; returns once it is committed, and applied here.
+    /// Proposes a command in the current leadership, or in the one that is being prepared. Returns
+    /// once it is committed, and applied here.
     pub async fn propose(&self, command: Bytes) -> Result<Proposed<S::Outcome>, ProposeError> {
-        downcast(boxed_calls::propose(&self.node, None, command).await?)
+        downcast(boxed_calls::propose(&self.node, Author::CurrentLeadership, command).await?)
     }
 
-    /// Proposes a command like `propose`, but only while this member is the leader in the given
-    /// term. Use it for commands that depend on the state of that leadership.
-    pub async fn propose_in_term(
+    /// Proposes a command like `propose`, but only during the given leadership. Use it for commands
+    /// that depend on the state of that leadership, or that it must carry out. The command is
+    /// applied before the next leadership is [`Leadership::Ready`], or never.
+    pub async fn propose_in(
         &self,
-        term: u64,
+        leadership: LeadershipId,
         command: Bytes,
     ) -> Result<Proposed<S::Outcome>, ProposeError> {
-        downcast(boxed_calls::propose(&self.node, Some(term), command).await?)
+        downcast(boxed_calls::propose(&self.node, Author::Leadership(leadership), command).await?)
     }
 }
 

@@ -201,7 +201,8 @@ impl Driver {
     /// member may be the leader, so this one must not answer requests.
     async fn hold_without_lease(&mut self) {
         while !self.store.has_quorum_lease() {
-            if self.leadership.borrow().own() != self.term.map(|term| (term, self.serial)) {
+            let own = self.leadership.borrow().own();
+            if own.map(|it| it.serial) != self.term.map(|_| self.serial) {
                 return;
             }
             tokio::time::sleep(LEASE_POLL).await;

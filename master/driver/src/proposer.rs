@@ -5,9 +5,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use caprock_leader::{Applied, ProposalFailure, ProposalId, Term};
+use caprock_leader::{Applied, ProposalFailure, ProposalId};
 use caprock_master_state::machine::RegistryStore;
 use caprock_process::supervise;
+use caprock_raft_store::LeadershipId;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
@@ -17,15 +18,6 @@ use tokio::task::coop::unconstrained;
 /// The longest time that entries wait for the previous batch to commit. With a slow disk or
 /// network, several batches are therefore in flight.
 const BATCH_DELAY_MAX: Duration = Duration::from_millis(5);
-
-/// The period of leadership in which a proposal was made. The proposal is logged in that term or
-/// not at all.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LeadershipId {
-    /// Distinguishes two periods of leadership of this process, even within one term.
-    pub serial: u64,
-    pub term: Term,
-}
 
 /// The result of a proposal.
 #[derive(Debug)]
@@ -171,7 +163,7 @@ async fn propose(
         };
     }
     let begun = Instant::now();
-    let result = match store.propose_in_term(leadership.term, entry).await {
+    let result = match store.propose_in(leadership, entry).await {
         Ok(proposed) => Ok(Applied {
             index: proposed.index.0,
             outcome: proposed.outcome,
@@ -235,8 +227,8 @@ mod tests {
         let store = Store::open(options, machine).await.unwrap();
         let mut leadership = store.leadership();
         let ready = timeout(TIMEOUT, leadership.wait_for(|it| it.own().is_some()));
-        let (term, serial) = ready.await.unwrap().unwrap().own().unwrap();
-        (store, LeadershipId { serial, term })
+        let own = ready.await.unwrap().unwrap().own().unwrap();
+        (store, own)
     }
 
     fn empty_entry(store: &RegistryStore) -> Bytes {

@@ -11,6 +11,7 @@ use caprock_master_state::events::{agent_conditions, notice};
 use caprock_model::Millis;
 use caprock_process::pauses;
 use caprock_proto::caprock::registry::event_details::Severity;
+use caprock_raft_store::LeadershipId;
 
 use crate::health_facts::HealthSources;
 
@@ -33,7 +34,7 @@ pub(crate) async fn run(checks: Arc<HealthSources>) {
                 .is_ok()
         };
         tokio::select! {
-            () = lead(&checks, own.0) => {}
+            () = lead(&checks, own) => {}
             () = checks.keep_sampling() => {}
             () = checks.keep_asking_followers() => {}
             _ = deposed => {}
@@ -41,7 +42,7 @@ pub(crate) async fn run(checks: Arc<HealthSources>) {
     }
 }
 
-async fn lead(checks: &HealthSources, term: u64) {
+async fn lead(checks: &HealthSources, own: LeadershipId) {
     tokio::time::sleep(FIRST_CHECK).await;
     let mut alarms = Alarms::recorded(&checks.published.registry_to_keep());
     loop {
@@ -69,7 +70,8 @@ async fn lead(checks: &HealthSources, term: u64) {
             continue;
         }
         let records = notices.into_iter().map(|it| it.record(None)).collect();
-        if let Err(error) = notice::write(&checks.store, term, records).await {
+        let entry = notice::entry(&checks.store, records);
+        if let Err(error) = checks.store.propose_in(own, entry).await {
             tracing::warn!(%error, "cannot record an alarm");
         }
         alarms.raised = Alarms::recorded(&checks.published.registry_to_keep()).raised;

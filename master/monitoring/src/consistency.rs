@@ -17,7 +17,7 @@ use caprock_process::clock;
 use caprock_proto::caprock::admin::{DigestRequest, DigestResponse};
 use caprock_proto::caprock::registry::RecordUpdates;
 use caprock_proto::caprock::registry::entry::Command;
-use caprock_raft_store::{Finding, LogIndex, ProposeError};
+use caprock_raft_store::{Finding, LeadershipId, LogIndex, ProposeError};
 use caprock_registry::Registry;
 use caprock_tls::Tls;
 use futures::future::join_all;
@@ -77,23 +77,23 @@ pub(crate) async fn run(checker: Arc<Checker>) {
         let units = checker.published.registry().state_bytes() / BYTES_PER_INTERVAL;
         let units = u32::try_from(units).unwrap_or(u32::MAX).max(1);
         tokio::time::sleep(interval.saturating_mul(units)).await;
-        if let Some(term) = checker.store.current_leadership().leading_term()
+        if let Some(leadership) = checker.store.current_leadership().serving()
             && checker.store.status().members.len() > 1
-            && let Err(error) = compare(&checker, term).await
+            && let Err(error) = compare(&checker, leadership).await
         {
             tracing::info!(%error, "skipping a comparison of the members' digests");
         }
     }
 }
 
-async fn compare(checker: &Checker, term: u64) -> Result<(), ProposeError> {
+async fn compare(checker: &Checker, leadership: LeadershipId) -> Result<(), ProposeError> {
     // A member that is behind would not reach the checkpoint in time, and would delay the result.
     let usable = checker.store.storing_members();
     let nothing = Command::RecordUpdates(RecordUpdates::default());
     let mut entry = caprock_registry::entry(clock::now(), nothing);
     entry.checkpoint = true;
     let entry = caprock_master_state::audit::encode(&checker.store, entry);
-    let index = checker.store.propose_in_term(term, entry).await?.index.0;
+    let index = checker.store.propose_in(leadership, entry).await?.index.0;
     let (own, members) = (checker.member.id, checker.store.status().members);
     let members = members.iter().filter(|member| usable.contains(&member.id));
     let asked = members.map(async |member| {
@@ -121,7 +121,7 @@ async fn compare(checker: &Checker, term: u64) -> Result<(), ProposeError> {
         }
         findings.insert(member, finding);
     }
-    checker.verdicts.add(term, findings);
+    checker.verdicts.add(leadership.term, findings);
     Ok(())
 }
 

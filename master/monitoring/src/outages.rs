@@ -14,7 +14,7 @@ use caprock_process::{clock, pauses};
 use caprock_proto::caprock::admin::{QuorumStatusRequest, ServiceAccount};
 use caprock_quorum::Members;
 use caprock_quorum::outages::{Account, Cause, Facts, LONG, LastRecord, Sample, Service, Spell};
-use caprock_raft_store::{Departure, Leadership, MemberStatus, ProposeError};
+use caprock_raft_store::{Departure, Leadership, LeadershipId, MemberStatus, ProposeError};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 
@@ -50,7 +50,7 @@ pub fn report(published: &Published) -> ServiceAccount {
 /// Runs until it is dropped.
 pub async fn run(admin: &AdminService) {
     let mut leadership = admin.store.leadership();
-    let mut recording: Option<((u64, u64), BoxFuture<'_, ()>)> = None;
+    let mut recording: Option<(LeadershipId, BoxFuture<'_, ()>)> = None;
     loop {
         let current = leadership.borrow_and_update().clone();
         // The time comes first, so that a pause in between cannot count as service.
@@ -60,11 +60,11 @@ pub async fn run(admin: &AdminService) {
             let mut watch = admin.published.outages.lock();
             watch.sample(now, sample);
             let own = current.own();
-            own.zip(own.and_then(|own| watch.unrecorded(own)))
+            own.zip(own.and_then(|own| watch.unrecorded((own.term, own.serial))))
         };
         recording.take_if(|(own, _)| current.own() != Some(*own));
         if recording.is_none() {
-            recording = unrecorded.map(|(own, spell)| (own, record(admin, own.0, spell).boxed()));
+            recording = unrecorded.map(|(own, spell)| (own, record(admin, own, spell).boxed()));
         }
         let recorded = async {
             match &mut recording {
@@ -123,13 +123,14 @@ fn unheard(admin: &AdminService) -> Members {
 }
 
 /// Writes the record of the interval before this spell. It is dropped when the leadership ends.
-async fn record(admin: &AdminService, term: u64, spell: Spell) {
-    let published = &admin.published;
+async fn record(admin: &AdminService, own: LeadershipId, spell: Spell) {
+    let (published, term) = (&admin.published, own.term);
     let facts = facts(admin, spell).await;
     let mut event =
         elections::describe(&published.registry(), &admin.member, term, &facts).record(None);
     event.time_ms -= clock::now().since(spell.from).0;
-    while let Err(error) = notice::write(&admin.store, term, vec![event.clone()]).await {
+    let entry = || notice::entry(&admin.store, vec![event.clone()]);
+    while let Err(error) = admin.store.propose_in(own, entry()).await {
         // A leader without its lease also refuses with `NotLeader`, and may regain the lease. After
         // any other failure the entry may be in the log, where it commits if this leader stays.
         if !matches!(

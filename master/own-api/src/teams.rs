@@ -8,6 +8,7 @@ use caprock_auth::acl::{Action, permissions_name, permissions_named};
 use caprock_http::{Reply, reply};
 use caprock_jobs::api::Precondition;
 use caprock_master_access::{Approved, Caller, Selection, check_exists, members};
+use caprock_master_api::NO_LEADER;
 use caprock_master_api::responses::teams::ShownPolicy;
 use caprock_master_state::audit::{self, Requester};
 use caprock_master_state::machine::Leading;
@@ -18,6 +19,7 @@ use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::change_team::Change;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{ChangeTeam, TeamMember};
+use caprock_raft_store::LeadershipId;
 use caprock_registry::request_digest;
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -150,7 +152,9 @@ impl Editor {
         };
         let master = &*self.master;
         let _only_change = self.changes.0.lock().await;
-        let term = master.store.current_leadership().leading_term();
+        let leadership = master.store.current_leadership().serving();
+        let leadership =
+            leadership.ok_or_else(|| refuse(StatusCode::SERVICE_UNAVAILABLE, NO_LEADER))?;
         let caller = self.caller.current();
         members::respell(caller.teams(), &mut call);
         if self.keeps_permissions
@@ -165,7 +169,7 @@ impl Editor {
         if is_new && matches!(call.change, Some(Change::Create(_))) && !self.inherits {
             check_nothing_left(master, &call).await?;
         }
-        change(master, caller.teams(), call, term.unwrap_or_default()).await
+        change(master, caller.teams(), call, leadership).await
     }
 }
 
@@ -352,7 +356,7 @@ async fn change(
     master: &JobContext,
     teams: &Teams,
     call: Approved<ChangeTeam>,
-    term: u64,
+    leadership: LeadershipId,
 ) -> Answered<Json<Changed>> {
     let mut entry = caprock_registry::entry(clock::now(), Command::ChangeTeam((*call).clone()));
     let review = members::review(&master.access, teams, &call);
@@ -378,7 +382,7 @@ async fn change(
     }
     let proposed = master
         .store
-        .propose_in_term(term, audit::encode(&master.store, entry));
+        .propose_in(leadership, audit::encode(&master.store, entry));
     let applied = proposed.await.map_err(|error| {
         let text = format!("Cannot change the team: {error}");
         refuse(StatusCode::SERVICE_UNAVAILABLE, text)

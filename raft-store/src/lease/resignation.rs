@@ -75,7 +75,7 @@ impl Resignation {
 
 impl Node {
     pub(crate) fn resignation(&self) -> Option<Resignation> {
-        let (term, _) = self.published.leadership().own()?;
+        let term = self.published.leadership().own()?.term;
         let status = self.current_status();
         let others = status.members.into_iter().filter(|it| it.id != self.id());
         let followers: BTreeMap<_, _> = others.map(|it| (it.id, it.address)).collect();

@@ -25,6 +25,7 @@ use crate::health::supervision;
 use crate::membership::{epoch, removal};
 use crate::network::{AdmitJoin, Throttle, header};
 use crate::node::Node;
+use crate::node::writes::Author;
 use crate::options::describe_members;
 use crate::peers::floor;
 use crate::peers::polling::{self, Peers};
@@ -375,7 +376,9 @@ async fn bind_self(node: &Node) {
     if node.cluster.borrow().cluster_id.is_empty() {
         let agreed = node.options.new_cluster_id.clone();
         let cluster_id = agreed.unwrap_or_else(random_id);
-        let formed = node.write(None, Command::Formed { cluster_id }).await;
+        let formed = node
+            .write(Author::Store, Command::Formed { cluster_id })
+            .await;
         if let Err(error) = formed {
             tracing::debug!(%error, "the cluster has no id yet");
             return;
@@ -385,7 +388,7 @@ async fn bind_self(node: &Node) {
         member_id: node.id(),
         disk_id: node.identity.disk_id(),
     };
-    if let Err(error) = node.write(None, bound).await {
+    if let Err(error) = node.write(Author::Store, bound).await {
         tracing::debug!(%error, "the leader's id is not bound to its disk yet");
     }
 }
@@ -406,7 +409,7 @@ async fn bind(node: &Node, member_id: MemberId, disk_id: String) -> Result<Strin
         tracing::debug!(%error, "Raft is shutting down");
     }
     let applied = node
-        .write(None, Command::Bound { member_id, disk_id })
+        .write(Author::Store, Command::Bound { member_id, disk_id })
         .await?;
     let bound = applied
         .outcome

@@ -11,7 +11,7 @@ use futures::stream::BoxStream;
 
 use crate::machine::ErasedMachine;
 use crate::node::Node;
-use crate::node::writes::Applied;
+use crate::node::writes::{Applied, Author};
 use crate::{
     Enrollment, LogIndex, MemberError, MemberId, OpenError, Options, ProposeError, TransferError,
 };
@@ -27,10 +27,10 @@ pub(crate) fn open(
 
 pub(crate) fn propose(
     node: &Node,
-    term: Option<u64>,
+    author: Author,
     command: Bytes,
 ) -> Call<'_, Applied, ProposeError> {
-    Box::pin(node.propose(term, command))
+    Box::pin(node.propose(author, command))
 }
 
 pub(crate) fn ensure_linearizable(node: &Node) -> Call<'_, LogIndex, ProposeError> {

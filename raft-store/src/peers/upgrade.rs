@@ -13,6 +13,7 @@ use caprock_quorum::Members;
 use caprock_quorum::revision::{self, Peer, Report};
 
 use crate::node::Node;
+use crate::node::writes::Author;
 use crate::peers::{floor, polling};
 use crate::{MemberError, MemberId, OpenError, Options, ProposeError};
 
@@ -76,8 +77,8 @@ pub(crate) async fn run(node: Arc<Node>) {
             return node.refuse(error.into()).await;
         }
         let own = node.published.leadership().own();
-        if let Some((term, _)) = own
-            && let Err(error) = Box::pin(raise(&node, term, false)).await
+        if let Some(own) = own
+            && let Err(error) = Box::pin(raise(&node, own.term, false)).await
         {
             tracing::debug!(%error, "the new log revision is not committed yet");
         }
@@ -127,7 +128,7 @@ pub(crate) async fn raise(
     let Some(command) = command.await.map_err(|_| ProposeError::Stopped)? else {
         return Ok(());
     };
-    Box::pin(node.propose(Some(term), command)).await?;
+    Box::pin(node.propose(Author::StoreInTerm(term), command)).await?;
     let mut cluster = node.cluster.clone();
     let stored = cluster.wait_for(|it| it.revision >= revision).await;
     stored.map(drop).map_err(|_| ProposeError::Stopped)?;

@@ -1,6 +1,7 @@
 //! Tests how clusters form, and which members are rejected.
 
 use crate::engine::types::Command;
+use crate::node::writes::Author;
 use crate::testing::{Cluster, DEADLINE, Member, has_stopped, refusal};
 use crate::{OpenError, Options};
 
@@ -43,7 +44,10 @@ async fn bound_member_joins_without_a_leader() {
             let leader = cluster.leader().await;
             let node = cluster.members[&leader].store.node();
             // The leader may have lost its leadership or its lease by now.
-            if Box::pin(node.write(None, bound.clone())).await.is_ok() {
+            if Box::pin(node.write(Author::Store, bound.clone()))
+                .await
+                .is_ok()
+            {
                 return leader;
             }
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::testing::{Cluster, DEADLINE, Lines, steady};
-use crate::{Leadership, MemberId, Store};
+use crate::{Leadership, LeadershipId, MemberId, Store};
 
 async fn wait(store: &Store<Lines>, wanted: impl Fn(&Leadership) -> bool) -> Leadership {
     let mut leadership = store.leadership();
@@ -23,7 +23,7 @@ async fn serve(cluster: &Cluster) -> (MemberId, u64) {
         ready.is_preparing() && ready.leader().is_none(),
         "{ready:?}"
     );
-    let (term, serial) = ready.own().unwrap();
+    let LeadershipId { term, serial } = ready.own().unwrap();
     store.serve(serial + 1);
     assert_eq!(
         *store.leadership().borrow(),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 
 use crate::testing::{DEADLINE, Lines, free_address, has_stopped, options, retry_of, single};
-use crate::{OpenError, Options, ProposeError, Role, Store};
+use crate::{LeadershipId, OpenError, Options, ProposeError, Role, Store};
 
 async fn setup() -> (tempfile::TempDir, Options) {
     let dir = tempfile::tempdir().unwrap();
@@ -165,23 +165,21 @@ async fn proposals_are_bounded_in_size_and_number() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_proposal_for_another_term_is_refused() {
+async fn a_proposal_for_another_leadership_is_refused() {
     let (_dir, options) = setup().await;
     let member = single(options).await;
-    let term = member.store.status().term;
-    let command = Bytes::from_static(b"a");
-    member
-        .store
-        .propose_in_term(term, command.clone())
-        .await
-        .unwrap();
-    let error = member
-        .store
-        .propose_in_term(term - 1, command)
-        .await
-        .unwrap_err();
-    assert!(matches!(error, ProposeError::NotLeader { .. }), "{error}");
-    assert_eq!(member.lines(), ["a"]);
+    member.store.propose("a".into()).await.unwrap();
+    let own = member.store.leadership().borrow().own().unwrap();
+    member.store.propose_in(own, "b".into()).await.unwrap();
+    let (term, serial) = (own.term - 1, own.serial - 1);
+    for earlier in [LeadershipId { term, ..own }, LeadershipId { serial, ..own }] {
+        let refused = member.store.propose_in(earlier, "c".into()).await;
+        assert_eq!(refused, Err(ProposeError::NotLeader { leader: None }));
+    }
+    member.store.resign();
+    member.store.propose_in(own, "d".into()).await.unwrap_err();
+    member.store.propose("e".into()).await.unwrap_err();
+    assert_eq!(member.lines(), ["a", "b"]);
     member.stop().await;
 }
 

@@ -7,10 +7,10 @@ use caprock_master_state::{audit, events};
 use caprock_proto::caprock::registry::entry;
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::scheduler::Event;
+use caprock_raft_store::LeadershipId;
 
 use super::Driver;
 use crate::agent_queues::Content;
-use crate::proposer::LeadershipId;
 use crate::scheduler_streams::Undelivered;
 
 impl Driver {

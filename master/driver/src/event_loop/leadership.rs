@@ -18,11 +18,11 @@ impl Driver {
         let led = self.term.is_some();
         self.announcements
             .restart(pauses::running(), self.agents.len());
-        if led && own.map(|(_, serial)| serial) != Some(self.serial) {
+        if led && own.map(|it| it.serial) != Some(self.serial) {
             self.deposed();
         }
         match own {
-            Some((term, serial)) if self.term.is_none() => self.elected(term, serial),
+            Some(own) if self.term.is_none() => self.elected(own.term, own.serial),
             None if led => self.announce_leader(),
             Some(_) | None => {}
         }

@@ -29,7 +29,7 @@ use caprock_master_state::published::Published;
 use caprock_model::Millis;
 use caprock_process::supervise;
 use caprock_proto::caprock::registry::{AuditRecord, Receipt};
-use caprock_raft_store::Leadership;
+use caprock_raft_store::{Leadership, LeadershipId};
 use caprock_tls::Tls;
 use futures::FutureExt;
 use tokio::sync::mpsc;
@@ -110,9 +110,9 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
     let mut follower = standby::Follower::default();
     loop {
         let now = leadership.borrow_and_update().clone();
-        let (term, serial) = match now {
+        let own = match now {
             Leadership::Stopped => return,
-            Leadership::Leading { term, serial, .. } => (term, serial),
+            Leadership::Leading { term, serial, .. } => LeadershipId { term, serial },
             Leadership::Unknown
             | Leadership::Following(_)
             | Leadership::Preparing
@@ -144,15 +144,8 @@ async fn run(master: Arc<RunnerContext>, requests: Requests) {
         load.disabled.store(disabled, Ordering::Relaxed);
         let standby = std::mem::take(&mut follower).standby;
         let ended = contain_panics(async {
-            let mut session = Session::new(
-                &master,
-                config,
-                (term, serial),
-                mode,
-                after.as_ref(),
-                standby,
-            )
-            .await?;
+            let mut session =
+                Session::new(&master, config, own, mode, after.as_ref(), standby).await?;
             let ended = session.run(&mut leadership, &mut requests).await;
             session.close();
             ended

@@ -18,7 +18,7 @@ use caprock_proto::caprock::registry::{
     AcknowledgeTask, AuditRecord, JobRecord, Receipt, WriteJobs,
 };
 use caprock_proto::mesos::v1::scheduler::{Event, call};
-use caprock_raft_store::{Leadership, ProposeError};
+use caprock_raft_store::{Leadership, LeadershipId, ProposeError};
 use caprock_registry::{Outcome, Registry};
 use futures::FutureExt;
 use futures::future::join_all;
@@ -74,8 +74,7 @@ pub(super) struct Session<'a> {
     /// The configuration with which this session has begun.
     config: Arc<MasterConfig>,
     changes: watch::Receiver<Arc<MasterConfig>>,
-    term: u64,
-    serial: u64,
+    leadership: LeadershipId,
     mode: Mode,
     core: session::Session,
     stream: Option<EventStream>,
@@ -116,17 +115,17 @@ impl<'a> Session<'a> {
     pub async fn new(
         master: &'a Arc<RunnerContext>,
         config: Arc<MasterConfig>,
-        (term, serial): (u64, u64),
+        leadership: LeadershipId,
         mode: Mode,
         after: Option<&Failure>,
         standby: Box<Standby>,
     ) -> Result<Self, Failure> {
         if matches!(after, Some(Failure::Unknown(_))) {
-            // This empty write ensures that any earlier write of this term has been applied or
-            // never will be.
+            // This empty write ensures that any earlier write of this leadership has been applied
+            // or never will be.
             write(
                 master,
-                term,
+                leadership,
                 Write::default(),
                 Vec::new(),
                 Completed::default(),
@@ -152,8 +151,7 @@ impl<'a> Session<'a> {
             master,
             config,
             changes: master.published.settings.watch(),
-            term,
-            serial,
+            leadership,
             mode,
             core: session::Session::new(now, jobs, Intervals::default()),
             stream: None,
@@ -175,7 +173,7 @@ impl<'a> Session<'a> {
         leadership: &mut watch::Receiver<Leadership>,
         requests: &mut mpsc::Receiver<Work>,
     ) -> Result<(), Failure> {
-        let own = Some((self.term, self.serial));
+        let own = Some(self.leadership);
         let (started, cluster) = (Instant::now(), Cluster(self.master));
         let mut zones = time_zones::Watcher::new();
         while leadership.borrow().own() == own && !self.is_outdated() {
@@ -272,7 +270,10 @@ impl<'a> Session<'a> {
             });
         let answers = self.core.step(now, &Cluster(master), work, events);
         let refused = self.core.jobs.take_space_refusals();
-        master.published.state_refusals.add(self.term, refused);
+        master
+            .published
+            .state_refusals
+            .add(self.leadership.term, refused);
         if !self.core.is_subscribed() {
             self.stream = None;
         }
@@ -321,7 +322,7 @@ impl<'a> Session<'a> {
         if !effects.records.is_empty() {
             // At a shutdown, the driver withdraws its view while the log still accepts writes. A
             // step that has read the empty view has concluded that all agents are gone.
-            if self.master.published.view().term != self.term {
+            if self.master.published.view().term != self.leadership.term {
                 let cause = "this member has stopped serving as the leader";
                 return Err(Failure::NotWritten(cause.to_owned()));
             }
@@ -331,13 +332,20 @@ impl<'a> Session<'a> {
             let last = pieces.pop().unwrap_or_default();
             for piece in pieces {
                 let audit = std::mem::take(&mut audit);
-                write(self.master, self.term, piece, audit, Completed::default()).await?;
+                write(
+                    self.master,
+                    self.leadership,
+                    piece,
+                    audit,
+                    Completed::default(),
+                )
+                .await?;
             }
             let completed = Completed {
                 receipts,
                 acknowledged,
             };
-            write(self.master, self.term, last, audit, completed).await?;
+            write(self.master, self.leadership, last, audit, completed).await?;
         } else if !receipts.is_empty() {
             // A request that changed nothing also needs its receipt, because a late retry might.
             let completed = Completed {
@@ -346,7 +354,7 @@ impl<'a> Session<'a> {
             };
             write(
                 self.master,
-                self.term,
+                self.leadership,
                 Write::default(),
                 Vec::new(),
                 completed,
@@ -362,7 +370,7 @@ impl<'a> Session<'a> {
         let (master, framework) = (self.master, self.core.jobs.framework_id());
         let caller = Caller {
             stream_id: Some(stream_id),
-            term: Some(self.term),
+            term: Some(self.leadership.term),
             is_job_runner: true,
             ..Caller::default()
         };
@@ -404,7 +412,7 @@ impl<'a> Session<'a> {
     async fn subscribe(&mut self, subscribe: call::Subscribe) {
         let framework_id = self.core.jobs.framework_id();
         let caller = Caller {
-            term: Some(self.term),
+            term: Some(self.leadership.term),
             is_job_runner: true,
             ..Caller::default()
         };
@@ -448,10 +456,10 @@ struct Completed {
     acknowledged: Vec<AcknowledgeTask>,
 }
 
-/// Writes records and the events of their changes to the log, in this term or not at all.
+/// Writes records and the events of their changes to the log, in this leadership or not at all.
 async fn write(
     master: &RunnerContext,
-    term: u64,
+    leadership: LeadershipId,
     Write { records, changes }: Write,
     mut audit: Vec<AuditRecord>,
     Completed {
@@ -475,8 +483,8 @@ async fn write(
     if !entry.receipts.is_empty() {
         entry.forget_keys_to = Some(master.published.view().keys_expired_to);
     }
-    let written = master.store.propose_in_term(
-        term,
+    let written = master.store.propose_in(
+        leadership,
         caprock_master_state::audit::encode(&master.store, entry),
     );
     match written.await {

@@ -18,6 +18,7 @@ use caprock_model::{account, team};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret, SecretRecord};
+use caprock_raft_store::{LeadershipId, ProposeError};
 use caprock_registry::Registry;
 use http::StatusCode;
 use schemars::JsonSchema;
@@ -127,8 +128,8 @@ pub(crate) struct Request {
     jobs: JobsHandle,
     caller: Caller,
     selection: Selection,
-    /// A change is proposed only in this term, in which its checks were made.
-    term: u64,
+    /// A change is proposed only in this leadership, in which its checks were made.
+    leadership: Option<LeadershipId>,
 }
 
 impl<S> Input<S> for Request
@@ -140,13 +141,13 @@ where
 
     fn extract(state: &S, request: &Arc<api::Request>) -> Answered<Self> {
         let secrets: Arc<SecretStore> = FromRef::from_ref(state);
-        let term = secrets.store.current_leadership().leading_term();
+        let leadership = secrets.store.current_leadership().serving();
         Ok(Self {
             secrets,
             jobs: FromRef::from_ref(state),
             caller: Caller::extract(state, request)?,
             selection: Selection::extract(state, request)?,
-            term: term.unwrap_or_default(),
+            leadership,
         })
     }
 
@@ -277,7 +278,9 @@ impl Request {
 
     async fn propose(&self, secret: &Approved<access::SecretName>, entry: Entry) -> Answered<()> {
         let (store, name) = (&self.secrets.store, &secret.0);
-        let proposed = store.propose_in_term(self.term, audit::encode(store, entry));
+        let not_leader = || failed(name, &ProposeError::NotLeader { leader: None }.into());
+        let leadership = self.leadership.ok_or_else(not_leader)?;
+        let proposed = store.propose_in(leadership, audit::encode(store, entry));
         let applied = proposed.await.map_err(|it| failed(name, &it.into()))?;
         let rejection = applied.outcome.rejection().map(SecretError::Rejected);
         rejection.map_or(Ok(()), |error| Err(failed(name, &error)))

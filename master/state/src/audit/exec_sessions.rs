@@ -46,8 +46,8 @@ impl SessionLog {
     /// # Errors
     /// `Unavailable` asks for another attempt.
     pub async fn commit(&self, session: &SessionRecord) -> Result<(), Status> {
-        let term = self.store.current_leadership().leading_term();
-        let term = term.ok_or_else(|| Status::unavailable("this member is not the leader"))?;
+        let own = self.store.current_leadership().serving();
+        let own = own.ok_or_else(|| Status::unavailable("this member is not the leader"))?;
         let digest = request_digest(&[session.agent_id.as_bytes(), session.id.as_bytes()]);
         let key = format!("/session/{digest:x}");
         let place = self.in_flight.take(key.clone(), 1);
@@ -80,9 +80,7 @@ impl SessionLog {
         let store = self.store.clone();
         // The key stays in flight until the outcome is known, even if the caller gives up.
         let proposing = tokio::spawn(async move {
-            let proposed = store
-                .propose_in_term(term, super::encode(&store, entry))
-                .await;
+            let proposed = store.propose_in(own, super::encode(&store, entry)).await;
             drop(place);
             proposed
                 .map(drop)

@@ -131,7 +131,7 @@ pub async fn announce_transfer(
     reason: &str,
     hang: Option<Duration>,
 ) {
-    let Some(term) = store.current_leadership().leading_term() else {
+    let Some(own) = store.current_leadership().serving() else {
         return;
     };
     let member = member.id;
@@ -142,10 +142,10 @@ pub async fn announce_transfer(
     if let Some(hang) = hang {
         notice = notice.with(HUNG, &hang.as_millis());
     }
-    let write = notice::write(store, term, vec![notice.record(None)]);
+    let write = store.propose_in(own, notice::entry(store, vec![notice.record(None)]));
     if !matches!(
         tokio::time::timeout(ANNOUNCE_TIMEOUT, write).await,
-        Ok(Ok(()))
+        Ok(Ok(_))
     ) {
         tracing::info!(
             reason,

@@ -70,7 +70,7 @@ pub async fn note_steps(store: &RegistryStore) {
         };
         let records = Vec::from_iter(notices.into_iter().map(|it| it.record(None)));
         if !records.is_empty()
-            && let Err(error) = notice::write(store, store.status().term, records).await
+            && let Err(error) = store.propose(notice::entry(store, records)).await
         {
             tracing::warn!(%error, "the event of a membership change may have been lost");
         }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use bytes::Bytes;
 use caprock_model::{AgentId, team};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::{AuditRecord, EventDetails, RecordUpdates};
 use caprock_proto::mesos::v1::FrameworkInfo;
-use caprock_raft_store::ProposeError;
 use caprock_registry::{Registry, Task};
 
 use super::KIND_PREFIX;
@@ -110,15 +110,10 @@ impl Notice {
     }
 }
 
-/// Writes events in an entry of their own, in this term or not at all.
-pub async fn write(
-    store: &RegistryStore,
-    term: u64,
-    records: Vec<AuditRecord>,
-) -> Result<(), ProposeError> {
+/// Encodes an entry that has only these events.
+pub fn entry(store: &RegistryStore, records: Vec<AuditRecord>) -> Bytes {
     let nothing = Command::RecordUpdates(RecordUpdates::default());
     let mut entry = caprock_registry::entry(clock::now(), nothing);
     entry.audit = records;
-    let entry = audit::encode(store, entry);
-    store.propose_in_term(term, entry).await.map(drop)
+    audit::encode(store, entry)
 }
