@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use caprock_raft_store::Leadership;
+use caprock_quorum::Leadership;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -70,7 +70,7 @@ impl Mark {
 
 #[cfg(test)]
 mod tests {
-    use caprock_raft_store::Leader;
+    use caprock_quorum::Leader;
 
     use super::*;
 

@@ -31,7 +31,7 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 
 use super::libmesos::{self, Drivers};
-use super::zookeeper::ZooKeeperFlags;
+use super::zookeeper::{self, ZooKeeperFlags};
 use super::{Gateway, GatewaySettings, LeaderAddress};
 use crate::{access, relay};
 use masters::MembersFile;
@@ -218,7 +218,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let advertised = advertised(&config, listener.local_addr()?).await;
     let (drivers, _sessions) = Drivers::start(gateway.clone(), directory, advertised, true)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
-    let _announcement = config.zookeeper.start(own, None, leadership)?;
+    let _announcement = zookeeper::start(&config.zookeeper, own, None, leadership)?;
     let stopping = gateway.clone();
     let shutdown = async move {
         shutdown.await;

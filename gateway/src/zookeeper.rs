@@ -7,10 +7,9 @@ use anyhow::{Context, ensure};
 use caprock_http::server;
 use caprock_process::supervise;
 use caprock_process::version::MESOS_VERSION;
-use caprock_raft_store::Leadership;
-pub use caprock_zookeeper::MesosMasters;
-use caprock_zookeeper::{Entry, ZkUrl};
-use clap::Args;
+use caprock_quorum::Leadership;
+use caprock_zookeeper::Entry;
+pub use caprock_zookeeper::{MesosMasters, ZooKeeperFlags};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -19,23 +18,6 @@ use tokio_util::task::AbortOnDropHandle;
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the list of the other masters is compared with the members and their IP addresses.
 const LIST_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Flags for master discovery through ZooKeeper.
-#[derive(Debug, Clone, Default, Args)]
-pub struct ZooKeeperFlags {
-    /// Address on which to emulate ZooKeeper for master discovery, such as 0.0.0.0:2181
-    #[arg(long, value_name = "IP:PORT", help_heading = "ZooKeeper")]
-    pub zk_listen: Option<SocketAddr>,
-    /// Register in an external ZooKeeper: a master while it is the leader, a gateway while the
-    /// cluster has a leader
-    #[arg(
-        long,
-        value_name = "zk://HOSTS/PATH",
-        hide_env_values = true,
-        help_heading = "ZooKeeper"
-    )]
-    pub zk_announce: Option<ZkUrl>,
-}
 
 /// What a master contributes to its entries. A gateway has none of it.
 #[derive(Debug)]
@@ -50,70 +32,68 @@ pub struct Member {
     pub mesos_masters: watch::Sender<MesosMasters>,
 }
 
-impl ZooKeeperFlags {
-    /// Directs frameworks to `address` until the handle is dropped. If its IP is unspecified, the
-    /// IP that the framework connected to is used.
-    pub fn start(
-        &self,
-        address: SocketAddr,
-        member: Option<Member>,
-        mut leadership: watch::Receiver<Leadership>,
-    ) -> anyhow::Result<AbortOnDropHandle<()>> {
-        let (usable, announced) = (watch::Sender::new(false), watch::Sender::new(false));
-        let is_member = member.is_some();
-        let others = match &member {
-            Some(member) if self.zk_listen.is_some() => other_masters(member, address),
-            // A gateway lists no masters, because its clients must stay with it.
-            _ => watch::channel(Vec::new()).1,
-        };
-        let (mut awaits_import, mesos_masters) = match member {
-            Some(member) => (member.awaits_import, member.mesos_masters),
-            None => (watch::channel(false).1, watch::Sender::default()),
-        };
-        let id = uuid::Uuid::new_v4().to_string();
-        let entry = move |dialled: IpAddr| {
-            let ip = ipv4(address.ip())
-                .or(ipv4(dialled))
-                .unwrap_or(Ipv4Addr::LOCALHOST);
-            entry_of(&id, ip, address.port())
-        };
-        if let Some(url) = &self.zk_announce {
-            ensure!(
-                ipv4(address.ip()).is_some(),
-                "--zk-announce needs the IPv4 address of this process: set it with --advertise"
-            );
-            let entry = entry(address.ip());
-            let (url, announced) = (url.clone(), announced.subscribe());
-            let announce = caprock_zookeeper::announce(url, entry, announced, mesos_masters);
-            tokio::spawn(supervise::essential("ZooKeeper announcement", announce));
-        }
-        if let Some(listen) = self.zk_listen {
-            let listener = server::bind(listen)
-                .with_context(|| format!("cannot listen on {listen} (--zk-listen)"))?;
-            let serve = caprock_zookeeper::serve(listener, usable.subscribe(), entry, others);
-            tokio::spawn(supervise::essential("ZooKeeper server", serve));
-        }
-        let follow = supervise::essential("ZooKeeper leadership", async move {
-            loop {
-                let led = leadership.wait_for(|now| now.leader().is_some());
-                let is_led = matches!(
-                    tokio::time::timeout(NO_LEADER_TIMEOUT, led).await,
-                    Ok(Ok(_))
-                );
-                let leads = leadership.borrow().leading_term().is_some();
-                let is_ready = !*awaits_import.borrow_and_update();
-                usable.send_replace(is_ready && is_led);
-                announced.send_replace(is_ready && if is_member { leads } else { is_led });
-                tokio::select! {
-                    changed = leadership.changed() => if changed.is_err() {
-                        return;
-                    },
-                    Ok(()) = awaits_import.changed() => {}
-                }
-            }
-        });
-        Ok(AbortOnDropHandle::new(tokio::spawn(follow)))
+/// Directs frameworks to `address` until the handle is dropped. If its IP is unspecified, the
+/// IP that the framework connected to is used.
+pub fn start(
+    flags: &ZooKeeperFlags,
+    address: SocketAddr,
+    member: Option<Member>,
+    mut leadership: watch::Receiver<Leadership>,
+) -> anyhow::Result<AbortOnDropHandle<()>> {
+    let (usable, announced) = (watch::Sender::new(false), watch::Sender::new(false));
+    let is_member = member.is_some();
+    let others = match &member {
+        Some(member) if flags.zk_listen.is_some() => other_masters(member, address),
+        // A gateway lists no masters, because its clients must stay with it.
+        _ => watch::channel(Vec::new()).1,
+    };
+    let (mut awaits_import, mesos_masters) = match member {
+        Some(member) => (member.awaits_import, member.mesos_masters),
+        None => (watch::channel(false).1, watch::Sender::default()),
+    };
+    let id = uuid::Uuid::new_v4().to_string();
+    let entry = move |dialled: IpAddr| {
+        let ip = ipv4(address.ip())
+            .or(ipv4(dialled))
+            .unwrap_or(Ipv4Addr::LOCALHOST);
+        entry_of(&id, ip, address.port())
+    };
+    if let Some(url) = &flags.zk_announce {
+        ensure!(
+            ipv4(address.ip()).is_some(),
+            "--zk-announce needs the IPv4 address of this process: set it with --advertise"
+        );
+        let entry = entry(address.ip());
+        let (url, announced) = (url.clone(), announced.subscribe());
+        let announce = caprock_zookeeper::announce(url, entry, announced, mesos_masters);
+        tokio::spawn(supervise::essential("ZooKeeper announcement", announce));
     }
+    if let Some(listen) = flags.zk_listen {
+        let listener = server::bind(listen)
+            .with_context(|| format!("cannot listen on {listen} (--zk-listen)"))?;
+        let serve = caprock_zookeeper::serve(listener, usable.subscribe(), entry, others);
+        tokio::spawn(supervise::essential("ZooKeeper server", serve));
+    }
+    let follow = supervise::essential("ZooKeeper leadership", async move {
+        loop {
+            let led = leadership.wait_for(|now| now.leader().is_some());
+            let is_led = matches!(
+                tokio::time::timeout(NO_LEADER_TIMEOUT, led).await,
+                Ok(Ok(_))
+            );
+            let leads = leadership.borrow().leading_term().is_some();
+            let is_ready = !*awaits_import.borrow_and_update();
+            usable.send_replace(is_ready && is_led);
+            announced.send_replace(is_ready && if is_member { leads } else { is_led });
+            tokio::select! {
+                changed = leadership.changed() => if changed.is_err() {
+                    return;
+                },
+                Ok(()) = awaits_import.changed() => {}
+            }
+        }
+    });
+    Ok(AbortOnDropHandle::new(tokio::spawn(follow)))
 }
 
 fn entry_of(id: &str, ip: Ipv4Addr, port: u16) -> Entry {

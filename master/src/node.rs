@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use caprock_gateway::libmesos::{self, Drivers};
+use caprock_gateway::zookeeper;
 use caprock_http::server;
 use caprock_master_access::{Acls, Authenticator};
 use caprock_master_driver::{discovery, jobs};
@@ -190,7 +191,7 @@ async fn run_until_disk_full(
     let members = master.store.member_addresses();
     let member = Some(master.takeover.member(&master.member.address, members));
     let own = advertised.unwrap_or(own);
-    let announcement = (config.zookeeper).start(own, member, master.store.leadership())?;
+    let announcement = zookeeper::start(&config.zookeeper, own, member, master.store.leadership())?;
     let mut chores = chores::start(&master, raft_threads.handle());
     let driver = driver.spawn();
     let jobs = jobs::spawn(Arc::clone(&master.job_runner), job_requests);

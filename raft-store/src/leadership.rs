@@ -19,8 +19,8 @@ use crate::membership::{epoch, formation};
 use crate::node::Node;
 use crate::node::writes::Author;
 use crate::peers::upgrade;
-use crate::status::{Leadership, Role, Status};
-use crate::{Leader, MemberId, ProposeError};
+use crate::status::{Role, Status};
+use crate::{Leader, Leadership, MemberId, ProposeError};
 
 /// How often a member without a working leader checks whether it has one again.
 const TICK: Duration = Duration::from_millis(20);

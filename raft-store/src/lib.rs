@@ -61,6 +61,7 @@ pub use backup::file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
 pub use caprock_quorum::ReplicationState;
 pub use caprock_quorum::seats::{Eviction, Intent, Move, Part, Reason, Step};
 pub use caprock_quorum::{Finding, HeldKeys, Key, KeyId, MemberId, MissingKey, Purpose, Remedy};
+pub use caprock_quorum::{Leader, Leadership, LeadershipId};
 pub use disk::free_space::wait_for_free_space;
 pub use election::departure::{Departure, LastContact};
 pub use error::{ApplyError, MemberError, OpenError, ProposeError, TransferError};
@@ -75,21 +76,12 @@ pub use membership::seats::Enrollment;
 pub use options::Options;
 pub use peers::keys::KeySource;
 pub use snapshot::CHUNK_BYTES_MAX;
-pub use status::{Leadership, LeadershipId, MemberStatus, Role, Status};
+pub use status::{MemberStatus, Role, Status};
 pub use store::{Proposed, Store};
 
 /// The default log filter for openraft, which would otherwise warn about every heartbeat that a
 /// dead member misses. Prepend it to the user's filter.
 pub const LOG_FILTER: &str = "openraft=error";
-
-/// The leader of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leader {
-    /// The leader's member ID.
-    pub member_id: MemberId,
-    /// The leader's `host:port` address.
-    pub address: String,
-}
 
 /// A position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

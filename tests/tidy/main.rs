@@ -319,9 +319,9 @@ fn crates_do_not_depend_on_large_ones_for_a_few_types() {
         ("caprock-job-file", &[runner, leader, allocator]),
         ("caprock-health", &[runner]),
         ("caprock-marathon", &[runner]),
-        ("caprock-master-state", &[runner]),
+        ("caprock-master-state", &[runner, "caprock-gateway"]),
         (runner, &[leader]),
-        ("caprock-gateway", &[leader]),
+        ("caprock-gateway", &[leader, "caprock-raft-store"]),
     ] {
         let needed = reachable(&edges, reader);
         assert!(needed.contains("caprock-model"), "{reader} was not read");

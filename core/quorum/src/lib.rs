@@ -19,6 +19,7 @@ pub mod epochs;
 pub mod faults;
 pub mod floor;
 mod keys;
+mod leadership;
 mod log_ends;
 pub mod outages;
 mod replication;
@@ -31,6 +32,7 @@ use std::collections::BTreeSet;
 
 pub use digests::{Finding, compare};
 pub use keys::{HeldKeys, Key, KeyId, Keys, MissingKey, Purpose, Remedy};
+pub use leadership::{Leader, Leadership, LeadershipId};
 pub use log_ends::LogEnds;
 pub use replication::ReplicationState;
 pub use survey::{Member, Obstacle, Survey, Unusable};

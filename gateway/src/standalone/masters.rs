@@ -16,7 +16,7 @@ use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{
     LeaderChange, QuorumStatusRequest, QuorumStatusResponse, WatchLeaderRequest,
 };
-use caprock_raft_store::{Leader, Leadership};
+use caprock_quorum::{Leader, Leadership};
 use caprock_tls::{Connector, Mode, Role, Tls};
 use parking_lot::Mutex;
 use tokio::sync::watch;

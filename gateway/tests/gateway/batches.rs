@@ -13,7 +13,7 @@ use caprock_master_api::headers::IDEMPOTENCY_KEY;
 use caprock_process::open_files::Rank;
 use caprock_proto::caprock::gateway::forwarding_server::{Forwarding, ForwardingServer};
 use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall};
-use caprock_raft_store::{Leader, Leadership};
+use caprock_quorum::{Leader, Leadership};
 use caprock_tls::{Mode, Role, Tls};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_gateway::{Gateway, GatewaySettings, LeaderAddress};
 use caprock_http::Reply;
-use caprock_raft_store::{Leader, Leadership};
+use caprock_quorum::{Leader, Leadership};
 use caprock_tls::{Mode, Role, Tls};
 use http::Request;
 use http_body_util::BodyExt;

@@ -23,7 +23,7 @@ use clap::{ArgAction, Args, FromArgMatches};
 
 pub use backups::BackupFlags;
 pub use bucket::BucketCredentials;
-pub use caprock_gateway::zookeeper::ZooKeeperFlags;
+pub use caprock_zookeeper::ZooKeeperFlags;
 pub use dns::DnsFlags;
 pub(crate) use dns::address as dns_address;
 pub use overload::AdmissionFlags;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::Leader;
-use crate::status::{Leadership, Status};
+use crate::status::Status;
+use crate::{Leader, Leadership};
 
 #[derive(Default)]
 pub(crate) struct Published {
