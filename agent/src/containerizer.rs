@@ -57,6 +57,7 @@ mod launchers;
 mod layering_test;
 mod lifecycle;
 mod limits;
+mod memory_low;
 mod namespaces;
 pub mod nested;
 mod oci_bundle;

@@ -13,6 +13,7 @@ use caprock_model::ContainerId;
 use parking_lot::Mutex;
 
 use super::limits::{self, Policy};
+use super::memory_low::Protector;
 use super::resizes::{Due, Resizes};
 use crate::config::{AgentConfig, Containers, Launcher};
 use crate::container::run_dir::{GroupRecord, RunDir};
@@ -33,6 +34,7 @@ pub struct Groups {
     /// Held while a cgroup is created or limited, so that the newest limits are applied last.
     changing: Mutex<()>,
     orphans: Mutex<Orphans>,
+    protector: Protector,
 }
 
 /// A cgroup to create.
@@ -65,6 +67,7 @@ impl Groups {
             total,
             megabytes: caprock_cgroups::total_memory() >> 20,
         });
+        let protector = Protector::start(all.clone())?;
         let orphans = Orphans::new(all, ORPHANED_AFTER);
         Ok(Self {
             hierarchies,
@@ -74,6 +77,7 @@ impl Groups {
             resizes: Mutex::default(),
             changing: Mutex::default(),
             orphans: Mutex::new(orphans),
+            protector,
         })
     }
 
@@ -212,6 +216,8 @@ impl Groups {
 
     fn limit(&self, record: &GroupRecord, resources: &ContainerResources) -> io::Result<()> {
         let limits = self.limits_of(resources, record.is_always_limited, record.is_confined);
-        self.hierarchies.group(&record.path).set(&limits)
+        self.hierarchies.group(&record.path).set(&limits)?;
+        self.protector.notify();
+        Ok(())
     }
 }

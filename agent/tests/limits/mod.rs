@@ -370,6 +370,29 @@ async fn containers_without_a_cgroup_are_recovered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn parent_cgroup_protects_the_requested_memory_of_a_new_task() {
+    if caprock_process::prerequisites::skip_without_root() {
+        return;
+    }
+    let mut world = world_with(&["--isolation=cgroups/cpu,cgroups/mem"]).await;
+    world.master.launch(command_task("t1", "sleep 1000"));
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
+    let task = group_of_only_container(&world);
+    let hierarchies = caprock_cgroups::Hierarchies::detect().unwrap();
+    let all = hierarchies.group(task.path().parent().unwrap());
+    let protected = |group: &Cgroup| group.usage().unwrap().statistics.mem_soft_limit_bytes;
+    assert_eq!(protected(&task), Some(32 << 20));
+    if all.bounds_protection() {
+        until("the request is protected", || {
+            protected(&all) >= protected(&task)
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unavailable_isolation_prevents_startup() {
     let work = tempfile::tempdir().unwrap();
     let address = "127.0.0.1:9".parse().unwrap();

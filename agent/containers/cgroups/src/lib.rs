@@ -32,6 +32,7 @@
 //! - **Memory.** The kernel reclaims and kills only within a cgroup that is at its limit. All
 //!   containers together get the host's memory minus a reserve of 1/16, between 256 MB and 1 GB.
 //!   Containers that exceed their request are killed first ([`Cgroup::oom_score`]).
+//!   Only the requests are protected from the rest of the host ([`Cgroup::protect_children`]).
 //! - **Processes.** All containers together get 15/16 of the kernel's process table, so that a
 //!   fork bomb cannot fill it.
 //! - **CPU.** Cgroups compete only with their siblings, so a container's shares matter only
@@ -56,6 +57,7 @@ mod mounts;
 mod oom;
 mod oom_score;
 mod orphans;
+mod protection;
 mod remove;
 mod share;
 mod soft_limit;

@@ -34,6 +34,7 @@ impl Hierarchies {
             .filter(|_| self.controls(Controller::Memory));
         limits.pids = limits.pids.filter(|_| self.controls(Controller::Pids));
         all.set_hard_limits(&limits)?;
+        all.protect_children()?;
         let launchers = all.child(LAUNCHERS);
         launchers.create()?;
         if self.controls(Controller::Cpu) {

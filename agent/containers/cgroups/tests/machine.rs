@@ -509,7 +509,53 @@ fn the_agent_keeps_its_share_of_the_machine() {
     assert_eq!(all.usage().unwrap().statistics.mem_limit_bytes, Some(limit));
 }
 
-/// This test is like the previous one, but with limits that are safe to reach.
+/// The test's cgroup stands for the machine, because the kernel applies the same rules below the
+/// cgroup that is short of memory.
+#[test]
+fn requested_memory_is_protected_from_the_rest_of_the_machine() {
+    let Some(mut test) = Group::new("protected") else {
+        return;
+    };
+    let hierarchies = Hierarchies::detect().unwrap();
+    let all = hierarchies.prepare(test.group.path().join("all")).unwrap();
+    // V1 has only a soft limit, which protects nothing.
+    if !all.bounds_protection() {
+        return;
+    }
+    let machine = Limits {
+        memory_bytes: Some(80 << 20),
+        ..Limits::default()
+    };
+    test.group.set(&machine).unwrap();
+    let (task, other) = (all.child("task"), test.group.child("other"));
+    task.create().unwrap();
+    other.create().unwrap();
+    let request = Limits {
+        memory_soft_bytes: Some(40 << 20),
+        ..Limits::default()
+    };
+    task.set(&request).unwrap();
+    // This is how an agent finds the containers that were running before it.
+    hierarchies.prepare(all.path()).unwrap();
+
+    // Reading a sparse file fills the cache without using the disk.
+    let directory = tempfile::tempdir_in("/var/tmp").unwrap();
+    for (group, megabytes) in [(&task, 24), (&other, 240)] {
+        let file = directory.path().join(megabytes.to_string());
+        let created = fs::File::create(&file).unwrap();
+        created.set_len(megabytes << 20).unwrap();
+        test.run_in(group, &format!("exec cat {}", file.display()));
+        test.wait();
+    }
+    let cached = task.memory().unwrap().unwrap().cache;
+    assert!(cached >= 22 << 20, "{cached}");
+
+    task.remove().unwrap();
+    all.protect_children().unwrap();
+    assert_eq!(all.usage().unwrap().statistics.mem_soft_limit_bytes, None);
+}
+
+/// This test is like that of the agent's share, but with limits that are safe to reach.
 #[test]
 fn containers_cannot_exhaust_the_hosts_memory_or_processes() {
     let Some(mut test) = Group::new("greedy") else {
