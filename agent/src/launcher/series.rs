@@ -29,11 +29,6 @@ use crate::container::view::View;
 
 /// This bounds the ledger, which stays until all of its sandboxes are deleted.
 const TASKS_MAX: u32 = 1_000;
-/// The next task gets a new cgroup if more memory than this is still charged to this one, for
-/// example for a file in `/dev/shm`. The kernel's counters lag by a few hundred kilobytes.
-const HELD_BYTES_MAX: u64 = 1 << 20;
-/// The same for caches, which the kernel drops when the next task needs the memory.
-const CACHE_BYTES_MAX: u64 = 4 << 20;
 /// The disk space for a run directory, which is written when a command may have filled the disk.
 const RESERVED_BYTES: usize = 128 << 10;
 
@@ -172,8 +167,7 @@ impl<'a> Series<'a> {
         let memory = self.kept.memory()?;
         let cpu = self.kept.cpu_time()?.unwrap_or_default();
         let used = meter::without_samples(command.start.elapsed(), memory, cpu);
-        let is_empty =
-            memory.is_some_and(|it| it.held <= HELD_BYTES_MAX && it.cache <= CACHE_BYTES_MAX);
+        let is_empty = memory.map_or(Ok(false), |it| self.kept.is_empty(it))?;
         let is_clean = is_empty && self.kept.reset().is_ok();
         Ok(Some((ShortExit { pid, status, used }, is_clean)))
     }

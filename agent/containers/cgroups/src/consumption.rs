@@ -105,9 +105,7 @@ mod tests {
     use super::*;
     use crate::test_support::Unified;
 
-    #[test]
-    fn kept_cgroup_counts_from_its_last_reset_and_notices_an_oom_kill() {
-        let tree = Unified::new("cpu memory");
+    fn kept_in(tree: &Unified) -> crate::Kept {
         for group in ["c1", "launchers"] {
             tree.file(&format!("{group}/leaf/cgroup.procs"), "");
             tree.file(&format!("{group}/memory.low"), "0");
@@ -115,11 +113,28 @@ mod tests {
         }
         tree.file("c1/cpu.stat", "usage_usec 3000");
         tree.file("c1/memory.stat", "anon 1000\nfile 2000");
+        tree.file("c1/memory.current", "3000");
         tree.file("c1/memory.events", "oom_kill 0");
         // Before Linux 6.12, this file can be opened for writing, but every write fails.
         std::os::unix::fs::symlink("/dev/full", tree.path("c1/memory.peak")).unwrap();
         let group = |name: &str| tree.hierarchies().group(name).plain();
-        let kept = crate::Kept::open(&group("c1"), &group("launchers")).unwrap();
+        crate::Kept::open(&group("c1"), &group("launchers")).unwrap()
+    }
+
+    #[test]
+    fn kept_cgroup_is_not_empty_while_its_statistics_lag() {
+        let tree = Unified::new("cpu memory");
+        let kept = kept_in(&tree);
+        let is_empty = || kept.is_empty(kept.memory().unwrap().unwrap()).unwrap();
+        assert!(is_empty());
+        tree.file("c1/memory.current", "16000000");
+        assert!(!is_empty());
+    }
+
+    #[test]
+    fn kept_cgroup_counts_from_its_last_reset_and_notices_an_oom_kill() {
+        let tree = Unified::new("cpu memory");
+        let kept = kept_in(&tree);
         assert_eq!(kept.cpu_time().unwrap(), Some(Duration::from_millis(3)));
         assert!(kept.is_intact().unwrap());
 

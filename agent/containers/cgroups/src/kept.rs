@@ -19,6 +19,10 @@ use crate::files::{self, named, value_of};
 const READ_BYTES: usize = 8 << 10;
 /// The number of links to a directory without subdirectories.
 const LINKS_WITHOUT_CHILDREN: u64 = 2;
+/// The most memory that a command may leave to the next one, for example in `/dev/shm`.
+const HELD_BYTES_MAX: u64 = 1 << 20;
+/// The same for caches, which the kernel drops when the next command needs the memory.
+const CACHE_BYTES_MAX: u64 = 4 << 20;
 
 /// The open files of a cgroup. Its counters start at the last [`Kept::reset`].
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub struct Kept {
     dirs: Vec<Open>,
     cpu: (Version, Open),
     statistics: (Version, Open),
+    /// The memory that counts against the limit.
+    charged: Open,
     kernel_memory: Option<Open>,
     oom_kills: Open,
     peak: Option<Open>,
@@ -53,9 +59,9 @@ impl Kept {
         // Root can also open a read-only file of a cgroup for writing, so only a write proves it.
         let resettable = Open::writable(peak.clone()).ok();
         let resettable = resettable.filter(|file| file.write("0").is_ok());
-        let oom_kills = match version {
-            Version::V1 => "memory.oom_control",
-            Version::V2 => "memory.events",
+        let (oom_kills, charged) = match version {
+            Version::V1 => ("memory.oom_control", "memory.usage_in_bytes"),
+            Version::V2 => ("memory.events", "memory.current"),
         };
         let opened_dirs = dirs.iter().map(|(_, dir)| Open::new(dir.clone()));
         Ok(Self {
@@ -68,6 +74,7 @@ impl Kept {
                 Open::new(cpu.join(consumption::cpu_file(cpu_version)))?,
             ),
             statistics: (version, Open::new(memory.join(MEMORY_STATISTICS))?),
+            charged: Open::new(memory.join(charged))?,
             kernel_memory: Open::if_there(memory.join(KERNEL_MEMORY))?,
             oom_kills: Open::new(memory.join(oom_kills))?,
             can_reset_peak: resettable.is_some(),
@@ -133,6 +140,16 @@ impl Kept {
             memory.peak = (resident > 0).then_some(estimate);
         }
         Ok(memory)
+    }
+
+    /// Returns whether the last command has left so little memory that another one may follow.
+    ///
+    /// The statistics in `memory` can lag by 64 pages for each CPU, which is 16 MB with 64 CPUs.
+    /// The charged memory is never too low, so it decides, and they can only object.
+    pub fn is_empty(&self, memory: Memory) -> io::Result<bool> {
+        let charged = number_in(Some(&self.charged))?;
+        let is_low = charged.is_some_and(|it| it <= HELD_BYTES_MAX + CACHE_BYTES_MAX);
+        Ok(is_low && memory.held <= HELD_BYTES_MAX && memory.cache <= CACHE_BYTES_MAX)
     }
 
     /// Starts the counters again for the next command.

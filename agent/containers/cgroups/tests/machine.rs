@@ -415,6 +415,28 @@ fn kept_cgroup_measures_each_command_and_notices_a_child_cgroup() {
 }
 
 #[test]
+fn kept_cgroup_is_not_empty_with_charged_memory_that_its_statistics_omit() {
+    let Some(mut test) = Group::new("left") else {
+        return;
+    };
+    let [group, home] = ["command", "home"].map(|name| test.group.child(name).plain());
+    for it in [&group, &home] {
+        it.create().unwrap();
+    }
+    let kept = Kept::open(&group, &home).unwrap();
+    // With many CPUs, the kernel may still report these statistics after the command.
+    let before = kept.memory().unwrap().unwrap();
+    assert!(kept.is_empty(before).unwrap());
+    let file = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();
+    let script = format!("head -c 12000000 /dev/zero >{}", file.path().display());
+    test.run_in(&group, &script);
+    test.wait();
+    assert!(!kept.is_empty(before).unwrap());
+    drop(file);
+    until("the memory is free", || kept.is_empty(before).unwrap());
+}
+
+#[test]
 fn cgroups_that_a_container_created_are_removed_with_it() {
     let Some(mut test) = Group::new("below") else {
         return;
