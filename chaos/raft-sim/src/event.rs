@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use caprock_raft_store::{LogIndex, MemberId, Role};
+use caprock_raft_store::{LeadershipId, LogIndex, MemberId, Role};
 use caprock_registry::Registry;
 
 use crate::call::Operation;
@@ -59,6 +59,21 @@ pub enum What {
         life: u64,
         view: View,
     },
+    /// A leadership of this member has begun.
+    Leads {
+        member: MemberId,
+        leadership: LeadershipId,
+    },
+    /// The member keeps its leadership, although it has had no lease for so many lease periods.
+    LeadsWithoutLease { member: MemberId, leases: u64 },
+    /// The member submits a proposal, whose number is unique.
+    Proposed {
+        member: MemberId,
+        leadership: LeadershipId,
+        proposal: u64,
+    },
+    /// The store has returned the result of a proposal.
+    Resolved { proposal: u64, fate: Fate },
     /// A command was applied to a member's registry.
     Applied(Applied),
     /// A member's registry was replaced by that of a snapshot.
@@ -89,6 +104,17 @@ pub enum What {
     Note(String),
 }
 
+/// The result of a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// It was applied at this index.
+    Applied(u64),
+    /// It was refused.
+    NotLogged,
+    /// It may still be applied.
+    Unknown,
+}
+
 /// A command that was applied.
 #[derive(Clone, Debug)]
 pub struct Applied {
@@ -98,6 +124,8 @@ pub struct Applied {
     pub index: u64,
     /// The term of the entry.
     pub term: u64,
+    /// The number of its proposal. The store's own commands have none.
+    pub proposal: Option<u64>,
     /// Its idempotency key.
     pub key: String,
     /// A hash of the command's bytes.
@@ -146,6 +174,14 @@ impl fmt::Display for What {
             Self::Crashed { member, disk } => write!(f, "m{member} crashes, {disk}"),
             Self::Stopped { member, reason } => write!(f, "m{member} stops: {reason}"),
             Self::Status { member, view, .. } => write!(f, "m{member} {view}"),
+            Self::Leads { member, leadership } => write!(f, "m{member} begins {leadership:?}"),
+            Self::LeadsWithoutLease { member, leases } => {
+                write!(f, "m{member} has led without a lease for {leases} periods")
+            }
+            Self::Proposed {
+                member, proposal, ..
+            } => write!(f, "m{member} submits #{proposal}"),
+            Self::Resolved { proposal, fate } => write!(f, "#{proposal} is {fate:?}"),
             Self::Applied(applied) => write!(f, "{applied}"),
             Self::Restored { member, registry } => {
                 write!(f, "m{member} restores a snapshot of {}", registry.applied())
@@ -197,6 +233,9 @@ impl fmt::Display for Applied {
             "m{} applies {} of term {}",
             self.member, self.index, self.term
         )?;
+        if let Some(proposal) = self.proposal {
+            write!(f, " #{proposal}")?;
+        }
         write!(f, " {} {:016x}", self.key, self.hash)?;
         if let Some(first) = self.first {
             write!(f, " again, first at {first}")?;

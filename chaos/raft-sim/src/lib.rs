@@ -19,7 +19,7 @@
 //! Each run needs its own process, because some libraries keep random state between runs on one
 //! thread. `batch` starts a process for each seed.
 //!
-//! Reading order: `run`, `plan`, `world`, `member`, `machine`, `disks`, `nemesis` with
+//! Reading order: `run`, `plan`, `world`, `member`, `leading`, `machine`, `disks`, `nemesis` with
 //! `network`, `uplink`, `narrow` and `aim`, `ailments`, `client`, `workload`, `operator`, `event`,
 //! then `oracles`, one file for each promise. `recovery` is a scenario with a script of its own.
 
@@ -32,6 +32,7 @@ mod disks;
 mod event;
 pub mod faults;
 mod large_entries;
+mod leading;
 mod machine;
 mod member;
 mod narrow;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::event::{Applied, What};
 use crate::faults::{self, Fault};
+use crate::leading::Stamp;
 use crate::world::World;
 
 /// The chunk size is small, so that a snapshot has many chunks.
@@ -62,6 +63,7 @@ impl Machine {
         };
         let mut entry =
             Entry::decode(committed.command.clone()).map_err(|error| unreadable(&error))?;
+        let stamp = Stamp::decode(committed.command.clone()).map_err(|error| unreadable(&error))?;
         let key = entry.idempotency_key.clone();
         let repeated = self.registry.remembered(&key).is_some();
         if repeated && faults::is(Fault::KeysForgotten) {
@@ -73,6 +75,7 @@ impl Machine {
             member: self.member,
             index: committed.index.0,
             term: committed.term,
+            proposal: stamp.proposal,
             key,
             hash: hash(&committed.command),
             first: first_of(&outcome),

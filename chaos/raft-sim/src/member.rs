@@ -22,6 +22,7 @@ use crate::call::{
 };
 use crate::event::{View, What};
 use crate::large_entries;
+use crate::leading::{self, STAMP_BYTES};
 use crate::machine::{Machine, Shared, first_of, rejection_of};
 use crate::world::World;
 
@@ -55,7 +56,8 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
         registry,
         world.clone(),
     ));
-    tokio::spawn(watch_lease(id, store.clone(), world.clone()));
+    tokio::spawn(leading::serve(store.clone(), world.clone()));
+    tokio::spawn(leading::watch_lease(store.clone(), world.clone()));
     tokio::spawn(watch_status(id, life, store.clone(), world.clone()));
     tokio::spawn(compare_digests(store.clone(), world.clone()));
     let reason = store.failed().await;
@@ -127,13 +129,6 @@ async fn compare_digests(store: Store<Machine>, world: World) {
     }
 }
 
-async fn watch_lease(id: MemberId, store: Store<Machine>, world: World) {
-    loop {
-        world.set_lease(id, store.has_quorum_lease());
-        tokio::time::sleep(Duration::from_millis(1)).await;
-    }
-}
-
 async fn watch_status(member: MemberId, life: u64, store: Store<Machine>, world: World) {
     let mut watch = store.watch();
     let mut before = None;
@@ -187,7 +182,7 @@ async fn serve_clients(
             // The client handles a broken connection.
             if let Ok(request) = receive(&mut stream).await {
                 let is_write = matches!(request, Request::Write(_));
-                let response = answer(&store, &registry, request).await;
+                let response = answer(&store, &registry, &world, request).await;
                 if is_write && matches!(response, Response::NotLeader(_)) {
                     let status = store.status();
                     if status.is_leader() {
@@ -202,11 +197,17 @@ async fn serve_clients(
     }
 }
 
-async fn answer(store: &Store<Machine>, registry: &Shared, request: Request) -> Response {
+async fn answer(
+    store: &Store<Machine>,
+    registry: &Shared,
+    world: &World,
+    request: Request,
+) -> Response {
     match request {
-        Request::Write(entry) => write(store, Bytes::from(entry)).await,
+        Request::Write(entry) => write(store, world, &entry).await,
         Request::WriteLarge { number, bytes } => {
-            write(store, large_entries::entry(number, bytes)).await
+            let entry = large_entries::entry(number, bytes - STAMP_BYTES);
+            write(store, world, &entry).await
         }
         Request::Read { role } => read(store, registry, &role).await,
         Request::AddLearner { id } => changed(store.add_learner(id, address(id)).await),
@@ -282,8 +283,8 @@ fn roster(store: &Store<Machine>) -> Response {
     })
 }
 
-async fn write(store: &Store<Machine>, entry: Bytes) -> Response {
-    match store.propose(entry).await {
+async fn write(store: &Store<Machine>, world: &World, entry: &[u8]) -> Response {
+    match leading::propose(store, world, entry).await {
         Ok(proposed) => Response::Written {
             index: proposed.index.0,
             first: first_of(&proposed.outcome),

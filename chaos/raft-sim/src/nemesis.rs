@@ -1,6 +1,7 @@
 //! Injects the faults that the seed chooses: network partitions, lost packets, crashes with data
 //! loss, and slow or hung disks. From `heal_at_ms` on, there are no faults.
 
+mod hung_majority;
 mod outage;
 mod witnesses;
 
@@ -68,6 +69,7 @@ pub struct Nemesis {
     next_fault_ms: u64,
     next_wipe_ms: Option<u64>,
     next_rollback_ms: Option<u64>,
+    next_hang_ms: Option<u64>,
     /// The member whose disk was copied for a later rollback.
     imaged: Option<MemberId>,
     leader: Option<MemberId>,
@@ -90,6 +92,7 @@ impl Nemesis {
             next_fault_ms: plan.faults_from_ms,
             next_wipe_ms: plan.wipe_from_ms,
             next_rollback_ms: plan.rollback_from_ms,
+            next_hang_ms: plan.hang_from_ms,
             imaged: None,
             plan,
             world,
@@ -245,6 +248,9 @@ impl Nemesis {
     }
 
     fn strike(&mut self, sim: &Sim<'_>, now_ms: u64) {
+        if self.hang_majority(sim, now_ms) {
+            return;
+        }
         if self.plan.timers == Timers::Lowered && self.rng.chance(40) {
             return self.restart_behind_the_leader(sim, now_ms);
         }

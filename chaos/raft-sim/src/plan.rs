@@ -103,6 +103,8 @@ pub struct Plan {
     pub snapshot_every_bytes: u64,
     /// If set, a member's disk is rolled back after this time. Only in runs that lose no disk.
     pub rollback_from_ms: Option<u64>,
+    /// If set, all followers hang after this time, in place of a random fault.
+    pub hang_from_ms: Option<u64>,
     /// The timers of the members.
     pub timers: Timers,
     /// The kind of run.
@@ -127,6 +129,7 @@ impl Plan {
         let lossy = rng.chance(30);
         let slow_disk = rng.chance(25);
         let mut spares_rng = Rng::new(seed).fork(7);
+        let mut hang_rng = Rng::new(seed).fork(8);
         let plan = Self {
             seed,
             members: if rng.chance(70) { 3 } else { 5 },
@@ -153,6 +156,7 @@ impl Plan {
             changes_members: rng.chance(75),
             snapshot_every_bytes: if rng.chance(30) { 2_000 } else { 1 << 24 },
             rollback_from_ms: rng.chance(60).then(|| rng.between(5_000, 12_500)),
+            hang_from_ms: hang_rng.chance(40).then(|| hang_rng.between(1_500, 8_000)),
             timers: Timers::choose(&mut rng),
             scenario: Scenario::Faults,
             bytes_per_second: None,

@@ -57,6 +57,14 @@ impl Timers {
 }
 
 impl MemberTimers {
+    /// Returns the lease by which the store measures its waits.
+    pub(crate) fn lease_ms(self) -> u64 {
+        match self {
+            Self::Adaptive => Options::default().election_timeout_ms.1,
+            Self::Fixed(ms) => ms,
+        }
+    }
+
     /// Sets these timers in a member's options.
     pub(crate) fn apply(self, options: &mut Options) {
         match self {

@@ -63,6 +63,7 @@ struct Inner {
     found_differing: BTreeSet<MemberId>,
     are_votes_moving: bool,
     idle_clients: u64,
+    proposals: u64,
 }
 
 #[derive(Debug)]
@@ -97,6 +98,7 @@ impl World {
             found_differing: BTreeSet::new(),
             are_votes_moving: false,
             idle_clients: 0,
+            proposals: 0,
         })))
     }
 
@@ -120,6 +122,13 @@ impl World {
         let mut inner = self.0.lock();
         let at_ms = inner.now_ms;
         inner.events.push(Event { at_ms, what });
+    }
+
+    /// Returns a number for a proposal, which is higher than all earlier ones.
+    pub fn next_proposal(&self) -> u64 {
+        let mut inner = self.0.lock();
+        inner.proposals += 1;
+        inner.proposals
     }
 
     /// Takes the events since the last call.

@@ -1,4 +1,17 @@
 //! The oracles, one file per property. They see every event in order, and the final state.
+//!
+//! `caprock-sim` replaces the store with a model, whose assumptions are listed in
+//! `chaos/sim/src/quorum.rs`. These oracles check them on the real store:
+//!
+//! | Assumptions | Oracles |
+//! |---|---|
+//! | `one_log` | `agreement`, `monotone` |
+//! | `durable` | `acknowledged` |
+//! | `one_leader` | `one_leader`, `monotone` |
+//! | `new_serial`, `new_term_after_restart` | `leaderships` |
+//! | `caught_up`, `no_late_entry`, `deposed` | `leaderships` |
+//! | `own_leadership`, `in_order`, `true_success`, `true_refusal`, `answered` | `proposals` |
+//! | `progress` | `progress`, `liveness`, because clients write only through a leadership |
 
 mod acknowledged;
 mod agreement;
@@ -8,11 +21,13 @@ mod converged;
 mod differing;
 mod exactly_once;
 mod history;
+mod leaderships;
 mod linearizable;
 mod liveness;
 mod monotone;
 mod one_leader;
 mod progress;
+mod proposals;
 mod replaced;
 mod seats;
 mod sound;
@@ -90,6 +105,8 @@ impl Oracles {
                 Box::new(contiguous_log::ContiguousLog),
                 Box::new(replaced::Replaced::default()),
                 Box::new(differing::DifferingStops::default()),
+                Box::new(leaderships::Leaderships::default()),
+                Box::new(proposals::Proposals::default()),
             ],
         };
         if !plan.has_random_faults() {

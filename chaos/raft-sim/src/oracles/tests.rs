@@ -45,6 +45,7 @@ fn applies(member: MemberId, index: u64) -> What {
         member,
         index,
         term: 1,
+        proposal: None,
         key: String::new(),
         hash: 0,
         first: None,

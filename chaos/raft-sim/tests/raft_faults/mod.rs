@@ -5,6 +5,7 @@
 use std::process::Command;
 
 const PROGRESS: &str = "a usable majority commits";
+const WHOLE_LOG: &str = "a leadership knows its whole log";
 const WITH_SPARES: &str = "--spares --scenario=faults";
 
 /// Runs seeds with the fault until one fails, which must violate the given property.
@@ -133,4 +134,14 @@ fn voter_that_never_gets_its_vote_back_is_found() {
 #[test]
 fn eviction_that_shrinks_the_quorum_is_found() {
     finds("SeatNotInherited", "--group", "has lost a seat");
+}
+
+#[test]
+fn leadership_that_resumes_before_its_log_is_applied_is_found() {
+    finds("ResumedEarly", "--scenario=faults --from=9", WHOLE_LOG);
+}
+
+#[test]
+fn proposal_that_outlives_its_leadership_is_found() {
+    finds("EndedLeadershipWrites", "--scenario=faults", WHOLE_LOG);
 }
