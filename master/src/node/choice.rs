@@ -67,9 +67,9 @@ pub(super) fn check(config: &MasterConfig) -> anyhow::Result<Checked> {
         let masters = config.quorum.values().map(String::as_str);
         advise_opening(config.listen, masters.chain(agents))
     };
-    let page = manual::locate("docs/operating/upgrading.md");
+    let page = manual::locate("docs/changelog/0.9.0.md");
     bail!(InvalidSetting(format!(
-        "{advice}\nThe cluster's data is unchanged, so the previous version can still start. \
+        "{advice}\nThe cluster's data is unchanged, so its old binary can still start. \
          See {page}"
     )))
 }
@@ -95,7 +95,7 @@ fn advise_opening<'a>(listen: SocketAddr, known: impl Iterator<Item = &'a str>) 
     format!(
         "this cluster has admitted callers without credentials, which this version does only on \
          request. To keep it running as it is, start every master with this flag:\n  \
-         --open={value}\nor with this variable, which the previous version ignores:\n  \
+         --open={value}\nor with this variable, which the old binary ignores:\n  \
          CAPROCK_OPEN={value}{narrower}\nAfter the upgrade, `caprock cluster close` closes the \
          cluster without losing a task."
     )
