@@ -72,7 +72,7 @@ def check_upgrade_keeps_settings(system: System) -> None:
 def check_low_pin_prevents_an_upgrade(system: System, package: Path) -> None:
     version = Host().run(["dpkg-deb", "--field", package, "Version"])
     for file, pin in [
-        ("/etc/caprock/master.toml", "pin-revision = 9"),
+        ("/etc/caprock/master.toml", "pin-revision = 11"),
         (f"{MASTER_OVERRIDES}/pin.conf", "Environment=CAPROCK_PIN_REVISION=8"),
     ]:
         system.run(f"mkdir -p {MASTER_OVERRIDES}; echo '{pin}' >>{file}")
@@ -94,8 +94,9 @@ def check_old_cluster_prevents_an_upgrade(master: Machine) -> None:
     without_acls = master.attempt(f"sh {script} upgrade 0.8.0")
     assert without_acls.returncode != 0
     assert '"principals": ["root"]' in without_acls.stderr
+    master.run("""echo 'acls = "{}"' >>/etc/caprock/master.toml""")
     refusals = {
-        f"sh {script} upgrade 0.7.0": "the master runs 0.7.0",
+        f"sh {script} upgrade 0.8.0": "the master runs 0.8.0",
         f"sh /tmp/later upgrade {version}": "the cluster has log revision",
     }
     for command, reason in refusals.items():
@@ -104,7 +105,6 @@ def check_old_cluster_prevents_an_upgrade(master: Machine) -> None:
         assert reason in refused.stderr
         assert "stop all masters" in refused.stderr
     master.run("systemctl stop caprock-master")
-    master.run("""echo 'acls = "{}"' >>/etc/caprock/master.toml""")
     for command in refusals:
         master.run(command)
 
