@@ -48,6 +48,7 @@ struct Service {
 fn message(message: from_master::Message) -> FromMaster {
     FromMaster {
         term: TERM,
+        serial: 1,
         epoch: 1,
         message: Some(message),
         leader_id: 0,

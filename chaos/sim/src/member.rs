@@ -192,7 +192,14 @@ impl World {
                 self.announce(other);
             }
         }
-        self.step_member(member, Input::Elected { term, master });
+        self.step_member(
+            member,
+            Input::Elected {
+                term,
+                serial: term,
+                master,
+            },
+        );
         self.start_runner(member);
         self.observe_office(member);
     }
@@ -254,6 +261,7 @@ impl World {
         let term = state.office.unwrap_or(state.known_term);
         let message = FromMaster {
             term,
+            serial: state.office.unwrap_or(0),
             epoch: 1,
             leader_id: state.office.map_or(0, |_| member as u64 + 1),
             message: Some(message),

@@ -70,7 +70,7 @@ impl Agent {
         let candidates = self.links.iter().filter_map(|(link, found)| {
             let leadership = found
                 .leadership
-                .filter(|leadership| *leadership >= highest)?;
+                .filter(|leadership| leadership.rank >= highest)?;
             Some((leadership, *link))
         });
         let Some((leadership, link)) = candidates.max() else {
@@ -177,12 +177,12 @@ impl Agent {
         };
         let now = self.now;
         let exits = self.establish(attached.master_id, silence);
-        self.note_in_sync(leadership.epoch);
+        self.note_in_sync(leadership.rank.epoch);
         self.wake(now + silence, TimerKey::MasterSilence);
         self.log(
             LogLine::info("registered with the leader")
                 .agent(&self.identity.agent_id)
-                .leadership(leadership.epoch, leadership.term),
+                .leadership(leadership.rank.epoch, leadership.rank.term),
         );
         for exited in exits {
             self.send_to_leader(from_agent::Message::ExecutorExited(exited));
@@ -312,26 +312,27 @@ impl Agent {
         // A report that corrects an earlier one must be sent in full, not as a digest.
         *fully |= !exits.is_empty();
         exits.clear();
-        let (link, term, fully) = (*link, leadership.term, *fully);
+        let (link, leadership, fully) = (*link, *leadership, *fully);
         let message = match fully {
-            true => from_agent::Message::Attach(self.fit_report(self.full_report(term))),
-            false => from_agent::Message::Confirm(self.confirmation(term)),
+            true => from_agent::Message::Attach(self.fit_report(self.full_report(leadership))),
+            false => from_agent::Message::Confirm(self.confirmation(leadership)),
         };
         self.send_health();
         self.send_to_master(link, message);
     }
 
-    fn full_report(&self, term: u64) -> Attach {
+    fn full_report(&self, leadership: Leadership) -> Attach {
         let report = |(framework, executor, task)| self.reported_task(framework, executor, task);
         Attach {
             tasks: self.tasks_to_report().map(report).collect(),
-            term,
+            term: leadership.rank.term,
+            serial: leadership.serial,
             ..self.report_without_tasks()
         }
     }
 
     /// Computes the digest of the full report without copying every task into one.
-    fn confirmation(&self, term: u64) -> Confirm {
+    fn confirmation(&self, leadership: Leadership) -> Confirm {
         let report = self.report_without_tasks();
         let tasks = self.tasks_to_report().map(|(framework, _, task)| {
             let id = task.info.task_id.value.as_str();
@@ -344,7 +345,8 @@ impl Agent {
         Confirm {
             agent_id: report.agent_id.clone(),
             digest: inventory.digest().to_vec().into(),
-            term,
+            term: leadership.rank.term,
+            serial: leadership.serial,
         }
     }
 

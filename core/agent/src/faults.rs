@@ -13,6 +13,8 @@ caprock_model::declare_faults! {
     RelaunchAfterReboot,
     /// The agent accepts orders from leaders of earlier terms.
     ObeyTheDeposed,
+    /// The agent stays attached to a leader that has resumed in the same term.
+    IgnoreResumptions,
     /// The agent keeps resending acknowledged updates.
     RepeatUpdates,
     /// The agent never resends an update.

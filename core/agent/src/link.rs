@@ -8,7 +8,8 @@ use caprock_proto::caprock::session::{from_agent, from_master};
 use caprock_proto::mesos::v1::FrameworkInfo;
 
 use crate::agent::Agent;
-use crate::fence::{Leadership, Sender};
+use crate::faults::{self, Fault};
+use crate::fence::{Leadership, Rank, Sender};
 use crate::input::LinkId;
 
 /// An open session.
@@ -80,11 +81,16 @@ impl Agent {
         if !self.links.contains_key(&link) {
             return;
         }
+        let rank = Rank {
+            epoch: message.epoch,
+            term: message.term,
+        };
+        let serial = match faults::is(Fault::IgnoreResumptions) {
+            true => 0,
+            false => message.serial,
+        };
         let sender = Sender {
-            leadership: Leadership {
-                epoch: message.epoch,
-                term: message.term,
-            },
+            leadership: Leadership { rank, serial },
             leader_id: message.leader_id,
         };
         match message.message {
@@ -142,25 +148,23 @@ impl Agent {
         self.set_leadership(link, leads.then_some(leadership));
         if let Some(found) = self.links.get_mut(&link) {
             let follows = !standing.is_leader && !standing.cluster_id.is_empty();
-            found.follower_epoch = follows.then_some(leadership.epoch);
+            found.follower_epoch = follows.then_some(leadership.rank.epoch);
             // The follower may have been the leader in the meantime, which discards all notices.
             if follows && self.in_sync_with == found.follower_epoch {
                 found.knows_of_sync = false;
             }
         }
-        let here = self
-            .attachment
-            .as_ref()
-            .filter(|attachment| attachment.link == link);
-        if here.is_some_and(|attachment| !leads || attachment.leadership != leadership) {
-            self.detach();
-        }
         self.try_attach();
     }
 
+    /// Records the leadership of a link's master, and ends an attachment to any other one.
     fn set_leadership(&mut self, link: LinkId, leadership: Option<Leadership>) {
         if let Some(found) = self.links.get_mut(&link) {
             found.leadership = leadership;
+        }
+        let here = self.attachment.as_ref().filter(|it| it.link == link);
+        if here.is_some_and(|attachment| Some(attachment.leadership) != leadership) {
+            self.detach();
         }
     }
 
@@ -174,6 +178,12 @@ impl Agent {
         if self.fence.refuses(sender) {
             return;
         }
+        // A master that has stopped leading also pings, possibly before it has sent its Standing.
+        let claimed = self.links.get(&link).and_then(|it| it.leadership);
+        if claimed.is_some_and(|it| it != sender.leadership) {
+            self.set_leadership(link, None);
+            return self.try_attach();
+        }
         self.note_leader_contact(link);
         if self.attachment.is_none() && !ping.attached {
             return self.try_attach();
@@ -183,7 +193,7 @@ impl Agent {
             .as_ref()
             .is_some_and(|attachment| attachment.link == link && attachment.is_established());
         if attached_here && ping.attached {
-            self.note_in_sync(sender.leadership.epoch);
+            self.note_in_sync(sender.leadership.rank.epoch);
             self.note_launches_resent();
         } else if attached_here {
             self.warn("the leader does not consider this agent registered; reregistering");

@@ -21,7 +21,7 @@ impl Agent {
             let (master_id, since) = attachment.established()?;
             Some(AttachedView {
                 link: attachment.link,
-                term: attachment.leadership.term,
+                term: attachment.leadership.rank.term,
                 master_id: master_id.to_string(),
                 since,
             })

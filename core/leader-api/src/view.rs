@@ -20,6 +20,9 @@ use crate::sessions::{AgentSessionId, Term};
 #[derive(Debug, Clone, Default)]
 pub struct LeaderView {
     pub term: Term,
+    /// Identifies the leadership within this process, which the term does not. It is 0 in the empty
+    /// view of a follower.
+    pub serial: u64,
     pub elected_at: Millis,
     /// The sum of the leader's pauses. `announced_by`, `silent_agents` and the deadlines of
     /// frameworks are running times, which are behind the timestamps by this much.

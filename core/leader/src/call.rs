@@ -103,10 +103,12 @@ impl LeaderState {
         self.dispatch(cx, &admitted, kind, call);
     }
 
-    /// Rejects a call that a gateway addressed to another term. Either the call was delayed, or
+    /// Rejects a call that is addressed to another leadership. Either the call was delayed, or
     /// this leader was deposed and does not know it yet.
     pub(crate) fn fence(&self, cx: &mut StepContext<'_>, caller: &Caller) -> Result<(), Reply> {
-        if caller.term.is_none_or(|term| term == self.term) {
+        if caller.term.is_none_or(|term| term == self.term)
+            && caller.serial.is_none_or(|serial| serial == self.serial)
+        {
             return Ok(());
         }
         cx.metrics.count(metrics::FENCED_CALLS);

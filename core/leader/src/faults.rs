@@ -43,6 +43,8 @@ caprock_model::declare_faults! {
     ShutDownAtOnce,
     /// The launch of a job is committed for an agent that has not answered recently.
     LaunchUnasked,
+    /// A leader that has resumed in the same term accepts a report from before the gap.
+    TrustEarlierReports,
 
     // Unit tests and end-to-end tests (script/chaos/broken-promises) detect the following faults.
 

@@ -1,5 +1,5 @@
 //! Generates IDs for new frameworks, agents and offers. Each begins with the master ID, which is
-//! random and unique to the term, so the IDs of later terms cannot be predicted.
+//! random and unique to the leadership, so the IDs of later ones cannot be predicted.
 
 use caprock_model::{AgentId, FrameworkId, OfferId};
 use caprock_proto::mesos::v1::MasterInfo;

@@ -74,6 +74,8 @@ pub struct Caller {
     pub stream_id: Option<String>,
     /// The term that the call is addressed to. `None` accepts any term.
     pub term: Option<Term>,
+    /// The leadership within that term. A gateway needs none, because it names its stream.
+    pub serial: Option<u64>,
     /// A key chosen by the sender that is the same for all retries of one call.
     pub idempotency_key: Option<String>,
     /// Whether this master generated the key, so that no different call can have it.
@@ -109,10 +111,14 @@ pub struct Caller {
 )]
 #[derive(Debug)]
 pub enum Input {
-    /// This member is the leader of `term` and has applied all earlier entries.
+    /// This member begins a leadership in `term`. It has applied all earlier entries, and no
+    /// proposal of an earlier leadership can still be applied.
     Elected {
         term: Term,
-        /// The master's details for this term: a new random ID, and its address, hostname and
+        /// Increases with each leadership of this process, from 1. A leader that loses and regains
+        /// its quorum has several in one term, and keeps nothing from one to the next.
+        serial: u64,
+        /// The master's details for this leadership: a new random ID, and its address, hostname and
         /// version.
         master: MasterInfo,
     },

@@ -154,11 +154,15 @@ impl Leader {
         }
         let (leadership, standby, mut cx) = self.begin(registry, now, out);
         match input {
-            Input::Elected { term, master } => {
+            Input::Elected {
+                term,
+                serial,
+                master,
+            } => {
                 abandon(leadership, &mut cx);
                 *cx.metrics = Counters::default();
                 let standby = std::mem::replace(standby, Standby::new(cx.config));
-                let mut state = standby.promote(&cx, term, master);
+                let mut state = standby.promote(&cx, (term, serial), master);
                 state.elected(&mut cx);
                 *leadership = Some(state);
             }

@@ -16,7 +16,7 @@ use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::frameworks::removal::PendingFrameworkRemoval;
 use crate::frameworks::subscribe::{IdClaim, PendingSubscription};
-use crate::input::{Applied, ProposalFailure, ProposalId, RequestId, Term};
+use crate::input::{Applied, ProposalFailure, ProposalId, RequestId};
 use crate::limits::InFlight;
 use crate::log_age::LogAge;
 use crate::metrics;
@@ -159,8 +159,8 @@ impl Verdict {
     }
 }
 
-/// The proposals of one term. IDs include the term, so results from a previous term can be
-/// recognised.
+/// The proposals of one leadership. IDs include its serial number, so results from a previous one
+/// can be recognised.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     next: u64,
@@ -203,9 +203,9 @@ impl Doubt {
 }
 
 impl Proposals {
-    pub fn new(term: Term) -> Self {
+    pub fn new(serial: u64) -> Self {
         Self {
-            next: term << 32,
+            next: serial << 32,
             pending: BTreeMap::new(),
             doubtful: BTreeMap::new(),
             operator_keys: BTreeMap::new(),
@@ -408,7 +408,7 @@ impl LeaderState {
         proposal: ProposalId,
         result: Result<Applied, ProposalFailure>,
     ) {
-        // Results of proposals from a previous term are ignored.
+        // Results of proposals from a previous leadership are ignored.
         let Some(pending) = self.proposals.pending.remove(&proposal) else {
             return;
         };

@@ -13,6 +13,7 @@ use caprock_proto::caprock::session::from_agent;
 use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::{Registry, Task};
 
+use crate::agents::pacing::shows_updates;
 use crate::allocate::Allocation;
 use crate::config::Config;
 use crate::context::StepContext;
@@ -31,7 +32,7 @@ pub(crate) struct Standby {
 
 impl Standby {
     pub fn new(config: &Config) -> Self {
-        let state = LeaderState::new(config, 0, Millis::default(), MasterInfo::default());
+        let state = LeaderState::new(config, (0, 0), Millis::default(), MasterInfo::default());
         Self {
             state: Box::new(state),
             seen: None,
@@ -76,10 +77,9 @@ impl Standby {
                 agents.open_before_election(*session, hello);
                 pace.add(*session);
             }
-            Input::AgentMessage {
-                session,
-                message: from_agent::Message::HasUpdates(_),
-            } => pace.prefer(now, *session),
+            Input::AgentMessage { session, message } if shows_updates(message) => {
+                pace.prefer(now, *session);
+            }
             Input::AgentMessage {
                 session,
                 message: from_agent::Message::InSync(notice),
@@ -92,11 +92,11 @@ impl Standby {
         }
     }
 
-    /// Turns this standby into the state of a new term.
+    /// Turns this standby into the state of a new leadership.
     pub fn promote(
         mut self,
         cx: &StepContext<'_>,
-        term: Term,
+        (term, serial): (Term, u64),
         master: MasterInfo,
     ) -> Box<LeaderState> {
         self.follow(cx.config, cx.registry);
@@ -122,7 +122,7 @@ impl Standby {
             pace,
             allocation,
             windows,
-            ..LeaderState::new(cx.config, term, cx.now, master)
+            ..LeaderState::new(cx.config, (term, serial), cx.now, master)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The leader's in-memory state, which is discarded at the end of its term.
+//! The leader's in-memory state, which is discarded at the end of its leadership.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,10 +34,12 @@ use crate::view::LeaderView;
 #[derive(Debug)]
 pub(crate) struct LeaderState {
     pub term: Term,
+    /// See [`LeaderView::serial`].
+    pub serial: u64,
     pub elected_at: Millis,
     /// See [`LeaderView::announced_by`].
     pub announced_by: Millis,
-    /// The master's info. Its ID is the prefix of all IDs generated in this term.
+    /// The master's info. Its ID is the prefix of all IDs generated in this leadership.
     pub master: Arc<MasterInfo>,
     pub sessions: Sessions,
     /// For each resumed stream, the tasks and executors in the scheduler's view that cannot be
@@ -84,11 +86,17 @@ pub(crate) struct LeaderState {
 }
 
 impl LeaderState {
-    pub fn new(config: &Config, term: Term, now: Millis, master: MasterInfo) -> Self {
+    pub fn new(
+        config: &Config,
+        (term, serial): (Term, u64),
+        now: Millis,
+        master: MasterInfo,
+    ) -> Self {
         let allocation = Allocation::new(config);
         let new_ids = NewIds::new(&master);
         Self {
             term,
+            serial,
             elected_at: now,
             announced_by: now,
             unswitched_at: now,
@@ -102,7 +110,7 @@ impl LeaderState {
             agents: Agents::default(),
             pace: Pace::default(),
             unsent_pings: VecDeque::new(),
-            proposals: Proposals::new(term),
+            proposals: Proposals::new(serial),
             updates: Updates::default(),
             allocation,
             launching: Launching::default(),
@@ -126,6 +134,7 @@ impl LeaderState {
     pub fn view(&self, metrics: &Counters, paused: DurationMs) -> LeaderView {
         LeaderView {
             term: self.term,
+            serial: self.serial,
             elected_at: self.proposals.log_age.election().at,
             paused,
             announced_by: self.announced_by,

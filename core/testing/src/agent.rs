@@ -35,6 +35,8 @@ pub struct AgentRig {
     pub disk: BTreeMap<Bytes, Bytes>,
     pub now: Millis,
     pub term: u64,
+    /// The serial number in the messages of masters.
+    pub serial: u64,
     pub timers: BTreeMap<TimerKey, Millis>,
     entropy: u128,
     next_request: u64,
@@ -76,6 +78,7 @@ impl AgentRig {
             disk: BTreeMap::new(),
             now: Millis(1_000_000),
             term: 1,
+            serial: 0,
             timers: BTreeMap::new(),
             entropy,
             next_request: 0,
@@ -184,6 +187,7 @@ impl AgentRig {
         let message = FromMaster {
             epoch,
             term,
+            serial: self.serial,
             message: Some(message),
             leader_id: 1 + u64::from(link.0),
         };

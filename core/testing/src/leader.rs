@@ -53,6 +53,7 @@ pub struct LeaderRig {
     /// The total time spent in the leader.
     pub spent: Duration,
     term: u64,
+    serial: u64,
     next: u64,
 }
 
@@ -116,6 +117,7 @@ impl LeaderRig {
             stopwatch: || Duration::ZERO,
             spent: Duration::ZERO,
             term: 0,
+            serial: 0,
             next: 0,
         };
         rig.registry.apply(1, &first_entry()).unwrap();
@@ -123,16 +125,26 @@ impl LeaderRig {
         rig
     }
 
-    /// Starts a new term. As in a real master, the previous term's timers are dropped.
+    /// Starts a new term.
     pub fn elect(&mut self) {
         self.term += 1;
+        self.resume();
+    }
+
+    /// Starts a new leadership in the same term. As in a real master, all timers are dropped.
+    pub fn resume(&mut self) {
+        self.serial += 1;
         self.wakes.clear();
         let master = MasterInfo {
-            id: format!("m{}", self.term),
+            id: format!("m{}", self.serial),
             ..MasterInfo::default()
         };
-        let term = self.term;
-        self.step(Input::Elected { term, master });
+        let (term, serial) = (self.term, self.serial);
+        self.step(Input::Elected {
+            term,
+            serial,
+            master,
+        });
     }
 
     /// Replaces the process and its state. It leads from the next election on.

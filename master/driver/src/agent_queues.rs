@@ -174,6 +174,7 @@ impl Expander {
             epoch: queued.stamp.epoch,
             term: queued.stamp.term,
             leader_id: queued.stamp.leader_id,
+            serial: queued.stamp.serial,
             message: Some(message),
         }
     }
@@ -191,6 +192,7 @@ mod tests {
         epoch: 1,
         term: 1,
         leader_id: 1,
+        serial: 1,
     };
 
     fn message(size: usize) -> Content {

@@ -41,6 +41,8 @@ pub struct Stamp {
     pub term: u64,
     /// This member's ID if it is the leader, or 0.
     pub leader_id: u64,
+    /// The serial number of this member's leadership, or 0.
+    pub serial: u64,
 }
 
 /// All open agent streams.
@@ -175,6 +177,7 @@ mod tests {
         epoch: 1,
         term: 1,
         leader_id: 1,
+        serial: 1,
     };
 
     fn open(agents: &mut Agents, session: u64) -> mpsc::Receiver<Box<Queued>> {

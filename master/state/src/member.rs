@@ -56,8 +56,8 @@ impl MemberInfo {
         format!("master@{}:{}", self.ip, self.port)
     }
 
-    /// Builds a `MasterInfo` with a new ID, so that IDs generated in one term never recur in
-    /// another.
+    /// Builds a `MasterInfo` with a new ID, so that IDs generated in one leadership never recur
+    /// in another.
     pub fn master_info(&self) -> MasterInfo {
         let capability = |kind: master_info::capability::Type| master_info::Capability {
             r#type: Some(kind as i32),

@@ -87,8 +87,8 @@ pub struct Adapter {
     registration_id: String,
     /// The highest epoch and term seen.
     fence: (u64, u64),
-    /// The epoch and term of the session's leader, once it has announced itself.
-    leader: Option<(u64, u64)>,
+    /// The epoch, term and serial number of the session's leader, once it has announced itself.
+    leader: Option<(u64, u64, u64)>,
     ping_timeout_ms: u32,
     /// The framework and task IDs of launches that the agent has not confirmed.
     launches: BTreeSet<(String, String)>,
@@ -303,6 +303,7 @@ impl Adapter {
     fn attach(&mut self, report: Report, inventory: &Inventory) {
         let is_first = report.is_first();
         let Report { mut attach, total } = report;
+        (_, attach.term, attach.serial) = self.leader.unwrap_or_default();
         attach.applied_operations.clone_from(&inventory.operations);
         self.operations = Operations::new(total, &inventory.operations);
         self.launches.clear();
@@ -317,6 +318,7 @@ impl Adapter {
         use from_master::Message;
 
         let stamp = (message.epoch, message.term);
+        let leadership = (message.epoch, message.term, message.serial);
         let Some(message) = message.message else {
             return;
         };
@@ -333,8 +335,8 @@ impl Adapter {
         }
         self.fence = stamp;
         match message {
-            Message::Standing(standing) => self.take_standing(stamp, &standing),
-            _ if self.leader != Some(stamp) => {}
+            Message::Standing(standing) => self.take_standing(leadership, &standing),
+            _ if self.leader != Some(leadership) => {}
             Message::Attached(attached) => self.take_attached(&attached),
             Message::Refused(refused) => {
                 if refused.shutdown && self.has_sent_attach() {
@@ -367,14 +369,14 @@ impl Adapter {
         }
     }
 
-    fn take_standing(&mut self, stamp: (u64, u64), standing: &Standing) {
-        if self.leader == Some(stamp) {
+    fn take_standing(&mut self, leadership: (u64, u64, u64), standing: &Standing) {
+        if self.leader == Some(leadership) {
             return;
         }
         if self.has_sent_attach() {
             return self.reconnect();
         }
-        self.leader = Some(stamp);
+        self.leader = Some(leadership);
         self.ping_timeout_ms = standing.ping_timeout_ms;
         self.answer_report();
     }

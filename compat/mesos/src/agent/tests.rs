@@ -168,6 +168,7 @@ impl Rig {
     fn master_says(&mut self, term: u64, message: from_master::Message) {
         self.step(Input::Master(Box::new(FromMaster {
             term,
+            serial: self.leader.leader.view().serial,
             message: Some(message),
             ..FromMaster::default()
         })));
@@ -328,6 +329,25 @@ fn new_leader_repeats_only_a_launch_that_the_agent_missed() {
         rig.reregister(&reregistration(&tasks, &[]), &[]);
         assert_eq!(rig.sent().contains(&"RunTask"), is_repeated);
     }
+}
+
+#[test]
+fn leader_that_resumes_in_its_term_gets_a_fresh_report_that_names_it() {
+    let mut rig = attached();
+    rig.leader.resume();
+    let (session, hello) = (rig.session, rig.adapter.hello());
+    rig.leader
+        .step(LeaderInput::AgentConnected { session, hello });
+    assert_eq!(rig.sent(), ["PingSlave"]);
+    assert!(!rig.adapter.is_attached());
+
+    rig.reregister(&reregistration(&[running("old")], &[]), &[]);
+    assert!(rig.adapter.is_attached());
+    let named = rig.to_leader.iter().filter_map(|message| match message {
+        from_agent::Message::Attach(attach) => Some((attach.term, attach.serial)),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(named), [(1, 1), (1, 2)]);
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod recovery;
 mod repeated_kills;
 mod reservations;
 mod results;
+mod resumptions;
 mod retire;
 mod shortage;
 mod sidecar_restarts;

@@ -23,6 +23,7 @@ use crate::agents::removal_reason::RemovalReason;
 use crate::agents::reservations::{cover_reservations, id_to_adopt_as};
 use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
 use crate::context::StepContext;
+use crate::faults::{self, Fault};
 use crate::input::{AgentSessionId, ProposalId};
 use crate::metrics;
 use crate::operations::status::expected_of;
@@ -49,11 +50,13 @@ pub(crate) struct PendingAttach {
 }
 
 impl LeaderState {
-    /// Returns whether a report or a digest was written for another term, and so must be ignored:
-    /// the agent's tasks and executors may have ended since then. The agent sends a new one when it
-    /// learns of this term. An agent that does not name the term sends 0.
-    pub(super) fn is_other_term(&self, term: u64) -> bool {
-        term != 0 && term != self.term
+    /// Returns whether a report or a digest was written for another leadership, and so must be
+    /// ignored: the agent's tasks and executors may have ended since then. The agent sends a new
+    /// one when it learns of this leadership. It sends 0 for a number that it does not name.
+    pub(super) fn is_other_leadership(&self, term: u64, serial: u64) -> bool {
+        let differs = |named: u64, own: u64| named != 0 && named != own;
+        differs(term, self.term)
+            || differs(serial, self.serial) && !faults::is(Fault::TrustEarlierReports)
     }
 
     pub(crate) fn attach(
@@ -65,7 +68,7 @@ impl LeaderState {
         if !self.agents.is_linked(session) {
             return;
         }
-        if self.is_other_term(attach.term) {
+        if self.is_other_leadership(attach.term, attach.serial) {
             return cx.metrics.count(metrics::DROPPED_MESSAGES);
         }
         if attach.info.is_none() {

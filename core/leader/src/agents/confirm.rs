@@ -56,7 +56,7 @@ impl LeaderState {
         if !self.agents.is_linked(session) {
             return;
         }
-        if self.is_other_term(confirm.term) {
+        if self.is_other_leadership(confirm.term, confirm.serial) {
             return cx.metrics.count(metrics::DROPPED_MESSAGES);
         }
         let agent = AgentId::from(confirm.agent_id.as_str());

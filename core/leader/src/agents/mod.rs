@@ -596,6 +596,9 @@ impl LeaderState {
         // Messages sent before attaching, or on a replaced stream, can be dropped: the agent
         // resends them after it attaches.
         let Some(agent) = self.agents.attached_on(session).cloned() else {
+            if pacing::shows_updates(&message) {
+                self.pace.prefer(cx.now, session);
+            }
             return cx.metrics.count(metrics::DROPPED_MESSAGES);
         };
         self.note_contact(cx.now, &agent);

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use caprock_model::{DurationMs, Millis};
+use caprock_proto::caprock::session::from_agent::Message;
 
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, TimerKey};
@@ -23,6 +24,15 @@ const KEPT: DurationMs = DurationMs(3 * SLICE.0);
 /// A follower also receives the notices that are meant for another new leader. After this time
 /// without a notice, it assumes that those updates were delivered.
 const PREFERENCE: DurationMs = DurationMs::from_secs(60);
+
+/// Returns whether a message from an agent that is not attached shows that it has updates. An agent
+/// that has missed the end of this member's last leadership sends them instead of a notice.
+pub(crate) fn shows_updates(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::HasUpdates(_) | Message::Update(_) | Message::OperationUpdate(_)
+    )
+}
 
 /// Spreads agent attachments over time.
 #[derive(Debug, Default)]

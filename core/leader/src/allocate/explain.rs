@@ -36,7 +36,7 @@ impl Leader {
 /// Returns the allocator's view of a registry alone, such as a snapshot. It has no offers or
 /// filters, and every subscribed framework and reachable agent counts as connected.
 pub fn cluster_view_of(registry: &Registry, config: &Config, now: Millis) -> ClusterView {
-    let state = LeaderState::new(config, 0, now, MasterInfo::default());
+    let state = LeaderState::new(config, (0, 0), now, MasterInfo::default());
     state.cluster_view(registry, now, Presence::Assumed)
 }
 

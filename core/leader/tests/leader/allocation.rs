@@ -168,7 +168,11 @@ fn remote_agents_are_offered_only_to_region_aware_frameworks() {
         domain: Some(domain("here", "z")),
         ..MasterInfo::default()
     };
-    harness.step(Input::Elected { term: 2, master });
+    harness.step(Input::Elected {
+        term: 2,
+        serial: 2,
+        master,
+    });
     for (name, region) in [("a", Some("here")), ("b", Some("there")), ("c", None)] {
         agent(&mut harness, name, "cpus:1;mem:64", &[], region);
     }

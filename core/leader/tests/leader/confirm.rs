@@ -74,6 +74,7 @@ fn confirm(harness: &mut Harness, attach: &Attach) -> AgentSessionId {
         agent_id: attach.agent_id.clone(),
         digest: Inventory::of(attach).digest().to_vec().into(),
         term: attach.term,
+        serial: attach.serial,
     };
     harness.receive(session, from_agent::Message::Confirm(confirm));
     session

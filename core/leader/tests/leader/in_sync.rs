@@ -85,6 +85,7 @@ impl Cluster {
             agent_id: self.agent.clone(),
             digest: Inventory::of(&report).digest().to_vec().into(),
             term: report.term,
+            serial: report.serial,
         };
         let confirm = from_agent::Message::Confirm(confirm);
         self.harness.receive(self.session, confirm);

@@ -29,6 +29,7 @@ mod outdated_agents;
 mod quota;
 mod reconciliation;
 mod reconnects;
+mod resumptions;
 mod service_drains;
 mod settings;
 mod shared_volumes;

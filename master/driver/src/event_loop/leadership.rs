@@ -35,7 +35,11 @@ impl Driver {
         self.serial = serial;
         self.is_new_leader = true;
         let master = self.member.master_info();
-        self.step(Input::Elected { term, master });
+        self.step(Input::Elected {
+            term,
+            serial,
+            master,
+        });
         self.published.set_view(self.leader.view());
         self.store.serve(serial);
     }
@@ -75,6 +79,7 @@ impl Driver {
             epoch: self.store.epoch(),
             term: self.known_term(),
             leader_id: self.term.map_or(0, |_| self.member.id),
+            serial: self.term.map_or(0, |_| self.serial),
         }
     }
 

@@ -320,12 +320,7 @@ impl<'a> Session<'a> {
             receipts.extend(trace.receipt);
         }
         if !effects.records.is_empty() {
-            // At a shutdown, the driver withdraws its view while the log still accepts writes. A
-            // step that has read the empty view has concluded that all agents are gone.
-            if self.master.published.view().term != self.leadership.term {
-                let cause = "this member has stopped serving as the leader";
-                return Err(Failure::NotWritten(cause.to_owned()));
-            }
+            check_view(&self.master.published.view(), self.leadership)?;
             self.master.jobs.waiters.notify();
             let acknowledged = effects.acknowledged();
             let mut pieces = caprock_job_runner::split_write(effects.records, effects.changes);
@@ -371,6 +366,7 @@ impl<'a> Session<'a> {
         let caller = Caller {
             stream_id: Some(stream_id),
             term: Some(self.leadership.term),
+            serial: Some(self.leadership.serial),
             is_job_runner: true,
             ..Caller::default()
         };
@@ -413,6 +409,7 @@ impl<'a> Session<'a> {
         let framework_id = self.core.jobs.framework_id();
         let caller = Caller {
             term: Some(self.leadership.term),
+            serial: Some(self.leadership.serial),
             is_job_runner: true,
             ..Caller::default()
         };
@@ -447,6 +444,17 @@ impl<'a> Session<'a> {
             self.core.jobs.set_trouble(trouble);
         }
     }
+}
+
+/// Fails unless the driver still publishes the view of this leadership. At a shutdown, it withdraws
+/// its view while the log still accepts writes. A step that has read the empty view has concluded
+/// that all agents are gone, even if the next leadership has begun since then.
+fn check_view(view: &LeaderView, own: LeadershipId) -> Result<(), Failure> {
+    if view.serial == own.serial {
+        return Ok(());
+    }
+    let cause = "this member has stopped serving as the leader";
+    Err(Failure::NotWritten(cause.to_owned()))
 }
 
 /// The requests and updates all of whose consequences are in the log once a write is.
@@ -494,5 +502,26 @@ async fn write(
         },
         Err(ProposeError::Unknown { reason }) => Err(Failure::Unknown(reason)),
         Err(error) => Err(Failure::NotWritten(error.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn step_is_written_only_under_the_view_of_its_own_leadership() {
+        let own = LeadershipId { term: 7, serial: 1 };
+        let is_written = |term, serial| {
+            let view = LeaderView {
+                term,
+                serial,
+                ..LeaderView::default()
+            };
+            check_view(&view, own).is_ok()
+        };
+        assert!(is_written(7, 1));
+        assert!(!is_written(0, 0), "the view is withdrawn");
+        assert!(!is_written(7, 2), "the leader has resumed");
     }
 }
