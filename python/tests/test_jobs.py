@@ -79,6 +79,7 @@ def test_program_reads_the_exit_code_and_the_whole_output(cluster: Cluster) -> N
         assert jobs.logs("step") == "größe\n" * 1_000_000
         assert jobs.read_log(step, stream="stderr")["text"].endswith("bad\n")
         assert [it["id"] for it in jobs.summaries(labels={"run": "a b"}, state="failed")] == [step]
+        assert step in [it["id"] for it in jobs.summaries(state="failed", mine=True)]
 
 
 def test_hold_and_update_survive_a_failover(quorum: Cluster) -> None:

@@ -211,12 +211,18 @@ async fn name_of_a_batch_job_means_the_own_one_in_every_command() -> Result<()> 
         ("caprock task kill train --yes $ANN", "train.2.0.1"),
         ("caprock job cancel train $ANN", "job 2 has already finished"),
         ("caprock job cancel --name train $ANN", "such as job 3"),
+        ("caprock job cancel --state running $ANN", "jobs of others: 2, such as job 3"),
+        ("caprock job cancel --user $ME $ANN", "no unfinished job matches"),
         ("! caprock job cancel solo $ANN", "from 'admin' needs its ID: write 4"),
         ("! caprock task kill solo --yes $ANN", "needs its ID"),
         ("! caprock task exec $ANN solo true", "needs its ID"),
         ("caprock job list --state running $ANN | awk '{ printf $1 }'", "ID34"),
         ("caprock job cancel --name train --submitter admin $ANN", "cancelled: 3"),
         ("caprock job cancel 4 $ANN", "cancelled: 4"),
+        ("caprock job submit --team shop --cpus 99 --command true $ANN", "job 5"),
+        ("caprock job cancel --state queued", "no unfinished job matches"),
+        ("caprock job submit --team shop --cpus 99 --command true", "job 6"),
+        ("caprock job cancel --state queued $ANN", "cancelled: 5\n"),
     ];
     for (script, expected) in steps {
         let script = format!("({script}) 2>&1");

@@ -63,6 +63,7 @@ const EXAMPLES: &[(&str, &[Example])] = &[
     ("job wait", &[("Wait up to an hour for two jobs", "17 18 --deadline 1h")]),
     ("job cancel", &[
         ("Stop and remove a service", "web"),
+        ("Cancel your own queued jobs", "--state queued"),
         ("Stop one task, and let the others continue", "align --index 12"),
     ]),
     ("job scale", &[

@@ -94,17 +94,17 @@ pub enum JobCommand {
     PortForward(PortForwardFlags),
     /// Cancel jobs and kill their tasks
     ///
-    /// With filters instead of IDs or names, it cancels the unfinished jobs that 'caprock job list'
-    /// shows with the same filters, including services and schedules. Like the list, it covers all
-    /// teams that you can see, unless you select one. --state selects a service only together with
-    /// --name, because a service is also queued while it restarts. --name selects the batch jobs of
-    /// others only together with --submitter.
+    /// With filters instead of IDs or names, it cancels your own unfinished jobs among those that
+    /// 'caprock job list' shows with the same filters. The jobs of others need --submitter, even
+    /// for an administrator, but --name also selects the team's service or schedule of that name.
+    /// --state selects a service only together with --name, because a service is also queued while
+    /// it restarts. Like the list, it covers all teams that you can see, unless you select one.
     Cancel {
         /// Job IDs or names; ID_INDEX, such as 17_2, is one task of an array
         #[arg(required_unless_present_any = FILTERS, conflicts_with_all = FILTERS)]
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         jobs: Vec<String>,
-        /// Select the jobs whose current definition this principal or its jobs have submitted
+        /// Select the jobs that this principal or its jobs have submitted last, instead of your own
         #[arg(long, value_name = "PRINCIPAL", value_parser = NonEmptyStringValueParser::new())]
         submitter: Option<String>,
         #[command(flatten)]

@@ -173,10 +173,14 @@ class JobRequests:
         return list((yield from self._send("POST", "/job-plan", body)))
 
     def summaries(
-        self, finished: bool, labels: Mapping[str, str] | None = None, **filters: object
+        self,
+        finished: bool,
+        labels: Mapping[str, str] | None = None,
+        mine: bool = False,
+        **filters: object,
     ) -> Steps[list[JobSummary]]:
         label = [f"{key}={value}" for key, value in (labels or {}).items()]
-        query = _query(label=label, **filters)
+        query = _query(label=label, mine="true" if mine else None, **filters)
         parts = "&".join(filter(None, ["all" if finished else "", query]))
         if query:
             yield from self._check_release()

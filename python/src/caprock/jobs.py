@@ -124,16 +124,18 @@ class Jobs(_Blocking):
         state: str | Sequence[str] | None = None,
         name: str | None = None,
         user: str | None = None,
+        mine: bool = False,
         limit: int | None = None,
         after: int | None = None,
     ) -> list[JobSummary]:
         """Lists the unfinished jobs, and with `finished` also the others, or those in a `state`.
 
-        For the next page, pass the ID of the last job as `after`.
+        `mine` omits the jobs that others have submitted. For the next page, pass the ID of the last
+        job as `after`.
         """
         return self._caller.run(
             self._requests.summaries(
-                finished, labels, state=state, name=name, user=user, limit=limit, after=after
+                finished, labels, mine, state=state, name=name, user=user, limit=limit, after=after
             )
         )
 
@@ -305,12 +307,13 @@ class AsyncJobs(_Async):
         state: str | Sequence[str] | None = None,
         name: str | None = None,
         user: str | None = None,
+        mine: bool = False,
         limit: int | None = None,
         after: int | None = None,
     ) -> list[JobSummary]:
         return await self._caller.run(
             self._requests.summaries(
-                finished, labels, state=state, name=name, user=user, limit=limit, after=after
+                finished, labels, mine, state=state, name=name, user=user, limit=limit, after=after
             )
         )
 

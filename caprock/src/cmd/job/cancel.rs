@@ -18,6 +18,7 @@ use super::retry::name_tasks;
 use super::{Client, encoded, list, name_of, path_of};
 use crate::cli::QueryFlags;
 use crate::cli::job::{Condition, ListFilter};
+use crate::older_master::Rejection;
 use crate::output::{self, Format};
 use crate::{block_on, connection};
 
@@ -51,8 +52,8 @@ pub fn run(
             block_on(crate::older_master::refuse(&client.masters))??;
             let mut jobs = block_on(list::select(&client, None, submitter, filter))??;
             jobs.retain(|job| !job.state.is_finished());
-            if filter.name.is_some() && submitter.is_none() {
-                let own = block_on(list::select(&client, Some("own"), None, filter))??;
+            if submitter.is_none() {
+                let own = block_on(select_own(&client, filter))??;
                 spare_colleagues(&mut jobs, &own);
             }
             if !filter.states.is_empty() && filter.name.is_none() {
@@ -118,14 +119,31 @@ fn spare_services(jobs: &mut Vec<Summary>) {
     }
 }
 
-/// Removes the batch jobs of others from jobs that were selected by their name.
+/// Returns the jobs that filters without `--submitter` may cancel: those that the user has
+/// submitted, and the team's service or schedule that `--name` names.
+async fn select_own(client: &Client, filter: &ListFilter) -> anyhow::Result<Vec<Summary>> {
+    if filter.name.is_some() {
+        return list::select(client, Some("own"), None, filter).await;
+    }
+    match list::select(client, Some("mine"), None, filter).await {
+        // A master of the previous release rejects the parameter, and tells only batch jobs apart.
+        Err(error) if matches!(error.downcast_ref(), Some(Rejection { status: 400, .. })) => {
+            let mut jobs = list::select(client, Some("own"), None, filter).await?;
+            jobs.retain(|job| job.kind == JobKind::Batch && job.started_by.is_none());
+            Ok(jobs)
+        }
+        other => other,
+    }
+}
+
+/// Removes the jobs of others from those that filters have selected.
 fn spare_colleagues(jobs: &mut Vec<Summary>, own: &[Summary]) {
     let own = BTreeSet::from_iter(own.iter().map(|job| job.id));
     let others = Vec::from_iter(jobs.extract_if(.., |job| !own.contains(&job.id)));
     if let Some(other) = others.first() {
         eprintln!(
-            "note: --name does not select the batch jobs of others: {}, such as job {}. Cancel \
-             them by ID, or add --submitter",
+            "note: filters do not select the jobs of others: {}, such as job {}. Cancel them by \
+             ID, or add --submitter",
             others.len(),
             other.id
         );

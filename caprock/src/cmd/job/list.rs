@@ -161,7 +161,7 @@ pub fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the jobs that meet all conditions. `scope` is the parameter `all` or `own`.
+/// Returns the jobs that meet all conditions. `scope` is the parameter `all`, `own` or `mine`.
 pub async fn select(
     client: &Client,
     scope: Option<&str>,

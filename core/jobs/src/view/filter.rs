@@ -19,6 +19,8 @@ pub struct Filter {
     pub submitter: Option<String>,
     /// Whether the batch jobs of other submitters are omitted.
     pub own: bool,
+    /// Whether all jobs of other submitters are omitted, including their services and schedules.
+    pub mine: bool,
     /// The job has each of these labels, given as `KEY=VALUE`, or as `KEY` for any value.
     pub labels: Vec<String>,
     /// The page starts after this ID. IDs only grow, so this cursor stays valid when jobs are added

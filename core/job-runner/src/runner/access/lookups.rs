@@ -153,15 +153,12 @@ impl Guarded<'_> {
         filter: &Filter,
         is_listed: impl Fn(Option<&str>) -> bool,
     ) -> Vec<Summary> {
-        let own = if filter.own {
-            self.own_jobs()
-        } else {
-            OwnJobs::default()
-        };
+        let own = self.own_jobs();
         let is_shown = |job: &Job| {
             is_listed(job.spec.team())
                 && self.judge().sees(&job.spec)
-                && (own.includes(job) || job.principal.is_none())
+                && (!filter.own || own.includes(job) || job.principal.is_none())
+                && (!filter.mine || own.is_submitter_of(job))
         };
         let mut jobs = self.jobs().select_for(self.reader(), filter, is_shown);
         self.jobs().add_outlooks(self.reader(), &mut jobs);

@@ -42,8 +42,16 @@ impl OwnJobs {
 
     /// Returns whether a job's name refers to it for this caller.
     pub fn includes(&self, job: &Job) -> bool {
-        let is_anonymous = self.principal.is_none() && self.on_behalf_of.is_none();
-        is_anonymous || job.has_name_of_team() || self.has_submitted(job)
+        self.is_anonymous() || job.has_name_of_team() || self.has_submitted(job)
+    }
+
+    /// Returns whether the caller has submitted a job of any kind. Anonymous callers count as one.
+    pub fn is_submitter_of(&self, job: &Job) -> bool {
+        self.has_submitted(job) || (self.is_anonymous() && job.principal.is_none())
+    }
+
+    fn is_anonymous(&self) -> bool {
+        self.principal.is_none() && self.on_behalf_of.is_none()
     }
 
     fn has_submitted(&self, job: &Job) -> bool {

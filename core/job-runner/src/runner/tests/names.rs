@@ -48,6 +48,43 @@ fn name_of_a_batch_job_means_the_callers_own_newest() {
 }
 
 #[test]
+fn list_of_the_callers_jobs_has_no_job_of_any_kind_from_another_submitter() {
+    let mut world = World::new(&[8]);
+    for who in ["ann", "cat"] {
+        let service = Spec {
+            name: format!("web-{who}"),
+            ..in_team("shop", web("ok 9000", 1))
+        };
+        let schedule = Spec {
+            schedule: Some("* * * * *".to_owned()),
+            ..batch(&format!("nightly-{who}"))
+        };
+        for spec in [batch(&format!("fit-{who}")), service, schedule] {
+            submit(&mut world, who, spec).unwrap();
+        }
+    }
+    world.submit_all(vec![batch("anonymous")]).unwrap();
+    world.run(61);
+    let filter = Filter {
+        mine: true,
+        ..Filter::default()
+    };
+    let mut names = |who: &str| {
+        let jobs = by(&mut world, who, |jobs, _| jobs.select(&filter, |_| true));
+        Vec::from_iter(jobs.into_iter().map(|it| it.name))
+    };
+    // The last job is the run of the schedule.
+    let expected = ["fit-ann", "web-ann", "nightly-ann", "nightly-ann"];
+    assert_eq!(names("ann"), expected);
+    assert_eq!(names("ops"), [""; 0]);
+    let anonymous = crate::runner::OwnJobs::default();
+    let jobs = world.jobs.jobs.values();
+    let submitted = jobs.filter(|job| anonymous.is_submitter_of(job));
+    let submitted = Vec::from_iter(submitted.map(|job| job.spec.name.as_str()));
+    assert_eq!(submitted, ["anonymous"]);
+}
+
+#[test]
 fn batch_job_of_a_colleague_needs_its_id() {
     let mut world = World::new(&[8]);
     let id = submit(&mut world, "ann", batch("train")).unwrap();

@@ -29,6 +29,8 @@ pub(crate) struct ListQuery {
     submitter: Option<String>,
     /// Omits the batch jobs of other submitters.
     own: bool,
+    /// Omits all jobs of other submitters, including their services and schedules.
+    mine: bool,
     /// The job has each of these labels: `KEY=VALUE` or `KEY`.
     label: Vec<String>,
     /// The size of a page. Only the last page is shorter.
@@ -57,6 +59,7 @@ impl Request {
             user: query.user,
             submitter: query.submitter,
             own: query.own,
+            mine: query.mine,
             labels: query.label,
             after: query.after,
             limit: query.limit,
