@@ -112,6 +112,7 @@ const CASES: &[Case] = &[
     Prints("caprock job rollback web --wait", ""),
     Prints("caprock job restart web", ""),
     Prints("echo sesame | caprock secret set pw && caprock secret list", "pw"),
+    Fails("echo n | script -qec \"'$0' secret delete pw\" /dev/null", "Continue?"),
     Prints("echo \"{name: web, user: $ME, command: sleep 998, secrets: {PW: pw}, \
             service: {canaries: 1, min_healthy_time: 1s}}\" > web.yaml", ""),
     Prints("caprock job plan web.yaml", "+ secrets.PW"),
@@ -123,6 +124,7 @@ const CASES: &[Case] = &[
     Prints("caprock job retry sweep --index 5", "retrying task 5"),
     Prints("caprock job submit --name kept --user $ME --result out --command 'touch out' --wait \
             && caprock job status kept", "until"),
+    Fails("echo n | script -qec \"'$0' job clean kept\" /dev/null", "Continue?"),
     Prints("caprock job clean kept", "cleaned; released"),
     Prints("caprock job submit --name idle --user $ME --ports 1 --constraint rack==none \
             --command true", ""),

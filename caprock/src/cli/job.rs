@@ -14,6 +14,7 @@ use http::HeaderValue;
 pub use definition::{DefinitionFlags, FieldFlags};
 use sourced::Sourced;
 
+use super::operate::Confirmation;
 use super::{DATA_FORMAT, QueryFlags, Target, duration};
 use crate::output::Format;
 
@@ -136,8 +137,13 @@ pub enum JobCommand {
     ///
     /// Otherwise they stay for the setting store-retention. It refuses a job whose results an
     /// unfinished job reads, and keeps a workspace that another job has used. For a schedule, it
-    /// cleans the finished runs.
-    Clean(ActionTarget),
+    /// cleans the finished runs. It asks for confirmation only on a terminal.
+    Clean {
+        #[command(flatten)]
+        target: ActionTarget,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
     /// Keep a batch job from starting tasks until it is released
     ///
     /// Its running tasks continue, and the jobs that depend on it keep waiting.

@@ -6,6 +6,7 @@ use caprock_model::secrets::{InvalidName, check_name};
 use clap::{Args, Subcommand};
 
 use super::QueryFlags;
+use super::operate::Confirmation;
 
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
@@ -48,6 +49,8 @@ pub enum SecretCommand {
         /// Delete it even if a job uses it
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         query: QueryFlags,
     },

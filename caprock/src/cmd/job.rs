@@ -129,7 +129,10 @@ fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
             index,
             wait,
         } => retry::run(target, index.as_ref(), wait),
-        JobCommand::Clean(target) => clean::run(target),
+        JobCommand::Clean {
+            target,
+            confirmation,
+        } => clean::run(target, confirmation.yes),
         JobCommand::History(target) => history::run(&target.job, &target.query),
         JobCommand::Scale {
             target,

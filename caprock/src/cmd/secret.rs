@@ -11,6 +11,7 @@ use http::Method;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use serde::{Deserialize, Serialize};
 
+use super::interaction::confirm_on_terminal;
 use super::job::Client;
 use crate::block_on;
 use crate::cli::{QueryFlags, SecretCommand, SecretFlags};
@@ -105,7 +106,13 @@ pub fn run(flags: &SecretFlags) -> anyhow::Result<ExitCode> {
                 );
             }
         }
-        SecretCommand::Delete { name, force, query } => {
+        SecretCommand::Delete {
+            name,
+            force,
+            confirmation,
+            query,
+        } => {
+            confirm_on_terminal(confirmation.yes, &format!("delete secret {name}"))?;
             let path = format!("/secrets/{name}?force={force}");
             let client = Client::new(&query.target);
             report(

@@ -9,9 +9,15 @@ use super::workspace::size_text;
 use super::{Client, path_of};
 use crate::block_on;
 use crate::cli::job::ActionTarget;
+use crate::cmd::interaction::confirm_on_terminal;
 use crate::output::{self, Format};
 
-pub fn run(target: &ActionTarget) -> anyhow::Result<ExitCode> {
+pub fn run(target: &ActionTarget, yes: bool) -> anyhow::Result<ExitCode> {
+    let action = format!(
+        "delete the stored results and the workspace of job {}",
+        target.job
+    );
+    confirm_on_terminal(yes, &action)?;
     let client = Client::new(&target.query.target);
     let path = format!("{}/clean", path_of(&target.job));
     let sent = client.send_if(&target.condition, Method::POST, &path, "{}".to_owned());
