@@ -21,8 +21,15 @@ impl Acls {
     /// Replaces the rules, unless the file is invalid.
     pub fn reload(&self, flag: Option<&str>) -> Result<(), BadAcls> {
         let file = flag.map(|_| acl::reload(flag)).transpose()?;
+        let is_undecided = file.as_ref().is_some_and(Common::is_undecided);
+        acl::check_reload(self.is_undecided(), is_undecided)?;
         *self.0.lock() = file;
         Ok(())
+    }
+
+    /// Returns whether the agent has an [undecided](Common::is_undecided) file.
+    pub fn is_undecided(&self) -> bool {
+        self.0.lock().as_ref().is_some_and(Common::is_undecided)
     }
 
     /// Returns the current rules without any teams, or `None` if the agent has no file.
@@ -82,7 +89,8 @@ impl Viewer<'_> {
     /// Returns a copy without the frameworks and tasks that are hidden.
     pub fn without_hidden(&self, view: &AgentView) -> AgentView {
         let mut seen = view.clone();
-        if !self.allows(Common::hides_nothing_from) {
+        // An undecided file hides the other teams, even if no master has named them.
+        if !self.allows(|rules, who| rules.hides_nothing_from(who) && !rules.is_undecided()) {
             for_frameworks(&mut seen, |framework| self.filter_framework(framework));
         }
         seen

@@ -145,6 +145,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let thread = driver.spawn(restored).context("cannot start the driver")?;
     containerizer.attach(survivors).await;
     start_monitor(&http, &resources, &mut tasks).await?;
+    report_acls(&http).await;
     http.recovered.store(true, Ordering::Release);
     libmesos::reconnect_all(&http)
         .context("cannot read the drivers directory in the work directory")?;
@@ -220,6 +221,11 @@ async fn start_monitor(
     Ok(())
 }
 
+async fn report_acls(http: &HttpContext) {
+    let is_undecided = http.guard.acls.is_undecided();
+    http.inbox.input(Input::AclsRead { is_undecided }).await;
+}
+
 async fn handle_signals(mut signals: Signals, http: HttpContext) {
     loop {
         match signals.next().await {
@@ -230,6 +236,7 @@ async fn handle_signals(mut signals: Signals, http: HttpContext) {
                 if let Err(error) = tokio::task::spawn_blocking(move || reload(&context)).await {
                     tracing::error!(%error, "cannot reload the files");
                 }
+                report_acls(&http).await;
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Decides what the sender of one request may do. The ACLs of the cluster and the agent's own file
-//! must both allow it. The masters are asked for its teams only if the ACLs alone do not.
+//! must both allow it. The masters are asked for its teams only if the ACLs alone do not, or if the
+//! teams limit them.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -127,6 +128,13 @@ impl Permission {
             let is_checked = has_own_file || proxied.is_some();
             Box::pin(this.add_cluster(name, is_checked)).await?;
         }
+        if this.layers.iter().any(|it| it.rules.is_undecided()) {
+            let fetched = Box::pin(this.fetch_teams()).await;
+            // A caller whom the cluster does not know is in no team, so it need not wait.
+            if !is_local && this.member().is_some() {
+                fetched?;
+            }
+        }
         Ok((caller, this))
     }
 
@@ -176,7 +184,7 @@ impl Permission {
     ) -> Result<(), Refusal> {
         for layer in &self.layers {
             let principal = layer.principal.as_deref();
-            match check(&layer.rules, principal) {
+            match check(&self.rules_of(layer), principal) {
                 Err(_) if is_open_to_members && principal.is_some() => {
                     let rules = self.with_teams(&layer.rules).await?;
                     check(&rules, principal)?;
@@ -201,16 +209,28 @@ impl Permission {
     /// Returns a filter by the ACLs alone. It does not know which roles belong to teams.
     pub fn viewer_without_teams(&self) -> Viewer<'_> {
         let layers = self.layers.iter();
-        let layers = layers.map(|it| (it.rules.clone(), it.principal.as_deref()));
+        let layers = layers.map(|it| (self.rules_of(it), it.principal.as_deref()));
         Viewer {
             layers: layers.collect(),
         }
     }
 
-    async fn with_teams(&self, rules: &Common) -> Result<Common, Refusal> {
+    /// Returns the ACLs of a layer. An undecided file would allow too much without the teams.
+    fn rules_of(&self, layer: &Layer) -> Common {
+        match self.teams.get().filter(|_| layer.rules.is_undecided()) {
+            Some(known) => layer.rules.with_teams(Arc::clone(&known.teams)),
+            None => layer.rules.clone(),
+        }
+    }
+
+    async fn fetch_teams(&self) -> Result<&KnownTeams, Refusal> {
         let ask = || Box::pin(self.guard.link.teams(self.member()));
         let known = self.teams.get_or_try_init(ask).await;
-        let known = known.map_err(|error| unavailable(error.to_string()))?;
+        known.map_err(|error| unavailable(error.to_string()))
+    }
+
+    async fn with_teams(&self, rules: &Common) -> Result<Common, Refusal> {
+        let known = self.fetch_teams().await?;
         Ok(rules.with_teams(Arc::clone(&known.teams)))
     }
 

@@ -9,7 +9,7 @@ use caprock_master::settings::{self, Setting, contents};
 use caprock_master_api::responses::settings::{
     ClusterSetting, ClusterSettings, SettingChanges, SettingSource,
 };
-use caprock_process::{doubtful_files, source};
+use caprock_process::source;
 use http::Method;
 
 use super::lookup;
@@ -97,8 +97,7 @@ fn read(setting: &Setting, value: &str) -> anyhow::Result<String> {
         } else {
             contents::of_flag(setting, value)?
         };
-        doubtful_files::refuse(&contents.mistakes)?;
-        anyhow::Ok(contents.text)
+        contents.for_command()
     };
     checked().with_context(|| format!("cannot set {}", setting.name))
 }
@@ -212,6 +211,7 @@ mod tests {
             "root-submission = false",
             "reattach-rate = 'many'",
             "acls = '{\"role_binding\": []}'",
+            "acls = '{\"run_tasks\": []}'",
             "job-runner = true\njob_runner = false",
             "listen = '0.0.0.0:5050'",
         ] {

@@ -17,8 +17,14 @@ pub enum BadAcls {
     Unreadable(std::io::Error),
     #[error("invalid --acls: {0}")]
     Json(serde_json::Error),
-    #[error("invalid --acls: the file is empty; write {{}} for no rules")]
+    #[error(r#"invalid --acls: the file is empty; write {{"permissive": true}} for no rules"#)]
     Empty,
+    #[error(
+        "invalid --acls: the file has neither 'role_bindings' nor 'permissive', so it would allow \
+         everything that it does not mention: name the administrators in 'role_bindings', or add \
+         \"permissive\": true if that is intended"
+    )]
+    Undecided,
     #[error("invalid --acls: {0}")]
     Doubtful(Doubtful),
 }
@@ -48,6 +54,15 @@ fn with_mistakes<T: DeserializeOwned + Default>(
     let mistakes = mistakes_in(&text)?;
     let acls = serde_json::from_str(&text).map_err(BadAcls::Json)?;
     Ok((acls, mistakes))
+}
+
+/// Refuses a reload that would allow everything by an omission. A file that is
+/// [undecided](Common::is_undecided) already can still be changed, for example to end an access.
+pub fn check_reload(was_undecided: bool, is_undecided: bool) -> Result<(), BadAcls> {
+    if is_undecided && !was_undecided {
+        return Err(BadAcls::Undecided);
+    }
+    Ok(())
 }
 
 /// Describes the parts of an ACL file that its parser would ignore.
@@ -89,7 +104,58 @@ fn ignored_in(entry: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::{Path, PathBuf};
+
     use super::*;
+
+    fn pages(path: &Path) -> Vec<PathBuf> {
+        match path.read_dir() {
+            Ok(entries) => entries.flat_map(|it| pages(&it.unwrap().path())).collect(),
+            Err(_) if path.extension().is_some_and(|it| it == "md") => vec![path.to_owned()],
+            Err(_) => Vec::new(),
+        }
+    }
+
+    /// Returns the JSON objects in a page that have a key of ACL files, also those in commands.
+    fn acl_files(page: &str) -> Vec<String> {
+        let is_key = |key: &String| {
+            ["role_bindings", "permissive"].contains(&key.as_str())
+                || Action::ALL.iter().any(|it| it.name() == key)
+        };
+        let objects = page.match_indices('{').filter_map(|(at, _)| {
+            let values = serde_json::Deserializer::from_str(&page[at..]);
+            values.into_iter::<Value>().next()?.ok()
+        });
+        let files = objects.filter(|it| it.as_object().unwrap().keys().any(is_key));
+        files.map(|it| it.to_string()).collect()
+    }
+
+    #[test]
+    fn acl_files_of_the_manual_give_nothing_to_a_login_without_rights() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let pages = ["docs", "examples"]
+            .map(|it| pages(&root.join(it)))
+            .concat();
+        let pages = pages.iter().map(|it| std::fs::read_to_string(it).unwrap());
+        let files = Vec::from_iter(pages.flat_map(|page| acl_files(&page)));
+        assert!(files.len() >= 3, "{files:?}");
+        for file in files {
+            let rules = reload::<Common>(Some(&file)).unwrap();
+            assert!(!rules.is_undecided(), "{file}");
+            // A priority is of no use to a login that may run no job.
+            let actions = Action::ALL
+                .iter()
+                .filter(|it| **it != Action::UsePriorities);
+            for &action in actions {
+                for who in [None, Some("stranger"), Some("oidc:stranger")] {
+                    let objects = [None, who, Some("root"), Some("/metrics")];
+                    let is_allowed = rules.allows_some(action, who)
+                        || objects.iter().any(|it| rules.allows(action, who, *it));
+                    assert!(!is_allowed, "{who:?} may {action} under {file}");
+                }
+            }
+        }
+    }
 
     #[test]
     fn ignored_part_of_an_entry_is_refused_by_a_reload() {

@@ -27,6 +27,8 @@ const IGNORED: [&str; 7] = [
 #[serde(try_from = "Map<String, Value>")]
 pub(super) struct File {
     permissive: Option<bool>,
+    /// Whether the file has neither `role_bindings` nor `permissive`. It is false without a file.
+    pub is_undecided: bool,
     /// The entries for each action. Empty lists are omitted.
     lists: BTreeMap<Action, Vec<Entry>>,
     bindings: Vec<Binding>,
@@ -113,8 +115,10 @@ impl TryFrom<Map<String, Value>> for File {
         let implied = file.contains_key("role_bindings").then_some(false);
         let bindings: Vec<Binding> = take(&mut file, "role_bindings")?.unwrap_or_default();
         bindings.iter().try_for_each(Binding::validate)?;
+        let permissive = take(&mut file, "permissive")?.or(implied);
         Ok(Self {
-            permissive: take(&mut file, "permissive")?.or(implied),
+            permissive,
+            is_undecided: permissive.is_none(),
             lists,
             bindings,
         })

@@ -18,7 +18,8 @@ pub type Groups = BTreeMap<String, Arc<BTreeSet<String>>>;
 /// How much of the ACL file can give a principal rights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reach {
-    /// A job has only the rights that its team gives it.
+    /// A job has only the rights that its team gives it. So has a member of a team under an
+    /// [undecided](Common::is_undecided) file.
     Nothing,
     /// A person needs an entry or a role. An administrator hands out each password and certificate,
     /// but does not control who has an account at the provider.
@@ -40,13 +41,14 @@ impl Subject<'_> {
     /// Returns whether a list of principals names this one, or one of its groups.
     pub fn is_in(self, listed: &[String]) -> bool {
         let mut listed = listed.iter();
-        listed.any(|it| self.name.is_some_and(|name| names::same(name, it)) || self.has_group(it))
+        let is_named = |it: &str| self.name.is_some_and(|name| names::same(name, it));
+        listed.any(|it| is_named(it) || has_group(self.groups, it))
     }
+}
 
-    fn has_group(self, listed: &str) -> bool {
-        let both = self.groups.zip(listed.strip_prefix(GROUP));
-        both.is_some_and(|(groups, group)| groups.contains(group))
-    }
+fn has_group(groups: Option<&BTreeSet<String>>, listed: &str) -> bool {
+    let both = groups.zip(listed.strip_prefix(GROUP));
+    both.is_some_and(|(groups, group)| groups.contains(group))
 }
 
 impl Common {
@@ -80,6 +82,7 @@ impl Common {
     pub(super) fn subject<'a>(&'a self, name: Option<&'a str>) -> Subject<'a> {
         let groups = self.groups_of(name);
         let reach = match name.filter(|_| !self.is_behind_masters) {
+            _ if self.is_undecided() && self.is_in_other_team(name) => Reach::Nothing,
             Some(name) if name.starts_with(names::JOB) => Reach::Nothing,
             Some(name) if name.starts_with(names::PERSON) => Reach::Entries,
             _ => Reach::Default,
@@ -93,7 +96,7 @@ impl Common {
 
     /// Returns the highest permissions that a principal has in a team, itself or through a group.
     pub fn permissions_in(&self, team: &Team, principal: Option<&str>) -> Option<Permissions> {
-        let (name, subject) = (principal?, self.subject(principal));
+        let (name, groups) = (principal?, self.groups_of(principal));
         if name.starts_with(names::JOB) {
             let is_own = names::team_of_job(name) == Some(&team.name);
             return (is_own && team.policy.jobs_submit_jobs).then_some(Permissions::Submitter);
@@ -103,10 +106,10 @@ impl Common {
             true => highest(team, names::PERSON, |member| names::same(member, name)),
             false => team.members.get(name).copied(),
         };
-        if subject.groups.is_none() {
+        if groups.is_none() {
             return own;
         }
-        own.max(highest(team, GROUP, |member| subject.has_group(member)))
+        own.max(highest(team, GROUP, |member| has_group(groups, member)))
     }
 
     /// Returns a principal's permissions in the team with this name. `None` is the default team.

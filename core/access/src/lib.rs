@@ -124,8 +124,13 @@ impl Common {
 
     /// Returns whether the principal may perform the action on every object of every team.
     pub fn allows_all(&self, action: Action, principal: Option<&str>) -> bool {
+        let has_teams = if self.is_undecided() {
+            self.has_teams_beyond_file()
+        } else {
+            !self.teams.is_empty()
+        };
         self.file.allows_all(action, self.subject(principal))
-            && (self.teams.is_empty() || self.file_reaches_teams(action, principal))
+            && (!has_teams || self.file_reaches_teams(action, principal))
     }
 
     /// Returns whether the file lets the principal perform the action on an object that it lists.
@@ -150,8 +155,11 @@ impl Common {
             self.permissions(Some(&team.name), principal) < before.permissions_in(team, principal)
         });
         let is_same = Arc::ptr_eq(&self.file, &before.file)
-            && self.groups_of(principal) == before.groups_of(principal);
-        in_teams || (!is_same && Action::ALL.iter().any(in_file))
+            && self.subject(principal) == before.subject(principal);
+        let reaches_teams = |it: &Self| it.allows_all(Action::ViewTasks, principal);
+        let is_confined =
+            self.has_teams_beyond_file() && !before.is_undecided() && reaches_teams(before);
+        in_teams || is_confined || (!is_same && Action::ALL.iter().any(in_file))
     }
 
     /// Returns the operating system users that `run_tasks` and the role bindings name.
@@ -196,7 +204,9 @@ impl Common {
 
     /// Returns the same as [`Self::hides_nothing`], if the file's default applies to the principal.
     pub fn hides_nothing_from(&self, principal: Option<&str>) -> bool {
-        self.subject(principal).reach == groups::Reach::Default && self.hides_nothing()
+        self.subject(principal).reach == groups::Reach::Default
+            && self.hides_nothing()
+            && !self.has_teams_beyond_file()
     }
 
     /// Returns whether no role, framework or task is hidden from this principal.

@@ -1,6 +1,6 @@
 //! What the membership of a team allows, and how far the ACL file reaches into teams.
 
-use caprock_model::team::{Permissions, Team};
+use caprock_model::team::{DEFAULT, Permissions, Team};
 
 use super::action::Grant;
 use super::roles::MONITORING_PATHS;
@@ -51,6 +51,23 @@ impl Action {
 }
 
 impl Common {
+    /// Returns whether the file has neither `role_bindings` nor `permissive`. As in Mesos, it then
+    /// allows what it does not mention. Its author may never have thought of teams, so it grants
+    /// nothing in other teams than the default one, and nothing to their members.
+    pub fn is_undecided(&self) -> bool {
+        self.file.is_undecided
+    }
+
+    /// Returns whether a principal is a member of another team than the default one.
+    pub fn is_in_other_team(&self, principal: Option<&str>) -> bool {
+        self.teams_of(principal).any(|it| it.name != DEFAULT)
+    }
+
+    /// Returns whether some teams are out of the file's reach for every principal.
+    pub(super) fn has_teams_beyond_file(&self) -> bool {
+        self.is_undecided() && self.teams.iter().any(|it| it.name != DEFAULT)
+    }
+
     pub(super) fn membership_allows(
         &self,
         action: Action,
@@ -77,6 +94,11 @@ impl Common {
         team: Option<&str>,
         object: Option<&str>,
     ) -> bool {
+        // A snapshot contains every team, so it is not enough to see all of the default one.
+        if action == Action::SaveSnapshots && self.has_teams_beyond_file() && !self.has_list(action)
+        {
+            return self.file_allows(Action::ManageTokens, principal, team, object);
+        }
         self.file.allows(action, self.subject(principal), object)
             && (team.is_none() || self.file_reaches_teams(action, principal))
     }
@@ -87,6 +109,7 @@ impl Common {
     pub(super) fn file_reaches_teams(&self, action: Action, principal: Option<&str>) -> bool {
         let for_all = |action| self.file.allows_all(action, self.subject(principal));
         match action.grant() {
+            _ if self.is_undecided() => action.is_cluster_wide(),
             // Without a list, the file gives every priority to everyone.
             _ if action == Action::UsePriorities => {
                 self.file.has_list(action) || for_all(Action::RunTasks)
@@ -225,6 +248,49 @@ mod tests {
         let acls = acls(None).with_teams(Arc::new(teams));
         let usual = ["ann", "bob", "ops"].map(|it| acls.usual_team(Some(it)));
         assert_eq!(usual, [Some("shop"), None, None]);
+    }
+
+    #[test]
+    fn undecided_file_grants_nothing_in_teams_or_to_their_members() {
+        let teams = Arc::clone(&acls(Some(Permissions::Submitter)).teams);
+        let named = json!({"principals": {"values": ["ann", "eve"]}, "users": {"type": "ANY"}});
+        for file in [json!({}), json!({"run_tasks": [named]})] {
+            let alone: Common = serde_json::from_value(file).unwrap();
+            assert!(alone.hides_nothing_from(None) && alone.allows_all(Action::RunTasks, None));
+            let on_master = alone.with_teams(Arc::clone(&teams));
+            assert!(on_master.has_lost_permissions(&alone, Some("ann")));
+            for rules in [on_master.clone(), on_master.behind_masters()] {
+                for &action in Action::ALL {
+                    let in_default = |who| rules.allows_in(action, Some(who), None, Some("root"));
+                    assert!(in_default("eve"), "{action}");
+                    assert!(action.is_cluster_wide() || !in_default("ann"), "{action}");
+                    if let Some(is_member_allowed) = may(&rules, action, "ann") {
+                        assert_eq!(is_member_allowed, action.needed_in_team().is_some());
+                        let others = ["ben", "eve"].map(|it| may(&rules, action, it));
+                        assert_eq!(others, [Some(false); 2], "{action}");
+                    }
+                }
+                for who in [None, Some("ann"), Some("eve")] {
+                    assert!(!rules.hides_nothing_from(who) && !rules.may_view_everything(who));
+                }
+                assert_eq!(rules.usual_team(Some("ann")), Some("shop"));
+            }
+        }
+        let stated: Common = serde_json::from_value(json!({"permissive": true})).unwrap();
+        for rules in [stated, Common::default()] {
+            let rules = rules.with_teams(Arc::clone(&teams));
+            assert_eq!(may(&rules, Action::AccessSandboxes, "ben"), Some(true));
+        }
+    }
+
+    #[test]
+    fn undecided_file_gives_no_snapshot_of_teams_to_a_restricted_principal() {
+        let denial = json!({"principals": {"values": ["eve"]}, "roles": {"type": "NONE"}});
+        let alone: Common = serde_json::from_value(json!({"update_quotas": [denial]})).unwrap();
+        let with_teams = alone.with_teams(Arc::clone(&acls(None).teams));
+        let may_save = |rules: &Common, who| rules.allows(Action::SaveSnapshots, Some(who), None);
+        assert!(may_save(&alone, "eve") && may_save(&with_teams, "ops"));
+        assert!(!may_save(&with_teams, "eve"));
     }
 
     #[test]

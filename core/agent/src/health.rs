@@ -26,6 +26,7 @@ pub(crate) struct Health {
     /// Those that also did in the listing before. A single listing may predate a deletion.
     unclaimed: BTreeSet<Volume>,
     missing_features: Vec<MissingFeature>,
+    has_undecided_acls: bool,
     /// The addresses at which no master responds.
     unreached_masters: BTreeSet<String>,
     /// The current report, or `None` if there has never been anything to report.
@@ -95,6 +96,11 @@ impl Agent {
         self.review_health();
     }
 
+    pub(crate) fn acls_read(&mut self, is_undecided: bool) {
+        self.health.has_undecided_acls = is_undecided;
+        self.review_health();
+    }
+
     pub(crate) fn master_tried(&mut self, address: String, is_reached: bool) {
         if is_reached {
             self.health.unreached_masters.remove(&address);
@@ -126,6 +132,7 @@ impl Agent {
             lending: self.lending().map(|it| it.to_proto()),
             volume_problems: problems.collect(),
             unreached_masters: self.health.unreached_masters.iter().cloned().collect(),
+            has_undecided_acls: self.health.has_undecided_acls,
             ..raised
         };
         self.review_conditions();

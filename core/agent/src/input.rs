@@ -179,6 +179,11 @@ pub enum Input {
     ProcessesCounted(crate::shortage::Shortage),
     /// The shell has found that the agent is not set up for these features.
     FeaturesChecked(Vec<caprock_proto::caprock::session::MissingFeature>),
+    /// The shell has read `--acls`.
+    AclsRead {
+        /// Whether the file has neither `role_bindings` nor `permissive`.
+        is_undecided: bool,
+    },
     /// The shell has listed the directories of persistent volumes in the work directory.
     VolumesFound(Vec<crate::Volume>),
     /// The shell has performed a step for a persistent volume.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use caprock_model::{Confinement, Resources};
 
 use crate::Status::{Critical, Ok, Unknown, Warning};
+use crate::settings::UNDECIDED_ACLS;
 use crate::verdict::{counted, first_names};
 use crate::{Check, Problem, Quorum};
 
@@ -55,6 +56,8 @@ pub struct Agents {
     pub unreached_masters: Vec<(String, Vec<String>)>,
     /// The hostname of each agent that lacks protections which a team has, with those protections.
     pub unconfined: Vec<(String, Confinement)>,
+    /// The hostnames of the agents whose own ACL file has neither `role_bindings` nor `permissive`.
+    pub undecided_acls: Vec<String>,
     pub unclaimed_volumes: usize,
     /// The hostname and the ID of each volume that is missing, or cannot be created or deleted.
     pub unusable_volumes: Vec<(String, String)>,
@@ -131,6 +134,12 @@ impl Agents {
             let message =
                 format!("{agents} cannot confine the tasks of teams; {hostname} lacks: {missing}");
             check.report(Problem::new("agents_unconfined", Warning, message).times(count));
+        }
+        if let Some(hostname) = self.undecided_acls.first() {
+            let count = self.undecided_acls.len();
+            let agents = counted(count, "agent", "agents");
+            let message = format!("the --acls of {agents}, such as {hostname}, {UNDECIDED_ACLS}");
+            check.report(Problem::new("file_doubtful", Warning, message).times(count));
         }
         self.check_reach(quorum, &mut check);
         self.check_volumes(&mut check);

@@ -46,6 +46,8 @@ pub struct Facts {
     pub migration: Migration,
     /// The narrow openings, in words.
     pub openings: Vec<String>,
+    /// Whether the cluster's ACL file has neither `role_bindings` nor `permissive`.
+    pub has_undecided_acls: bool,
     pub quarantined: Quarantined,
     pub state: Option<StateSize>,
     pub store: Option<StoreFacts>,
@@ -63,7 +65,7 @@ pub fn evaluate(facts: &Facts) -> Verdict {
         agents.and_then(Agents::check_of_hidden_volumes),
         facts.work.as_ref().map(|it| it.check(now_ms)),
         backups::check(members.clone()),
-        settings::check(members.clone()),
+        settings::check(facts, members.clone()),
         names::check(members),
         openings::check(facts.quorum.own.wide_opening.as_ref(), &facts.openings),
         facts.migration.check(),

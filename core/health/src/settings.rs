@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 
 use crate::Status::{Ok, Warning};
-use crate::{Check, Problem};
+use crate::{Check, Facts, Problem};
+
+pub(crate) const UNDECIDED_ACLS: &str = "has neither 'role_bindings' nor 'permissive', so it \
+    allows what it does not mention in the default team, and nothing in others: add one of them";
 
 /// Judges what these members report. There is no check while there is nothing to mention.
 pub(crate) fn check<'a>(
+    facts: &Facts,
     members: impl Iterator<Item = &'a QuorumStatusResponse> + Clone,
 ) -> Option<Check> {
     let mut check = Check::new("settings", Ok, "");
@@ -17,6 +21,10 @@ pub(crate) fn check<'a>(
         let message = format!("logins through --oidc may fail: {first}");
         let problem = Problem::new("issuer_unusable", Warning, message);
         check.report(problem.times(failures.len()).with_alarm());
+    }
+    if facts.has_undecided_acls {
+        let message = format!("the ACL file {UNDECIDED_ACLS}");
+        check.report(Problem::new("file_doubtful", Warning, message));
     }
     for status in members.clone().filter(|it| !it.doubtful_files.is_empty()) {
         let id = status.member.as_ref().map_or(0, |it| it.member_id);
@@ -81,8 +89,9 @@ mod tests {
                 ..QuorumStatusResponse::default()
             }
         });
-        assert_eq!(check(members[..1].iter()), None);
-        let check = check(members.iter()).unwrap();
+        let facts = Facts::default();
+        assert_eq!(check(&facts, members[..1].iter()), None);
+        let check = check(&facts, members.iter()).unwrap();
         assert!(check.detail.contains("members 2, 3 (--pin-revision 9)"));
         assert_eq!((check.status, &check.problems[0].alarm), (Ok, &None));
     }

@@ -116,6 +116,10 @@ fn file_that_is_used_despite_a_mistake_is_a_warning() {
     expect(Warning, "file_doubtful", |it| {
         it.quorum.own.doubtful_files = flags();
     });
+    expect(Warning, "file_doubtful", |it| it.has_undecided_acls = true);
+    expect(Warning, "file_doubtful", |it| {
+        it.agents.as_mut().unwrap().undecided_acls = vec!["a".to_owned()];
+    });
 }
 
 #[test]

@@ -193,6 +193,17 @@ impl Caller {
             }
             _ => self.require(Action::ManageTeams, None)?,
         }
+        // Otherwise the admin of any team could take the rights of a framework or an operator.
+        if let Some(Change::PutMember(member)) = &call.change
+            && self.rules().is_undecided()
+            && team::stored(name).is_some()
+            && !self.rules().is_in_other_team(Some(&member.principal))
+            && !self.allows(Action::ManageTeams, None)
+        {
+            let text = "A new member would lose the rights that the ACL file gives it: ask an \
+                        administrator to add 'role_bindings' or 'permissive' to that file";
+            return Err(forbidden(text.to_owned()));
+        }
         Ok(self.approved(call))
     }
 }

@@ -110,6 +110,7 @@ impl HealthSources {
             quota: config.sizes.max_state_size,
             owners: Vec::new(),
         });
+        facts.has_undecided_acls = self.admin.secrets.access.acls.common().is_undecided();
         facts.store = self.admin.trees.facts();
         facts.certificates.clone_from(&sample.certificates);
         facts
@@ -232,6 +233,9 @@ pub fn agents(
         let problem = health.launch_problems.first();
         (facts.launch_problems).extend(problem.map(|it| on_host(&it.message)));
         (facts.blocked_ports).extend(health.blocked_ports.as_ref().map(on_host));
+        if health.has_undecided_acls {
+            facts.undecided_acls.push(agent.info.hostname.clone());
+        }
         if !health.unreached_masters.is_empty() {
             let addresses = health.unreached_masters.clone();
             (facts.unreached_masters).push((agent.info.hostname.clone(), addresses));

@@ -103,7 +103,7 @@ fn translate_zk(value: &str, out: &mut Assessment) {
 }
 
 fn translate_acls(value: &str, actions: &[&str], out: &mut Assessment) {
-    let Some(acls) = acls::to_json(value) else {
+    let Some(mut acls) = acls::to_json(value) else {
         let text = "cannot read the ACLs; pass their file to --acls unchanged";
         return out.note(Level::Warning, "acls", text);
     };
@@ -120,8 +120,13 @@ fn translate_acls(value: &str, actions: &[&str], out: &mut Assessment) {
             "these ACLs deny Caprock's own actions; add a manage_members entry for the operator \
              who runs the import"
         }
-        _ => "these ACLs leave Caprock's own actions, such as manage_members, open to everyone",
+        _ => {
+            "these ACLs are permissive, so they leave Caprock's own actions, such as \
+             manage_members, and every team open to everyone"
+        }
     };
+    // This is the default of Mesos, which Caprock does not assume.
+    acls.entry("permissive").or_insert(true.into());
     out.note(Level::Warning, "acls", text);
     out.set("acls", &serde_json::Value::Object(acls).to_string());
 }

@@ -282,6 +282,11 @@ fn check_translates_flags_and_names_blockers() {
     let mut messages = found.findings.iter().map(|finding| &finding.message);
     assert!(messages.any(|text| text == "the list other_action is ignored"));
 
+    let lists_only = "run_tasks {\n}\n".to_owned();
+    source.flags.insert("acls".to_owned(), lists_only);
+    let found = check(&source, &["run_tasks"]);
+    assert!(found.config["acls"].contains(r#""permissive":true"#));
+
     source.agents.agents[0].capabilities.truncate(5);
     source
         .flags

@@ -150,10 +150,10 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "file_doubtful",
-        "A master has started with a file that has a mistake, such as a repeated key. A part of \
-         the file has no effect.",
-        "Search its log for `despite a mistake`. Correct the file, and send SIGHUP. A value that \
-         is not reloaded needs a restart.",
+        "A master has started with a file that has a mistake, such as a repeated key, or an ACL \
+         file [has no default](acls.md#how-a-request-is-decided).",
+        "The message names the mistake, or else the log, after `despite a mistake`. Correct the \
+         file, and send SIGHUP. A value that is not reloaded needs a restart.",
     ),
     kind(
         "slow_disk",

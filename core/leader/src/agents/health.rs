@@ -129,6 +129,7 @@ fn bounded(health: &Health) -> Health {
         missing_features: missing.cloned().collect(),
         blocked_ports: health.blocked_ports.clone(),
         unreached_masters: unreached.cloned().collect(),
+        has_undecided_acls: health.has_undecided_acls,
         lending: health
             .lending
             .as_ref()

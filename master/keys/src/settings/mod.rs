@@ -111,11 +111,7 @@ fn checked(
             "'{name}' is not a setting of the cluster: `caprock settings show --all` lists them"
         ))
     })?;
-    let contents = text.map(|text| {
-        let contents = settings::contents::of_text(setting, text)?;
-        caprock_process::doubtful_files::refuse(&contents.mistakes)?;
-        anyhow::Ok(contents.text)
-    });
+    let contents = text.map(|text| settings::contents::of_text(setting, text)?.for_command());
     let invalid = |error: anyhow::Error| ChangeError::Invalid(format!("{name}: {error:#}"));
     Ok((setting, contents.transpose().map_err(invalid)?))
 }

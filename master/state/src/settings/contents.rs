@@ -16,6 +16,19 @@ pub struct Contents {
     pub text: String,
     /// The mistakes that leave it usable, such as a repeated key.
     pub mistakes: Vec<String>,
+    /// Whether it is an [undecided](Common::is_undecided) ACL file.
+    is_undecided: bool,
+}
+
+impl Contents {
+    /// Returns the text for a command. That must be free of what a server tolerates at its start.
+    pub fn for_command(self) -> anyhow::Result<String> {
+        doubtful_files::refuse(&self.mistakes)?;
+        if self.is_undecided {
+            return Err(BadAcls::Undecided.into());
+        }
+        Ok(self.text)
+    }
 }
 
 /// Checks a value that a client has sent. It must not make this master read a file.
@@ -42,11 +55,13 @@ pub fn of_flag(setting: &Setting, value: &str) -> anyhow::Result<Contents> {
 }
 
 fn convert(setting: &Setting, text: &str, may_read_files: bool) -> anyhow::Result<Contents> {
+    let mut is_undecided = false;
     let (text, mistakes) = match setting.name {
         "acls" => {
             let mistakes = acl::mistakes_in(text)?;
             let fields = serde_json::from_str(text).map_err(BadAcls::Json)?;
-            serde_json::from_value::<Common>(Value::Object(fields)).map_err(BadAcls::Json)?;
+            let rules = serde_json::from_value::<Common>(Value::Object(fields));
+            is_undecided = rules.map_err(BadAcls::Json)?.is_undecided();
             (text.to_owned(), mistakes)
         }
         "credentials" => {
@@ -70,7 +85,11 @@ fn convert(setting: &Setting, text: &str, may_read_files: bool) -> anyhow::Resul
             (text.to_owned(), Vec::new())
         }
     };
-    Ok(Contents { text, mistakes })
+    Ok(Contents {
+        text,
+        mistakes,
+        is_undecided,
+    })
 }
 
 impl MasterConfig {
@@ -115,6 +134,10 @@ impl MasterConfig {
             let reload = || {
                 let contents = of_flag(setting, &path)?;
                 doubtful_files::refuse(&contents.mistakes)?;
+                if let Some(before) = self.given.get(setting.name) {
+                    let was_undecided = of_text(setting, before).is_ok_and(|it| it.is_undecided);
+                    acl::check_reload(was_undecided, contents.is_undecided)?;
+                }
                 if setting.name == "credentials" {
                     Credentials::read(Some(&contents.text), self.needs_passwords())?;
                 }

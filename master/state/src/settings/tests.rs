@@ -152,3 +152,23 @@ fn invalid_value_is_refused_and_text_of_a_client_names_no_file() {
     let sent = contents::of_text(setting, &read.text).unwrap();
     assert_eq!(sent.text, read.text);
 }
+
+#[test]
+fn undecided_acls_come_from_a_flag_but_from_no_command_and_replace_no_decided_ones() {
+    let (undecided, changed, decided) = ("{}", r#"{"run_tasks": []}"#, r#"{"permissive": false}"#);
+    let sent = |text| contents::of_text(find("acls").unwrap(), text).unwrap();
+    assert!(sent(undecided).for_command().is_err() && sent(decided).for_command().is_ok());
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), undecided).unwrap();
+    let mut config = MasterConfig::default();
+    let path = file.path().display().to_string();
+    config.given.insert("acls".to_owned(), path);
+    config.read_files().unwrap();
+    for (text, in_effect) in [(changed, changed), (decided, decided), (undecided, decided)] {
+        std::fs::write(file.path(), text).unwrap();
+        let refused = config.reload_files(|_| {});
+        assert_eq!(refused.is_empty(), text == in_effect);
+        assert_eq!(config.acls.as_deref(), Some(in_effect));
+    }
+}
