@@ -30,7 +30,7 @@ jobs:
           - script/chaos/broken-promises
           - script/chaos/fuzz 300
           - script/rolling-upgrade
-          - script/suites/older-release f00affba # 0.7.0
+          - script/suites/older-release af0a75d3 # 0.8.0
           - script/suites/cgroup2
           - script/test-systemd b59d11f5 # 0.6.0
           - DEBIAN_SUITE=trixie script/suites/cgroup2
@@ -40,7 +40,7 @@ jobs:
           - script/suites/matrix
           - script/suites/frameworks
           - script/suites/site
-          - script/suites/site --upgrade af0a75d3 # 0.8.0
+          - script/suites/site --upgrade e89ea512 # 0.9.0
           - script/suites/examples
           - script/suites/packages cargo
     steps:

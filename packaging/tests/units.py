@@ -167,7 +167,7 @@ def sql(statement: str) -> list[str]:
 
 
 def install_previous() -> None:
-    say("The previous release is installed, and runs a service")
+    say("An earlier release is installed, and runs a service")
     found = machine.run("stat --file-system --format=%T /sys/fs/cgroup")
     expect("the cgroup file system", "cgroup2fs", found)
     machine.run("dpkg --install previous/*.deb; useradd --system shop; useradd --system blog")
@@ -189,10 +189,13 @@ def install_previous() -> None:
 
 
 def upgrade() -> None:
-    say("An upgrade restarts the servers, and keeps the tasks")
+    say("An upgrade that skips releases restarts the agent, and keeps the tasks")
     search = ["pgrep", "--exact", "--full", "sleep 7001"]
     task = machine.run(search)
-    machine.run("dpkg --force-confold --install current/*.deb")
+    machine.run("""systemctl stop caprock-master
+        dpkg --force-confold --install current/*.deb
+        systemctl start caprock-master""")
+    machine.retry("caprock job list")
     for unit in "master", "agent":
         found = os.readlink(f"/proc/{main_process(unit)}/exe")
         expect(f"the {unit}'s binary", "/usr/bin/caprock", found)

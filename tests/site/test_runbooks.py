@@ -10,7 +10,7 @@ import pytest
 
 from harness.host import Host, wait_until
 from harness.machine import Machine
-from harness.site import SERVERS, Site, full_name, site_with_cluster, write_acls
+from harness.site import SERVERS, Site, full_name, site_with_cluster
 from reader import PAGES, Runbook, as_reader
 
 LOST_MASTER = Runbook("lost-master.md")
@@ -227,7 +227,7 @@ def test_rclone_copies_a_complete_backup_to_another_machine(package: Path) -> No
 
 @pytest.mark.upgrade
 def test_upgrade_is_rolled_back_and_then_finished(package: Path, previous_package: Path) -> None:
-    with site_with_cluster(previous_package, by_name=False, configure=write_acls) as site:
+    with site_with_cluster(previous_package) as site:
         cluster = Cluster(site, previous_package)
         cluster.bring(package)
 

@@ -8,7 +8,7 @@ use std::process::Output;
 
 use anyhow::Result;
 use clap::ValueEnum;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::cli::script_line;
 use crate::world::World;
@@ -145,7 +145,6 @@ fn differences(kind: Kind, path: &str, old: &Value, new: &Value) -> Vec<String> 
         (Value::Object(old), Value::Object(new)) => old
             .iter()
             .filter(|(key, _)| kind == Kind::Exact || !IGNORED.contains(&key.as_str()))
-            .filter(|(key, before)| !is_changed_default(key, before, new))
             .flat_map(|(key, before)| {
                 let path = format!("{path}.{key}");
                 let is_stable = kind == Kind::Own && STABLE.contains(&key.as_str());
@@ -179,18 +178,6 @@ fn differences(kind: Kind, path: &str, old: &Value, new: &Value) -> Vec<String> 
             .collect(),
         _ if is_equivalent(kind, old, new) => Vec::new(),
         _ => vec![format!("{path} is {new} instead of {old}")],
-    }
-}
-
-/// Returns whether a field of a job differs only by a change of its default that the changelog
-/// announces.
-fn is_changed_default(key: &str, before: &Value, new: &Map<String, Value>) -> bool {
-    let after = new.get(key);
-    match key {
-        "count" => *before == 1 && after.is_none() && new.contains_key("service"),
-        "grace" => *before == "15secs" && after.is_none_or(|it| *it == "600secs"),
-        "stop_grace" => *before == "30secs" && after.is_none() && new.contains_key("slurm"),
-        _ => false,
     }
 }
 
@@ -242,7 +229,6 @@ mod tests {
             (Kind::Own, "[1]", "job 1", "instead of [1]"),
             (Kind::Exact, r#"[{"a":1}]"#, r#"[{"a":2}]"#, "[0].a is 2"),
             (Kind::Exact, r#"{"count":1}"#, "{}", ".count is missing"),
-            (Kind::Exact, r#"{"grace":"9secs"}"#, "{}", "grace is miss"),
             (Kind::Fields, r#"[{"a":1}]"#, r#"[{"b":1}]"#, "[].a is miss"),
             (Kind::Lines, "1", "2", ".1 is missing"),
             (Kind::Rows, "0 ok\n1 ok", "0 ok", ".1 is missing"),
@@ -258,7 +244,6 @@ mod tests {
             (Kind::Own, r#"{"id":1}"#, r#"{"id":2,"new":3}"#),
             (Kind::Own, r#"{"name":"one-a"}"#, r#"{"name":"two-a"}"#),
             (Kind::Own, r#"{"notes":["a"]}"#, "{}"),
-            (Kind::Exact, r#"{"grace":"15secs"}"#, "{}"),
             (Kind::Fields, r#"[{"a":1,"b":1},{"a":1}]"#, r#"[{"a":2}]"#),
             (Kind::Fields, r#"[{"a":1}]"#, r#"[{"a":null}]"#),
             (Kind::Lines, "one.1.0: a", "two.7.0: a\ntwo.7.0: b"),

@@ -1,6 +1,5 @@
 """Three servers and a laptop, and the cluster of docs/operating/first-cluster.md on them."""
 
-import json
 import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator
@@ -60,11 +59,6 @@ def write_settings(layer: Path, name: str) -> None:
         (units / "multi-user.target.wants/dns.service").symlink_to("../dns.service")
     for path, text in files.items():
         (layer / "etc" / path).write_text(text)
-
-
-def write_acls(machine: Machine) -> None:
-    """Makes `ops` the administrator in a file, which the previous release needs."""
-    machine.path("/etc/caprock/acls.json").write_text(json.dumps(ACLS))
 
 
 def on_each(machines: Iterable[Machine], action: Callable[[Machine], object]) -> None:
