@@ -15,7 +15,7 @@ use caprock_agent_core::config::{ReconfigurationPolicy, Recover};
 pub use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::sizes::RelayFlags;
-use caprock_model::{DurationMs, Resources, format_duration, parse_duration};
+use caprock_model::{DurationMs, Resources, parse_duration};
 use caprock_proto::MesosMessage as _;
 use caprock_proto::mesos::v1::DomainInfo;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -214,7 +214,7 @@ impl AgentConfig {
             return Err(ConfigError::NoMasters);
         }
         if self.executor_reregistration_timeout > DurationMs::from_secs(15) {
-            let given = format_duration(self.executor_reregistration_timeout);
+            let given = self.executor_reregistration_timeout.to_string();
             return Err(ConfigError::ReregistrationTimeout(given));
         }
         if self.fetcher_stall_timeout <= DurationMs::ZERO {
@@ -307,7 +307,7 @@ mod tests {
             config.gc_delay,
         ];
         assert_eq!(
-            defaults.map(format_duration),
+            defaults.map(caprock_model::format_duration),
             ["1mins", "5secs", "15mins", "1weeks"]
         );
         config.validate().unwrap();
@@ -319,13 +319,7 @@ mod tests {
             executor_reregistration_timeout: DurationMs::from_secs(20),
             ..AgentConfig::default()
         };
-        assert!(
-            config
-                .validate()
-                .unwrap_err()
-                .to_string()
-                .contains("15secs")
-        );
+        assert!(config.validate().unwrap_err().to_string().contains("15s,"));
         let config = AgentConfig {
             masters: vec![],
             ..AgentConfig::default()

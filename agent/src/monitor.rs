@@ -14,6 +14,7 @@ use caprock_agent_core::launch_subject::Subject;
 use caprock_agent_core::shortage::{Scarce, Shortage};
 use caprock_agent_core::view::ExecutorView;
 use caprock_agent_core::{ContainerUsage, Input, Volume};
+use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::Resource;
 use caprock_runtime::Runtime;
 use futures::future::join_all;
@@ -58,8 +59,8 @@ struct Watched {
 impl Watched {
     async fn measure(&mut self) -> (Input, Duration) {
         let (readings, interval) = self.probe.measure().await.unwrap_or_else(|| {
-            let (dir, seconds) = (&self.subject, probe::TIMEOUT.as_secs());
-            let text = format!("the disk of {dir} has not responded for {seconds} s");
+            let (dir, time) = (&self.subject, DurationMs::from(probe::TIMEOUT));
+            let text = format!("the disk of {dir} has not responded for {time}");
             (vec![reading(self.kind, dir, Finding::Bad(text))], INTERVAL)
         });
         (Input::Measured(readings), interval)

@@ -14,6 +14,7 @@ use caprock_client::Operator;
 use caprock_client::credentials::share_token;
 use caprock_login::api::LoginStatus;
 use caprock_login::now;
+use caprock_model::DurationMs;
 use rustls::pki_types::CertificateDer;
 use tokio::process::Command;
 
@@ -210,7 +211,7 @@ async fn output_of(command: &str, limit: Duration) -> anyhow::Result<String> {
     let output = tokio::time::timeout(limit, shell.wait_with_output()).await;
     let output = output
         .ok()
-        .with_context(|| format!("it did not finish within {limit:?}"))??;
+        .with_context(|| format!("it did not finish within {}", DurationMs::from(limit)))??;
     ensure!(output.status.success(), "it failed with {}", output.status);
     Ok(String::from_utf8(output.stdout)?)
 }

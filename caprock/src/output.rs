@@ -7,7 +7,6 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use caprock_model::DurationMs;
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -226,22 +225,6 @@ pub fn number(value: f64) -> String {
     rounded.to_string()
 }
 
-/// Formats a duration as `1.5s`, `6h` or `1h 30m`. From a minute up, it omits milliseconds.
-pub fn duration(DurationMs(ms): DurationMs) -> String {
-    if ms < 60_000 {
-        return format!("{}s", number(ms as f64 / 1000.0));
-    }
-    let seconds = ms / 1000;
-    let parts = [
-        (seconds / 86_400, 'd'),
-        (seconds / 3600 % 24, 'h'),
-        (seconds / 60 % 60, 'm'),
-        (seconds % 60, 's'),
-    ];
-    let parts = parts.into_iter().filter(|(count, _)| *count > 0);
-    Vec::from_iter(parts.map(|(count, unit)| format!("{count}{unit}"))).join(" ")
-}
-
 /// Formats the age of a timestamp (in nanoseconds since 1970) in the largest unit that fits.
 pub fn ago(nanoseconds: i64, now_ms: i64) -> String {
     let seconds = (now_ms - nanoseconds / 1_000_000).max(0) / 1000;
@@ -336,20 +319,6 @@ mod tests {
         let id = "a".repeat(TEXT_MAX).leak();
         let (whole, is_shortened) = table(&[Pair(id, 1)]);
         assert!(!is_shortened && whole.to_string().contains(&*id));
-    }
-
-    #[test]
-    fn durations_are_written_as_people_do() {
-        for (ms, text) in [
-            (0, "0s"),
-            (1_500, "1.5s"),
-            (60_400, "1m"),
-            (5_400_000, "1h 30m"),
-            (21_600_000, "6h"),
-            (86_401_000, "1d 1s"),
-        ] {
-            assert_eq!(duration(DurationMs(ms)), text);
-        }
     }
 
     #[test]

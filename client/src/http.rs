@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use caprock_model::DurationMs;
 pub use caprock_tls::Connector;
 use caprock_tls::HttpClient;
 pub use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
@@ -182,7 +183,7 @@ pub(crate) async fn in_time<T>(
 pub(crate) fn silent(address: &str, limit: Duration) -> ClientError {
     let reason = match caprock_resolver::unresolved(address) {
         Some(error) => error.to_string(),
-        None => format!("no data received for {} s", limit.as_secs_f64()),
+        None => format!("no data received for {}", DurationMs::from(limit)),
     };
     ClientError::Broken {
         address: address.to_owned(),

@@ -229,6 +229,6 @@ mod tests {
             }
         };
         assert!(lost.is_retryable(), "{lost}");
-        assert!(lost.to_string().ends_with("no data received for 0.3 s"));
+        assert!(lost.to_string().ends_with("no data received for 300ms"));
     }
 }

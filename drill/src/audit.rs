@@ -13,6 +13,7 @@ use caprock_findings::{Finding, checks};
 use caprock_jobs::timeline::EndReason;
 use caprock_jobs::view::{Attempt, State, Summary};
 use caprock_master_api::responses::events::{Page, Severity};
+use caprock_model::DurationMs;
 
 use crate::context::{Context, get, is_outage, progress};
 use crate::probes::framework::Framework;
@@ -253,7 +254,8 @@ async fn settled(
         }
         if began.elapsed() > 2 * POLL_MAX && !std::mem::replace(&mut is_reported, true) {
             progress(&format!(
-                "  waiting up to {timeout:?} to confirm that {}",
+                "  waiting up to {} to confirm that {}",
+                DurationMs::from(timeout),
                 finding.promise
             ));
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use caprock_findings::drill::schedule::{Fault, Step};
 use caprock_local_cluster::{Process, Signal};
+use caprock_model::DurationMs;
 
 use crate::agents::Watch;
 use crate::child::{Leftovers, run_to_end};
@@ -67,7 +68,9 @@ impl Faults<'_> {
             Self::Signals { seed, .. } => {
                 format!("kill, freeze and restart each master as the leader, with --seed {seed}")
             }
-            Self::Observed(time) => format!("none; observe the cluster for {time:?}"),
+            Self::Observed(time) => {
+                format!("none; observe the cluster for {}", DurationMs::from(*time))
+            }
         }
     }
 
@@ -124,7 +127,12 @@ async fn shell(script: &str, member: u64, address: &str, limit: Duration) -> Res
         .env("MASTER_HOST", host_of(address));
     let (status, output) = run_to_end(&mut command, Leftovers::Kept, limit).await?;
     output.lines().for_each(progress);
-    let status = status.with_context(|| format!("the command exceeded --deadline {limit:?}"))?;
+    let status = status.with_context(|| {
+        format!(
+            "the command exceeded --deadline {}",
+            DurationMs::from(limit)
+        )
+    })?;
     ensure!(status.success(), "the command failed with {status}");
     Ok(())
 }

@@ -7,6 +7,7 @@ use caprock_findings::Finding;
 use caprock_findings::drill::schedule::{self, Fault, Schedule, Step};
 use caprock_findings::drill::{Persistence, Round, RoundReport};
 use caprock_local_cluster::retry;
+use caprock_model::DurationMs;
 use tokio::time::{sleep, timeout};
 
 use crate::audit::Audit;
@@ -132,7 +133,12 @@ impl Rounds<'_, '_> {
         progress("waiting for a framework to subscribe");
         let arrived = until(|| cx.record.borrow().has_frameworks() || self.has_command_exited());
         let arrived = guarded(cx, timeout(limit, arrived)).await?;
-        Ok(arrived.map_err(|_| anyhow!("no framework has subscribed within {limit:?}"))?)
+        Ok(arrived.map_err(|_| {
+            anyhow!(
+                "no framework has subscribed within {}",
+                DurationMs::from(limit)
+            )
+        })?)
     }
 
     /// Returns the master that the user's scheduler is connected to. It may know no other.
@@ -229,7 +235,10 @@ impl Rounds<'_, '_> {
         }
         if let Some(time) = cx.settings.fault_duration {
             let left_ms = (injected_ms + time.as_millis() as u64).saturating_sub(cx.now_ms());
-            progress(&format!("  keeping it broken for {time:?} in all"));
+            progress(&format!(
+                "  keeping it broken for {} in all",
+                DurationMs::from(time)
+            ));
             let failure = async {
                 tokio::select! {
                     error = self.audit.keep_following() => error,
@@ -317,7 +326,9 @@ impl Rounds<'_, '_> {
         let repaired = cx.record.borrow().rounds.last().map(|it| it.member);
         let recovered = Quorum::recovered(&cx.settings.masters, limit, repaired);
         let quorum = guarded(cx, Box::pin(recovered)).await?;
-        let quorum = quorum.map_err(|it| self.blame_master(format!("after {limit:?}, {it:#}")))?;
+        let quorum = quorum.map_err(|it| {
+            self.blame_master(format!("after {}, {it:#}", DurationMs::from(limit)))
+        })?;
         cx.voters.replace(quorum.voters.clone());
         Ok(quorum)
     }
@@ -361,7 +372,8 @@ impl Rounds<'_, '_> {
             .await?
             .map_err(|_| {
                 anyhow!(
-                    "the fault caused no {effect} within {limit:?}; check that it stops the master"
+                    "the fault caused no {effect} within {}; check that it stops the master",
+                    DurationMs::from(limit)
                 )
             })?;
         self.finish_measuring().await
@@ -431,9 +443,9 @@ async fn early_return(cx: &Context, address: &str, injected_ms: u64) -> anyhow::
         sleep(5 * WITNESS_POLL).await;
     }
     anyhow!(
-        "{address} is ready {} s after the fault, before --fault-duration has passed; check \
+        "{address} is ready {} after the fault, before --fault-duration has passed; check \
          whether something restarts it, such as systemd",
-        (cx.now_ms() - injected_ms) / 1000
+        DurationMs((cx.now_ms() - injected_ms).cast_signed()).rounded()
     )
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, Result, bail, ensure};
 use caprock_findings::drill::schedule::Fault;
 use caprock_findings::drill::{About, Report, outlook};
+use caprock_model::DurationMs;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use tokio::sync::Notify;
@@ -86,12 +87,11 @@ impl<'a> Drill<'a> {
                 "Probes:  a framework and small jobs of user {user} in team {team}"
             ));
             plan.extend(commands.get("probe").map(|it| format!("Custom:  {it}")));
+            let gap = DurationMs::from(*max_gap);
             plan.push(if settings.keeps_going {
-                format!(
-                    "Limit:   no loss, and no gap above {max_gap:?}; continue after a violation"
-                )
+                format!("Limit:   no loss, and no gap above {gap}; continue after a violation")
             } else {
-                format!("Limit:   stop at the first loss, or at a gap above {max_gap:?}")
+                format!("Limit:   stop at the first loss, or at a gap above {gap}")
             });
             plan.extend(obstacle.map(|it| format!("Note:    jobs may stay unchecked: {it}")));
             Ok(Self {
@@ -235,7 +235,10 @@ async fn describe_duration(
     let Some(time) = settings.fault_duration else {
         return Ok(Vec::new());
     };
-    let mut lines = vec![format!("Length:  each master stays broken for {time:?}")];
+    let mut lines = vec![format!(
+        "Length:  each master stays broken for {}",
+        DurationMs::from(time)
+    )];
     if let Some(fault) = fault {
         let operator = settings.operator();
         let timeouts = timeouts::read(&operator, quorum, fault).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_http::{Body, Reply, accept, cors, reply, stream};
 use caprock_master_api::headers::{CLIENT, FORWARDED_BY, PRINCIPAL, certified_principal};
+use caprock_model::DurationMs;
 use caprock_process::open_files::{self, Rank};
 use caprock_tls::Connector;
 use caprock_tls::client::{HttpClient, StreamedBody};
@@ -54,7 +55,7 @@ const RETURNED: [HeaderName; 8] = [
 /// Why the next hop did not respond.
 #[derive(Debug, thiserror::Error)]
 pub enum NoResponse {
-    #[error("no response within {} seconds", .0.as_secs())]
+    #[error("no response within {}", DurationMs::from(*.0))]
     Timeout(Duration),
     #[error("{0}")]
     Failed(String),

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use caprock_model::DurationMs;
 use caprock_model::release::PREVIOUS;
 use caprock_quorum::Members;
 
@@ -357,7 +358,7 @@ pub enum TransferError {
     #[error("no other member took over in time, so the leader was elected again")]
     Reelected,
     /// No new leader was elected in time. This member may still be the leader.
-    #[error("no new leader was elected within {waited_ms} ms")]
+    #[error("no new leader was elected within {}", DurationMs(waited_ms.cast_signed()))]
     TimedOut {
         /// How long it waited.
         waited_ms: u64,

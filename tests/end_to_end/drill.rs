@@ -233,7 +233,7 @@ async fn drill_keeps_followers_broken_and_reports_for_ci() -> Result<()> {
     let report = drill(&masters, &flags, "clean").await?;
     let plan = report["plan"].as_str().context("no plan")?;
     assert!(
-        plan.contains("after 20.0 s, lost_after") && plan.contains("only if the repair is slow"),
+        plan.contains("after 20s, lost_after") && plan.contains("only if the repair is slow"),
         "{plan}"
     );
     let rounds = report["rounds"].as_array().context("no rounds")?;

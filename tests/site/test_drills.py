@@ -49,7 +49,7 @@ def test_ten_drills_in_a_row_are_clean_under_steady_use(package: Path) -> None:
             if flags is lasting:
                 (only,) = report["rounds"]
                 assert only["held_until_ms"] - only["begin_ms"] >= 180_000
-                assert re.search(r"after 60.0 s, lost_after .* service web", report["plan"])
+                assert re.search(r"after 1m, lost_after .* service web", report["plan"])
             work.check(restarted=victims)
 
 

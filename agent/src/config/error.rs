@@ -13,7 +13,7 @@ pub enum ConfigError {
     Resources(#[source] ResourceError),
     #[error("bad --attributes")]
     Attributes(#[source] ResourceError),
-    #[error("--executor-reregistration-timeout must not be more than 15secs, but is {0}")]
+    #[error("--executor-reregistration-timeout must not be more than 15s, but is {0}")]
     ReregistrationTimeout(String),
     #[error("--fetcher-stall-timeout must be greater than 0")]
     ZeroStallTimeout,

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use caprock_model::DurationMs;
 use suppaftp::FtpError;
 
 /// One of a command's URIs cannot be fetched.
@@ -87,7 +88,7 @@ pub enum DownloadError {
     Ftp(#[source] FtpError),
     #[error("the URI contains characters that FTP cannot send")]
     FtpCharacters,
-    #[error("no data received for {} s", .0.as_secs_f64())]
+    #[error("no data received for {}", DurationMs::from(*.0))]
     Stalled(Duration),
     #[error("cannot write: {0}")]
     Write(#[source] io::Error),

@@ -16,7 +16,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use super::lookup::{self, Intent, Named, NoMatch, State};
 use crate::block_on;
 use crate::cli::{ExplainFlags, Kind};
-use crate::output::{Format, duration, number, visible_lines, write_out};
+use crate::output::{Format, number, visible_lines, write_out};
 use crate::teams::Selection;
 
 /// The maximum number of printed lines of each type. The rest are only counted.
@@ -130,7 +130,7 @@ fn framework(answer: &FrameworkAnswer, out: &mut String) -> Told {
                 line.resources,
                 line.hostname,
                 line.agent_id,
-                duration(DurationMs((line.remaining_seconds * 1000.0) as i64))
+                DurationMs((line.remaining_seconds * 1000.0) as i64).rounded()
             )?;
         }
         rest(answer.refusals.len(), out)?;

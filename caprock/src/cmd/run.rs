@@ -61,8 +61,7 @@ pub fn run(mut flags: RunFlags) -> anyhow::Result<ExitCode> {
         result
     })??;
     if let (Verdict::TimedOut, Some(limit)) = (verdict, deadline) {
-        let limit = DurationMs(i64::try_from(limit.as_millis()).unwrap_or(i64::MAX));
-        let limit = crate::output::duration(limit);
+        let limit = DurationMs::from(limit);
         eprintln!("caprock: not finished within {limit}; killing the remaining instances");
     }
     if format == Format::Json {

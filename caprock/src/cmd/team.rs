@@ -383,7 +383,7 @@ async fn show(name: &str, query: &QueryFlags) -> anyhow::Result<()> {
         Fact::new("quota", &or_none(share.quotas(name))),
     ];
     let policy = &team.policy;
-    let limit = |limit: Option<Span>| limit.map(|it| output::duration(it.0)).unwrap_or_default();
+    let limit = |limit: Option<Span>| limit.map(|it| it.0.to_string()).unwrap_or_default();
     let submits = if policy.jobs_submit_jobs { "yes" } else { "" };
     let more = [
         ("hosts", policy.hosts.join(",")),

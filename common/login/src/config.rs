@@ -119,7 +119,7 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D:
     let duration = caprock_model::parse_duration(&String::deserialize(deserializer)?);
     let seconds = u64::try_from(duration.map_err(D::Error::custom)?.0 / 1000).ok();
     let seconds = seconds.filter(|seconds| *seconds >= 5);
-    let too_short = || D::Error::custom("max_age must be at least 5secs");
+    let too_short = || D::Error::custom("max_age must be at least 5s");
     seconds.map(Some).ok_or_else(too_short)
 }
 

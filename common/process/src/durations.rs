@@ -1,4 +1,4 @@
-//! Parses durations into the standard library's type, which the crates under `core/` do not use.
+//! Parses durations into the standard library's type, which the crates under `core/` only convert.
 
 use std::time::Duration;
 

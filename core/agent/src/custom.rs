@@ -2,7 +2,7 @@
 //! registration timeouts.
 
 use caprock_model::owner::RunOwner;
-use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId, format_duration};
+use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::executor::{Event, event};
 use caprock_proto::mesos::v1::{
     CommandInfo, TaskGroupInfo, TaskInfo, TaskState, task_status::Reason,
@@ -214,7 +214,7 @@ impl Agent {
         let termination = Termination {
             state: TaskState::TaskFailed,
             reason: Reason::ExecutorRegistrationTimeout,
-            message: format!("{missed} within {}", format_duration(timeout)),
+            message: format!("{missed} within {timeout}"),
             exceeded: Vec::new(),
         };
         self.destroy_executor(&owner.framework, &owner.executor, Some(termination));
@@ -236,11 +236,10 @@ impl Agent {
         });
         let awaited: Vec<_> = awaited.collect();
         for (framework, executor) in awaited {
-            let text = format_duration(timeout);
             let termination = Termination {
                 state: TaskState::TaskGone,
                 reason: Reason::ExecutorReregistrationTimeout,
-                message: format!("Executor did not reregister within {text}"),
+                message: format!("Executor did not reregister within {timeout}"),
                 exceeded: Vec::new(),
             };
             self.destroy_executor(&framework, &executor, Some(termination));

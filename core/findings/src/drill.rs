@@ -21,6 +21,8 @@ mod tests;
 mod track;
 mod work;
 
+use caprock_model::DurationMs;
+
 pub use census::{Census, JobTask, Life, Listing, Task};
 pub use record::{Election, Persistence, Probe, Record, Round, Sighting};
 pub use report::{About, Master, Outcome, Report, RoundReport};
@@ -30,8 +32,7 @@ pub use work::{Progress, Recovery, Tally, Work};
 
 /// Formats a length of time.
 pub fn duration(ms: u64) -> String {
-    match ms {
-        0..1000 => format!("{ms} ms"),
-        _ => format!("{:.1} s", ms as f64 / 1000.0),
-    }
+    DurationMs(i64::try_from(ms).unwrap_or(i64::MAX))
+        .rounded()
+        .to_string()
 }

@@ -1,5 +1,6 @@
-//! Wall-clock time and durations in milliseconds, and how Mesos writes durations.
+//! Wall-clock time and durations in milliseconds, and how people and Mesos write durations.
 
+use core::time::Duration;
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
@@ -99,11 +100,29 @@ impl DurationMs {
         self.0 as f64 / 1000.0
     }
 
+    /// Drops the digits of a measured time that would only distract a reader.
+    #[must_use]
+    pub fn rounded(self) -> Self {
+        let step = match self.0.unsigned_abs() {
+            ..1_000 => 1,
+            1_000..60_000 => 100,
+            _ => 1_000,
+        };
+        let half = self.0.signum() * (step / 2);
+        Self(self.0.saturating_add(half) / step * step)
+    }
+
     /// Converts the duration to its protobuf message.
     pub fn to_proto(self) -> DurationInfo {
         DurationInfo {
             nanoseconds: self.0.saturating_mul(NANOS_PER_MILLI),
         }
+    }
+}
+
+impl From<Duration> for DurationMs {
+    fn from(duration: Duration) -> Self {
+        Self(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
     }
 }
 
@@ -165,9 +184,28 @@ impl SubAssign for DurationMs {
     }
 }
 
+/// Writes the duration for a message, as a person would: `200ms`, `1.5s` or `1h 30m`. The text is
+/// exact, so two limits that differ never look the same.
 impl fmt::Display for DurationMs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format_duration(*self))
+        let sign = if self.0 < 0 { "-" } else { "" };
+        let ms = self.0.unsigned_abs();
+        if (1..1_000).contains(&ms) {
+            return f.pad(&format!("{sign}{ms}ms"));
+        }
+        let minutes = ms / 60_000;
+        let terms = [
+            (minutes / 1_440, 'd'),
+            (minutes / 60 % 24, 'h'),
+            (minutes % 60, 'm'),
+        ];
+        let terms = terms.into_iter().filter(|(count, _)| *count > 0);
+        let mut terms = Vec::from_iter(terms.map(|(count, unit)| format!("{count}{unit}")));
+        let rest = ms % 60_000;
+        if rest > 0 || terms.is_empty() {
+            terms.push(format!("{}s", rest as f64 / 1_000.0));
+        }
+        f.pad(&format!("{sign}{}", terms.join(" ")))
     }
 }
 
@@ -183,6 +221,7 @@ const UNITS: [(&str, i64); 6] = [
 
 /// Writes a duration as Mesos does: in the largest unit that is not above the value, or
 /// in the next smaller one if only that gives a whole number (Mesos: stout/duration.hpp).
+/// This form is for programs, such as executors. A message uses `Display`.
 pub fn format_duration(duration: DurationMs) -> String {
     let value = duration.0;
     if value == 0 {
@@ -230,6 +269,37 @@ mod tests {
     }
 
     #[test]
+    fn durations_in_messages_are_written_as_people_do() {
+        for (ms, text) in [
+            (0, "0s"),
+            (200, "200ms"),
+            (1_500, "1.5s"),
+            (60_000, "1m"),
+            (600_500, "10m 0.5s"),
+            (5_400_000, "1h 30m"),
+            (7_202_000, "2h 2s"),
+            (86_401_000, "1d 1s"),
+            (864_000_000, "10d"),
+            (-90_000, "-1m 30s"),
+        ] {
+            assert_eq!(DurationMs(ms).to_string(), text);
+        }
+    }
+
+    #[test]
+    fn measured_times_are_rounded() {
+        for (ms, text) in [
+            (999, "999ms"),
+            (1_234, "1.2s"),
+            (59_990, "1m"),
+            (60_400, "1m"),
+        ] {
+            assert_eq!(DurationMs(ms).rounded().to_string(), text);
+        }
+        assert_eq!(DurationMs::from(Duration::MAX), DurationMs(i64::MAX));
+    }
+
+    #[test]
     fn timestamps_support_conversion_and_arithmetic() {
         let now = Millis(1_500);
         assert_eq!(now + DurationMs::from_secs(2), Millis(3_500));
@@ -242,6 +312,11 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn durations_in_messages_can_be_typed_back(ms in 0i64..100_000_000_000) {
+            prop_assert_eq!(parse_duration(&DurationMs(ms).to_string()), Ok(DurationMs(ms)));
+        }
+
         #[test]
         fn formatted_durations_round_trip(seconds in 0i64..100_000_000) {
             let duration = DurationMs::from_secs(seconds);

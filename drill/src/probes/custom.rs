@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use caprock_findings::drill::Probe;
+use caprock_model::DurationMs;
 use reqwest::{Client, Url, redirect};
 
 use super::Attempt;
@@ -72,8 +73,12 @@ impl Custom {
                 let mut command = Command::new("sh");
                 command.args(["-c", script]);
                 let (status, output) = run_to_end(&mut command, Leftovers::Killed, limit).await?;
-                let status = status
-                    .with_context(|| format!("it took longer than {limit:?}, half of --max-gap"))?;
+                let status = status.with_context(|| {
+                    format!(
+                        "it took longer than {}, half of --max-gap",
+                        DurationMs::from(limit)
+                    )
+                })?;
                 let last = output.lines().rfind(|it| !it.trim().is_empty());
                 let last = last.map(|it| format!(": {it}")).unwrap_or_default();
                 ensure!(status.success(), "it failed with {status}{last}");

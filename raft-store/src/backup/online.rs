@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_model::DurationMs;
 use caprock_proto::caprock::raft as pb;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -34,8 +35,8 @@ impl Node {
         let snapshot = tokio::time::timeout(SNAPSHOT_TIMEOUT, self.snapshot_of(wanted));
         let snapshot = snapshot.await.map_err(|_| ProposeError::Unknown {
             reason: format!(
-                "no snapshot was written within {} s",
-                SNAPSHOT_TIMEOUT.as_secs()
+                "no snapshot was written within {}",
+                DurationMs::from(SNAPSHOT_TIMEOUT)
             ),
         })??;
         let description = pb::SnapshotFile {

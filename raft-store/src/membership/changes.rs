@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_model::DurationMs;
 use caprock_model::marks;
 use caprock_quorum::seats::{Intent, Part};
 use caprock_quorum::{Obstacle, Survey, Unusable};
@@ -329,7 +330,7 @@ impl Node {
         let limit = Duration::from_millis(self.options.propose_timeout_ms);
         let changed = Box::pin(self.raft.change_membership(change, true));
         let timed_out = || MemberError::Unknown {
-            reason: format!("no answer within {} ms", limit.as_millis()),
+            reason: format!("no answer within {}", DurationMs::from(limit)),
         };
         let log_id = match tokio::time::timeout(limit, changed).await {
             Ok(Ok(response)) => response.log_id,

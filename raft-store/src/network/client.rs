@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use caprock_model::DurationMs;
 use caprock_proto::caprock::raft as pb;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -167,7 +168,7 @@ pub(super) enum Failure {
     Address(#[from] tonic::transport::Error),
     #[error("invalid response: {0}")]
     Response(#[from] ConvertError),
-    #[error("no response for {} ms", .0.as_millis())]
+    #[error("no response for {}", DurationMs::from(*.0).rounded())]
     Silent(Duration),
     #[error("the leader has paused its messages so that another one can be elected")]
     Paused,

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_model::DurationMs;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -119,7 +120,7 @@ impl Node {
             biased;
             result = applied => result?,
             () = self.without_progress_for(limit) => {
-                return Err(unknown(format!("no answer within {} ms", limit.as_millis())));
+                return Err(unknown(format!("no answer within {}", DurationMs::from(limit))));
             }
         };
         match result {

@@ -7,6 +7,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
+use caprock_model::DurationMs;
 use oci_spec::OciSpecError;
 use reqwest::StatusCode;
 use tokio::task::JoinError;
@@ -133,7 +134,7 @@ pub enum HelperError {
     NotFound,
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("timed out after {0:?}")]
+    #[error("timed out after {}", DurationMs::from(*.0))]
     Timeout(Duration),
     #[error("{status}: {output}")]
     Exited { status: ExitStatus, output: String },
@@ -177,7 +178,7 @@ pub enum RegistryError {
         status: StatusCode,
         details: String,
     },
-    #[error("{source}; retry after {} s", delay.as_secs())]
+    #[error("{source}; retry after {}", DurationMs::from(*delay).rounded())]
     RetryTooLate { delay: Duration, source: Box<Self> },
     #[error("the registry's response is larger than {} MiB", .0 >> 20)]
     ResponseTooLarge(u64),
@@ -185,7 +186,7 @@ pub enum RegistryError {
     Truncated { received: u64, size: u64 },
     #[error("the registry sent more than the expected {0} bytes")]
     Oversized(u64),
-    #[error("no data received from the registry for {} s", .0.as_secs_f64())]
+    #[error("no data received from the registry for {}", DurationMs::from(*.0))]
     Stalled(Duration),
     #[error(
         "{host} does not use TLS ({}); to allow plaintext, add it to --insecure-registries",

@@ -48,6 +48,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use caprock_model::DurationMs;
 use oci_spec::image::Config;
 
 pub use error::{
@@ -219,10 +220,8 @@ impl Images {
             name: name.to_string(),
             source,
         })?;
-        progress(&format!(
-            "Pulled {name} in {:.1} s",
-            began.elapsed().as_secs_f64()
-        ));
+        let took = DurationMs::from(began.elapsed()).rounded();
+        progress(&format!("Pulled {name} in {took}"));
         Ok(image)
     }
 

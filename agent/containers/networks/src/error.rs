@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use caprock_model::DurationMs;
 use ipnet::Ipv4Net;
 use tokio::task::JoinError;
 
@@ -121,7 +122,7 @@ pub enum PluginError {
     NotFound { search_path: String },
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("timed out after {0:?}")]
+    #[error("timed out after {}", DurationMs::from(*.0))]
     Timeout(Duration),
     #[error("expected a JSON result, but got {output}")]
     NoResult { output: String },

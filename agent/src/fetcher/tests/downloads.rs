@@ -162,7 +162,7 @@ fn stalled_download_times_out() {
             ..super::spec_of(sandbox.path(), &[item(format!("http://{address}/f"))])
         });
         let text = text.unwrap_err().to_string();
-        assert!(text.ends_with("no data received for 0.3 s"), "{text}");
+        assert!(text.ends_with("no data received for 300ms"), "{text}");
         served.join().unwrap();
     }
 }

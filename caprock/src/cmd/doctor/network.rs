@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use caprock_client::Masters;
 use caprock_client::http::{Http, body_of, expect_status};
+use caprock_model::DurationMs;
 use tokio::task::JoinSet;
 
 use super::{Check, Health, grade};
@@ -54,8 +55,8 @@ async fn measure(address: &str) -> anyhow::Result<Vec<Sample>> {
     for _ in 0..=SAMPLES {
         let (sent_ms, begun) = (output::now_ms(), Instant::now());
         let response = tokio::time::timeout(TIMEOUT, http.get(address, "/health")).await;
-        let (_, response) =
-            response.map_err(|_| anyhow::anyhow!("no response in {TIMEOUT:?}"))??;
+        let (_, response) = response
+            .map_err(|_| anyhow::anyhow!("no response in {}", DurationMs::from(TIMEOUT)))??;
         let round_trip = begun.elapsed();
         let date = response.headers().get(http::header::DATE);
         let date = date.and_then(|it| jiff::fmt::rfc2822::parse(it.to_str().ok()?).ok());
@@ -95,7 +96,7 @@ fn judge(address: &str, samples: anyhow::Result<Vec<Sample>>, limits: [Duration;
     checks.push(match skew_ms(&samples) {
         Some(ms) => {
             let side = if ms < 0 { "behind" } else { "ahead of" };
-            let detail = format!("{:.1} s {side} this machine", ms.abs() as f64 / 1e3);
+            let detail = format!("{} {side} this machine", DurationMs(ms.abs()).rounded());
             Check::new(&name, grade(ms.abs(), SKEW_LIMITS_MS), detail, advice)
         }
         None => Check::new(&name, Health::Unknown, "no Date header".to_owned(), ""),

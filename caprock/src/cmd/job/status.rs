@@ -60,7 +60,7 @@ impl Row for TaskRow {
             Some(_) => value.unwrap_or_else(|| "unknown".to_owned()),
             None => String::new(),
         };
-        let cpu_time = |ms| output::duration(DurationMs(i64::try_from(ms).unwrap_or(i64::MAX)));
+        let cpu_time = |ms: u64| DurationMs(ms.cast_signed()).rounded().to_string();
         vec![
             match &task.value {
                 Some(value) => format!("{} ({})", task.index, output::label(value)),
@@ -285,7 +285,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
             &format!("{}{consent}", spec.priority),
         ));
     }
-    let time_limit = spec.time_limit.map(|limit| output::duration(limit.0));
+    let time_limit = spec.time_limit.map(|limit| limit.0.to_string());
     facts.extend(time_limit.map(|limit| Fact::new("time limit", &limit)));
     if spec.max_failures > 0 {
         facts.push(Fact::new("max failures", &spec.max_failures));
@@ -331,7 +331,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     if let Some(expected) = detail.expected_ms
         && !job.state.is_finished()
     {
-        facts.push(Fact::new("expected to take", &output::duration(expected)));
+        facts.push(Fact::new("expected to take", &expected.rounded()));
     }
     let revision = detail
         .revision

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use caprock_client::{Admin, ClientError};
 use caprock_health::{Mismatch, describe_seat};
+use caprock_model::DurationMs;
 use caprock_proto::caprock::admin::{Member, QuorumStatusResponse};
 
 use super::status::vote_change;
@@ -120,9 +121,9 @@ pub async fn add(
             Ok(members) => return Ok(members),
             Err(error) if started.elapsed() >= wait => {
                 bail!(
-                    "member {id} has no vote after {} s ({}); it remains a learner: when that is \
+                    "member {id} has no vote after {} ({}); it remains a learner: when that is \
                      resolved, run this again or `caprock quorum promote {id}`",
-                    wait.as_secs(),
+                    DurationMs::from(wait),
                     text(&error)
                 );
             }

@@ -183,7 +183,7 @@ fn a_command_that_does_not_start_in_time_fails() {
         let seen = rig.acknowledge_all(&effects);
         assert_eq!(states(&seen), [TaskState::TaskFailed]);
         assert_eq!(seen[0].reason(), Reason::ExecutorRegistrationTimeout);
-        let text = "Command was not started within 1mins";
+        let text = "Command was not started within 1m";
         assert_eq!(seen[0].message.as_deref(), Some(text));
         assert!(rig.agent.view().frameworks.is_empty());
     }

@@ -175,7 +175,7 @@ fn an_executor_that_does_not_subscribe_is_destroyed() {
     let seen = statuses(&rig.exited(&container, 9));
     assert_eq!(states(&seen), [TaskState::TaskFailed]);
     assert_eq!(seen[0].reason(), Reason::ExecutorRegistrationTimeout);
-    let text = "Executor did not register within 1mins";
+    let text = "Executor did not register within 1m";
     assert_eq!(seen[0].message.as_deref(), Some(text));
 }
 

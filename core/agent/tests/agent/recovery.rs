@@ -164,7 +164,7 @@ fn executors_that_do_not_resubscribe_are_destroyed() {
     let seen = statuses(&rig.exited(&container, 9));
     assert_eq!(states(&seen), [TaskState::TaskLost]);
     assert_eq!(seen[0].reason(), Reason::ExecutorReregistrationTimeout);
-    let text = "Executor did not reregister within 2secs";
+    let text = "Executor did not reregister within 2s";
     assert_eq!(seen[0].message.as_deref(), Some(text));
 }
 

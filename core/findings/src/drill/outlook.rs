@@ -65,9 +65,9 @@ mod tests {
             subject: subject.to_owned(),
         });
         let expected = [
-            "after 60.0 s, lost_after of web, shop",
-            "after 180.0 s, lost_after of db",
-            "after 200.0 s, lost_after of x (only if the repair is slow)",
+            "after 1m, lost_after of web, shop",
+            "after 3m, lost_after of db",
+            "after 3m 20s, lost_after of x (only if the repair is slow)",
         ];
         assert_eq!(expiring(timeouts.to_vec(), 180_000), expected);
     }

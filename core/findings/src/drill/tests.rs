@@ -53,11 +53,7 @@ fn gap_lasts_from_the_first_attempt_and_counts_before_it_ends() {
     record.probe(Probe::Write).fail("no leader".to_owned());
     record.probe(Probe::Write).begin(1400);
     assert_eq!(report(&record, 1500).verdict, Outcome::Clean);
-    assert!(
-        report(&record, 1501)
-            .to_string()
-            .contains("1.0 s: no leader")
-    );
+    assert!(report(&record, 1501).to_string().contains("1s: no leader"));
     record.probe(Probe::Write).succeed(1600);
     let report = report(&record, 9000);
     assert_eq!(report.verdict, Outcome::Broken);
@@ -260,7 +256,7 @@ fn junit_has_each_result_and_keeps_the_users_text_as_text() {
         r#"<property name="break" value="a &amp;&amp; &quot;b&quot;"/>"#,
         "&lt;b&gt;\u{fffd}[0m</failure>",
         r#"<error message="interrupted">"#,
-        "election timeout  400 ms",
+        "election timeout  400ms",
     ] {
         assert!(xml.contains(expected), "{expected} is not in {xml}");
     }

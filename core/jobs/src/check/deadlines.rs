@@ -143,4 +143,14 @@ mod tests {
             assert_eq!(count(&service), expected, "{field} {service}");
         }
     }
+
+    #[test]
+    fn warning_writes_a_sum_of_times_as_a_person_would() {
+        let service =
+            json!({"stop_first": true, "min_healthy_time": "2s", "progress_deadline": "10m"});
+        let job = json!({"name": "a", "command": "b", "stop_grace": "2h", "service": service});
+        let text = warnings(&crate::read(job).unwrap().0).remove(0).text;
+        assert!(text.contains("after 10m,"), "{text}");
+        assert!(text.contains("an instance 2h 2s:"), "{text}");
+    }
 }

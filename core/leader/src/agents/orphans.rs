@@ -5,7 +5,7 @@
 
 use caprock_model::log_line::LogLine;
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, FrameworkId, TaskId, format_duration};
+use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::AttachAgent;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_registry::{Framework, Registry};
@@ -101,9 +101,8 @@ impl LeaderState {
                 .framework(id)
                 .count(framework.tasks.size())
                 .detail(format!(
-                    "the tasks of {} will be killed unless it subscribes within {}",
-                    framework.info.name,
-                    format_duration(timeout)
+                    "the tasks of {} will be killed unless it subscribes within {timeout}",
+                    framework.info.name
                 )),
         );
         self.awaited.insert(id.clone(), cx.now + timeout);

@@ -3,7 +3,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use caprock_model::{AgentId, DurationMs, format_duration};
+use caprock_model::{AgentId, DurationMs};
 use caprock_proto::caprock::registry::{
     MarkAgentUnreachable, RemoveAgent, entry::Command, remove_agent::Removal,
 };
@@ -73,7 +73,6 @@ impl From<Removal> for RemovalReason {
 impl Display for RemovalReason {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let missing = |f: &mut Formatter<'_>, timeout: DurationMs, since: &str| {
-            let timeout = format_duration(timeout);
             write!(f, "agent did not reregister within {timeout} after {since}")
         };
         match self {
@@ -100,7 +99,7 @@ mod tests {
         let Command::MarkAgentUnreachable(entry) = missing.command(&agent) else {
             panic!("a missing agent may come back");
         };
-        let text = "agent did not reregister within 10mins after master failover";
+        let text = "agent did not reregister within 10m after master failover";
         assert_eq!((&*entry.agent_id, &*entry.cause), ("a", text));
         let Command::RemoveAgent(entry) = RemovalReason::MarkedGone.command(&agent) else {
             panic!("a gone agent does not come back");

@@ -127,7 +127,7 @@ fn tasks_of_a_missing_agent_are_reported_when_its_timeout_expires() {
     assert_eq!(status.state(), TaskState::TaskUnreachable);
     assert_eq!(
         status.message(),
-        "agent did not reregister within 10mins after master failover"
+        "agent did not reregister within 10m after master failover"
     );
 }
 

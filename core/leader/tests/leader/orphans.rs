@@ -68,7 +68,7 @@ fn orphaned(failover_timeout: f64) -> (Harness, AgentSessionId) {
         .copied();
     assert_eq!(taken, Some(1.0));
     harness.pass(1_000);
-    assert_eq!(harness.logged("unless it subscribes within 10mins"), 1);
+    assert_eq!(harness.logged("unless it subscribes within 10m"), 1);
     (harness, agent)
 }
 

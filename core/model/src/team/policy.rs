@@ -2,7 +2,7 @@
 
 use caprock_proto::caprock::registry::{TeamPolicy, TeamSettings};
 
-use crate::{DurationMs, Invalid, Protection, Ranges, format_duration};
+use crate::{DurationMs, Invalid, Protection, Ranges};
 
 /// The maximum number of entries in each list of a team.
 pub(super) const LIST_MAX: usize = 100;
@@ -85,9 +85,7 @@ impl Policy {
         };
         match (policy.default_time_limit, policy.max_time_limit) {
             (Some(usual), Some(max)) if usual > max => Err(Invalid(format!(
-                "the default time limit of {} exceeds the maximum of {}: change one of them",
-                format_duration(usual),
-                format_duration(max)
+                "the default time limit of {usual} exceeds the maximum of {max}: change one of them"
             ))),
             _ => Ok(policy),
         }

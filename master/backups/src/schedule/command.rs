@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use caprock_model::DurationMs;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::process::{ChildStderr, Command};
@@ -20,7 +21,7 @@ pub(super) enum CommandError {
     Run(#[from] io::Error),
     #[error("{status}; its stderr ends with {stderr:?}")]
     Failed { status: ExitStatus, stderr: String },
-    #[error("it was killed after {limit:?}; its stderr ends with {stderr:?}")]
+    #[error("it was killed after {}; its stderr ends with {stderr:?}", DurationMs::from(*limit))]
     TimedOut { limit: Duration, stderr: String },
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use caprock_auth::acl::permissions_name;
 use caprock_master_api::responses::audit::Kind;
-use caprock_model::{DurationMs, Resources, format_duration, team};
+use caprock_model::{DurationMs, Resources, team};
 use caprock_proto::caprock::registry::accept_step::Step;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
@@ -189,7 +189,7 @@ fn team_change(call: &ChangeTeam) -> String {
     let team = &call.name;
     let settings = |verb: &str, it: &TeamSettings| {
         let policy = it.policy.clone().unwrap_or_default();
-        let limit = |ms| Vec::from_iter((ms != 0).then(|| format_duration(DurationMs(ms))));
+        let limit = |ms| Vec::from_iter((ms != 0).then(|| DurationMs(ms).to_string()));
         let allowed = Vec::from_iter(policy.jobs_submit_jobs.then(|| "true".to_owned()));
         let lists = [
             ("roles", &it.roles),

@@ -41,7 +41,7 @@ impl super::MasterConfig {
 
 fn interval(text: &str) -> anyhow::Result<u64> {
     match milliseconds(text)? {
-        0..1_000 => Err(anyhow!("the interval must be at least 1secs")),
+        0..1_000 => Err(anyhow!("the interval must be at least 1s")),
         interval_ms => Ok(interval_ms),
     }
 }

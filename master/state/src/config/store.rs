@@ -76,7 +76,7 @@ fn workspace_size(text: &str) -> anyhow::Result<u64> {
 fn retention(text: &str) -> anyhow::Result<u64> {
     match milliseconds(text)? {
         retention_ms @ 1_000..=RETENTION_MAX_MS => Ok(retention_ms),
-        _ => Err(anyhow!("the retention must be from 1secs to 3650days")),
+        _ => Err(anyhow!("the retention must be from 1s to 3650d")),
     }
 }
 

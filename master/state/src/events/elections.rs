@@ -93,10 +93,8 @@ pub fn describe(registry: &Registry, leader: &MemberInfo, term: u64, facts: &Fac
     };
     let (id, address) = (leader.id, &leader.address);
     let mut message = format!("member {id} ({address}) {what} in term {term}: {why}");
-    match outage.length {
-        Some(DurationMs(ms @ ..10_000)) => message += &format!("; no leader for {ms} ms"),
-        Some(DurationMs(ms)) => message += &format!("; no leader for {} s", ms / 1000),
-        None => {}
+    if let Some(length) = outage.length {
+        message += &format!("; no leader for {}", length.rounded());
     }
     let missing = Vec::from_iter(outage.missing.iter().map(u64::to_string));
     if outage.cause == Cause::QuorumRegained && !missing.is_empty() {

@@ -115,7 +115,7 @@ async fn stalled_pull_times_out() {
     let given = Given::with(short_timeout);
     let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(
-        error.contains("no data received from the registry for 1 s"),
+        error.contains("no data received from the registry for 1s"),
         "{error}"
     );
     given.until_nothing_is_left().await;
@@ -125,7 +125,7 @@ async fn stalled_pull_times_out() {
         ..answer
     });
     let error = given.pull(&name).await.unwrap_err().to_string();
-    assert!(error.contains("for 1 s"), "{error}");
+    assert!(error.contains("for 1s"), "{error}");
 }
 
 #[tokio::test]
@@ -282,5 +282,5 @@ async fn retry_after_is_honoured_up_to_a_limit() {
     Given::new().pull(&name).await.unwrap();
     throttle(&[("Retry-After", "301")]);
     let error = Given::new().pull(&name).await.unwrap_err().to_string();
-    assert!(error.contains("retry after 301 s"), "{error}");
+    assert!(error.contains("retry after 5m 1s"), "{error}");
 }

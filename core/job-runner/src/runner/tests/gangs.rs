@@ -60,7 +60,7 @@ fn gang_names_lost_after_while_it_waits_for_a_silent_agent() {
     let (agent, now) = (world.processes()[1].0.agent_id.value.clone(), world.now);
     world.agent(&agent).silent_since = Some(now);
     world.run(2);
-    let expected = "no contact with the agent of task 1; the gang waits for it for up to 10mins, \
+    let expected = "no contact with the agent of task 1; the gang waits for it for up to 10m, \
                     which 'lost_after' sets; if the machine is dead, 'caprock job retry 1 --index \
                     1' continues elsewhere";
     assert_eq!(world.reason(id), expected);
