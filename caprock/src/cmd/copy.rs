@@ -7,11 +7,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use bytes::{Buf, Bytes};
 use caprock_client::agent::Download;
 use caprock_trees::download::{self, Item, Kind, top_name};
+use futures::stream;
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::runtime::Handle;
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::output::{self, Format};
 use destination::Destination;
@@ -57,11 +57,7 @@ impl Request<'_> {
             true => ProgressBar::hidden(),
             false => ProgressBar::no_length().with_style(style),
         };
-        let mut input = progress.wrap_read(Input {
-            download,
-            rest: Bytes::new(),
-            runtime: Handle::current(),
-        });
+        let mut input = progress.wrap_read(reader(download));
         let work = tokio::task::spawn_blocking(move || {
             let mut add = |item: Item, content: &mut dyn Read| {
                 progress.set_message(output::visible(&item.path.to_string_lossy()).into_owned());
@@ -113,24 +109,16 @@ fn abridged(errors: &str) -> impl Iterator<Item = String> {
     first.map(str::to_owned).chain(rest)
 }
 
-/// A download, for a thread that may block.
-struct Input {
-    download: Download,
-    rest: Bytes,
-    runtime: Handle,
-}
-
-impl Read for Input {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() {
-            let next = self.runtime.block_on(self.download.next());
-            match next.map_err(|error| io::Error::other(error.to_string()))? {
-                Some(data) => self.rest = data,
-                None => return Ok(0),
-            }
-        }
-        (&mut self.rest).reader().read(buffer)
-    }
+/// Returns a download for a thread that may block.
+fn reader(download: Download) -> impl Read + Send {
+    let pieces = stream::unfold(download, |mut download| async move {
+        let piece = download.next().await.transpose()?;
+        Some((
+            piece.map_err(|it| io::Error::other(it.to_string())),
+            download,
+        ))
+    });
+    SyncIoBridge::new(StreamReader::new(Box::pin(pieces)))
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
+use futures::stream;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body::Frame;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::{Body, Reply, reply};
 
@@ -220,36 +222,18 @@ impl http_body::Body for Pieces {
     }
 }
 
-/// The body of another server's response, as blocking code reads it.
-#[derive(Debug)]
-pub struct Source {
-    body: Body,
-    rest: Bytes,
-    runtime: Handle,
-}
-
-impl Source {
-    /// Creates a reader for a thread that is not one of this runtime.
-    pub fn new(body: Body, runtime: Handle) -> Self {
-        Self {
-            body,
-            rest: Bytes::new(),
-            runtime,
-        }
-    }
-}
-
-impl Read for Source {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.rest.is_empty() {
-            let next = async { timeout(READ_TIMEOUT, self.body.frame()).await };
-            let Some(Ok(frame)) = self.runtime.block_on(next)? else {
-                return Ok(0);
-            };
-            self.rest = checked(frame)?.into_data().unwrap_or_default();
-        }
-        (&mut self.rest).reader().read(buffer)
-    }
+/// Returns the body of another server's response, for a thread that is not one of this runtime. A
+/// read fails at an [`interruption`], or if the server is silent for too long.
+pub fn reader(body: Body, runtime: Handle) -> impl Read + Send {
+    let pieces = stream::unfold(body, |mut body| async move {
+        let frame = match timeout(READ_TIMEOUT, body.frame()).await {
+            Ok(Some(Ok(frame))) => checked(frame),
+            Ok(None) => return None,
+            Err(elapsed) => Err(io::Error::from(elapsed)),
+        };
+        Some((frame.map(|it| it.into_data().unwrap_or_default()), body))
+    });
+    SyncIoBridge::new_with_handle(StreamReader::new(Box::pin(pieces)), runtime)
 }
 
 #[cfg(test)]
@@ -285,6 +269,36 @@ mod tests {
         };
         let refusal = start("ann", Box::new(work)).await.unwrap_err();
         assert_eq!(refusal.status(), StatusCode::NOT_FOUND);
+    }
+
+    /// Reads a body of these pieces on a thread, and returns what arrived and how the read ended.
+    fn read(pieces: &[Option<&'static str>], stays_open: bool) -> (String, io::Result<usize>) {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+        let (sender, receiver) = mpsc::channel(8);
+        for piece in pieces {
+            sender.try_send(piece.map(Bytes::from)).unwrap();
+        }
+        let _sender = stays_open.then_some(sender);
+        let mut input = reader(Body::new(Pieces(Some(receiver))), runtime.handle().clone());
+        let (done, outcome) = oneshot::channel();
+        std::thread::spawn(move || {
+            let mut bytes = Vec::new();
+            let end = input.read_to_end(&mut bytes);
+            done.send((String::from_utf8(bytes).unwrap(), end)).unwrap();
+        });
+        runtime.block_on(outcome).unwrap()
+    }
+
+    #[test]
+    fn reader_fails_unless_the_body_ends_regularly() {
+        let (text, end) = read(&[Some("a"), Some(""), Some("b"), None], false);
+        assert_eq!((text.as_str(), end.unwrap()), ("ab", 2));
+        let (text, end) = read(&[Some("a")], false);
+        assert_eq!(text, "a");
+        assert_eq!(end.unwrap_err().to_string(), "the response was interrupted");
+        let (_, end) = read(&[Some("a")], true);
+        assert_eq!(end.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 
     #[test]

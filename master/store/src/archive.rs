@@ -14,9 +14,9 @@ use caprock_model::tree::{Chunk, Manifest, TreeId};
 use caprock_trees::Chunker;
 use flate2::bufread::MultiGzDecoder;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::error::megabytes;
-use crate::read::Blocking;
 use crate::shelf::Shelf;
 use crate::upload::too_large;
 use crate::{Store, StoreError};
@@ -44,7 +44,7 @@ impl Store {
             return Err(too_large(&megabytes(declared), limit));
         }
         let _slot = self.archives.enter(owner).await;
-        let body = Blocking::new(body);
+        let body = SyncIoBridge::new(StreamReader::new(body));
         let sorted = self.shelf.on_disk(move |shelf| sort(shelf, body, limit));
         let (sorted, manifest) = sorted.await?;
         let missing = self.find_missing(owner, &manifest.chunks, Work::New);

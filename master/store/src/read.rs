@@ -3,11 +3,11 @@
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use caprock_model::tree::{Digest, Manifest, TreeId};
 use caprock_store_core::Key;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use tokio::runtime::Handle;
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::{Store, StoreError};
 
@@ -62,7 +62,7 @@ impl Store {
         id: TreeId,
     ) -> impl Read + Send + 'static + use<> {
         let chunks = self.read_tree(owner, id).map_err(io::Error::other);
-        Blocking::new(chunks.boxed())
+        SyncIoBridge::new(StreamReader::new(chunks))
     }
 
     pub(crate) async fn read(&self, key: &Key) -> Result<Bytes, StoreError> {
@@ -101,36 +101,5 @@ impl Store {
                 is_found.then_some(()).ok_or(error)
             }
         }
-    }
-}
-
-/// Reads a stream on a blocking thread.
-pub(crate) struct Blocking {
-    runtime: Handle,
-    rest: stream::Fuse<BoxStream<'static, io::Result<Bytes>>>,
-    piece: Bytes,
-}
-
-impl Blocking {
-    pub fn new(pieces: BoxStream<'static, io::Result<Bytes>>) -> Self {
-        Self {
-            runtime: Handle::current(),
-            rest: pieces.fuse(),
-            piece: Bytes::new(),
-        }
-    }
-}
-
-impl Read for Blocking {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            let Some(piece) = self.runtime.block_on(self.rest.next()) else {
-                return Ok(0);
-            };
-            self.piece = piece?;
-        }
-        let length = buffer.len().min(self.piece.len());
-        self.piece.copy_to_slice(&mut buffer[..length]);
-        Ok(length)
     }
 }

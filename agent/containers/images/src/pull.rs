@@ -1,16 +1,17 @@
 //! Pulls one image, from its name to its unpacked layers.
 
 use std::collections::HashMap;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use caprock_process::{pauses, source};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use oci_spec::image::{Descriptor, Digest};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio_util::io::{StreamReader, SyncIoBridge};
 
 use crate::archive::Archive;
 use crate::compression::unpacked;
@@ -303,10 +304,12 @@ impl Puller {
         let readers = readers.clone();
         let added = match origin {
             Origin::Registry(registry, layers) => {
-                let (pieces, taken) = mpsc::channel(PIECES);
-                let piece = Bytes::new();
+                let (pieces, mut taken) = mpsc::channel::<Bytes>(PIECES);
+                // The channel also closes after a failed download, which the digest check detects.
+                let taken = stream::poll_fn(move |context| taken.poll_recv(context));
+                let input = SyncIoBridge::new(StreamReader::new(taken.map(io::Result::Ok)));
                 let unpacking = blocking(move || {
-                    let input = unpacked(Pieces { taken, piece });
+                    let input = unpacked(input);
                     Ok(input.and_then(|input| store.add(&digest, input, readers)))
                 });
                 let downloading = registry.blob(&layers[number], pieces, progress);
@@ -369,25 +372,4 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, PullError> + Send + 'static,
 ) -> Result<T, PullError> {
     tokio::task::spawn_blocking(work).await?
-}
-
-/// Adapts downloaded chunks to `Read`, for the thread that unpacks them.
-struct Pieces {
-    taken: mpsc::Receiver<Bytes>,
-    piece: Bytes,
-}
-
-impl Read for Pieces {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() {
-            // The channel also closes after a failed download, which the digest check then detects.
-            let Some(piece) = self.taken.blocking_recv() else {
-                return Ok(0);
-            };
-            self.piece = piece;
-        }
-        let count = self.piece.len().min(buffer.len());
-        self.piece.copy_to_slice(&mut buffer[..count]);
-        Ok(count)
-    }
 }

@@ -7,7 +7,7 @@ use std::path::{Component, Path as FilePath, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_http::download::{self, Sink, Source, TAR};
+use caprock_http::download::{self, Sink, TAR};
 use caprock_http::{Reply, reply};
 use caprock_jobs::Index;
 use caprock_jobs::view::files::{self, INDEXED, Place};
@@ -336,8 +336,8 @@ impl Copier {
         Err(problem)
     }
 
-    fn body_of(&self, response: Reply) -> Source {
-        Source::new(response.into_body(), self.runtime.clone())
+    fn body_of(&self, response: Reply) -> impl Read + use<> {
+        download::reader(response.into_body(), self.runtime.clone())
     }
 
     fn refused(&self, agent: &str, response: Reply) -> Problem {
