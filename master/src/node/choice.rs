@@ -131,17 +131,49 @@ fn logins(config: &MasterConfig, registry: &Registry) -> anyhow::Result<BTreeSet
     if let Some(oidc) = &config.oidc {
         names.extend(caprock_login::pipelines(oidc).context("--oidc")?);
     }
-    let certificates = registry.pki().certificates();
-    let of_people =
-        certificates.filter(|it| it.role() == IdentityRole::Operator && it.revoked_ms.is_none());
-    names.extend(of_people.map(|it| it.id.clone()));
+    names.extend(certificate_holders(registry).cloned());
     names.retain(|name| !registry.is_revoked(name));
     Ok(names)
 }
 
+fn certificate_holders(registry: &Registry) -> impl Iterator<Item = &String> {
+    let certificates = registry.pki().certificates();
+    let of_people =
+        certificates.filter(|it| it.role() == IdentityRole::Operator && it.revoked_ms.is_none());
+    of_people.map(|it| &it.id)
+}
+
 #[cfg(test)]
 mod tests {
+    use caprock_model::Millis;
+    use caprock_proto::caprock::registry::entry::Command;
+    use caprock_proto::caprock::registry::{CertificateRecord, IssueCertificate};
+    use caprock_registry::Limits;
+
     use super::*;
+
+    #[test]
+    fn only_valid_certificates_of_people_are_logins() {
+        let mut registry = Registry::new(Limits::default());
+        for (id, role, revoked_ms) in [
+            ("bob", IdentityRole::Operator, None),
+            ("left", IdentityRole::Operator, Some(1)),
+            ("agent", IdentityRole::Agent, None),
+        ] {
+            let certificate = Some(CertificateRecord {
+                serial: id.into(),
+                role: role.into(),
+                id: id.to_owned(),
+                revoked_ms,
+                ..CertificateRecord::default()
+            });
+            let command = Command::IssueCertificate(IssueCertificate { certificate });
+            let entry = caprock_registry::entry(Millis(0), command);
+            registry.apply(registry.applied() + 1, &entry).unwrap();
+        }
+        assert_eq!(registry.pki().certificates().count(), 3);
+        assert_eq!(Vec::from_iter(certificate_holders(&registry)), ["bob"]);
+    }
 
     fn advice(listen: &str, known: &[&str]) -> String {
         advise_opening(listen.parse().unwrap(), known.iter().copied())
