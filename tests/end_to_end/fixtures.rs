@@ -112,6 +112,16 @@ fn snapshot_of_a_release_is_restored_with_its_secrets() -> Result<()> {
     check_scenario("snapshot")
 }
 
+#[test]
+fn files_that_a_release_has_moved_to_a_bucket_are_used() -> Result<()> {
+    check_scenario("bucket")
+}
+
+#[test]
+fn exit_in_the_ledger_of_a_release_is_reported() -> Result<()> {
+    check_scenario("ledger")
+}
+
 /// Opens every recording of a scenario in `tests/scenarios`.
 fn check_scenario(name: &str) -> Result<()> {
     if skip_without_root() {

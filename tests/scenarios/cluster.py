@@ -70,7 +70,7 @@ class Cluster:
             "HOME": str(ROOT),
             "USER": "root",
             "CAPROCK_MASTERS": ",".join(map(address, VOTERS)),
-            # The recorded clusters were open by default.
+            # Up to 0.8.0, the recorded clusters were open by default.
             "CAPROCK_OPEN": "127.0.0.0/8",
         }
         os.umask(0o022)
@@ -117,6 +117,15 @@ class Cluster:
     def start_voter(self, member: int, *flags: str) -> None:
         quorum = ",".join(f"{it}={address(it)}" for it in VOTERS)
         self.start_master(member, f"--id={member}", f"--quorum={quorum}", *flags)
+
+    def start_single_master(self) -> None:
+        self.environment["CAPROCK_MASTERS"] = address(1)
+        self.start_master(1)
+
+    def use_other_boot_id(self) -> None:
+        """Lets a recorded agent find that its machine has rebooted, even where it was recorded."""
+        (ROOT / "boot_id").write_text("00000000-0000-4000-8000-000000000000\n")
+        system("mount", "--bind", ROOT / "boot_id", Path("/proc/sys/kernel/random/boot_id"))
 
     def start_agent(self) -> None:
         self.start(

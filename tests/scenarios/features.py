@@ -7,6 +7,7 @@
 | 0.5.0 | a team with a member, a secret and a service |
 | 0.6.0 | a queued batch script with its environment |
 | 0.8.0 | a spare |
+| 0.9.0 | settings, an opening, a logout, a reusable token, `project.py`, a stopped array |
 
 Member 1 has these objects in a snapshot, and the others in their logs. Each task writes what it
 has received to `RESULTS`, so the results show that the data is still usable.
@@ -14,8 +15,8 @@ has received to `RESULTS`, so the results show that the data is still usable.
 
 import json
 import urllib.request
-from pathlib import Path
 
+import project
 import registry
 from cluster import (
     FOREVER,
@@ -28,7 +29,6 @@ from cluster import (
     eventually,
     only,
     require,
-    system,
 )
 from releases import Recording
 
@@ -65,6 +65,15 @@ def service(name: str, text: str, **fields: object) -> Json:
 def set_secret(cluster: Cluster, value: str, flags: str = "") -> None:
     (ROOT / "value").write_text(value)
     cluster.run(f"secret set password --file value {flags}")
+
+
+def add_settings_and_access(cluster: Cluster) -> None:
+    cluster.run("settings set cluster recorded")
+    cluster.run("cluster open 10.2.0.5 --for frameworks,read --as spark")
+    cluster.environment["CAPROCK_IDENTITY"] = str(ROOT / "login")
+    cluster.run("login --name ops --data-dir master-1")
+    cluster.run("logout")
+    del cluster.environment["CAPROCK_IDENTITY"]
 
 
 def add_objects(cluster: Cluster, recording: Recording) -> None:
@@ -109,6 +118,12 @@ def add_objects(cluster: Cluster, recording: Recording) -> None:
         cluster.environment["INHERITED"] = "inherited"
         cluster.run("job submit --after gate:any script.sh argument")
         del cluster.environment["INHERITED"]
+    if recording.since("0.9.0"):
+        add_settings_and_access(cluster)
+        project.add(cluster)
+        limits = {"max_running": 1, "max_failures": 1}
+        cluster.submit({"name": "sweep", "command": "exit 3", "values": ["a", "b c"], **limits})
+        eventually(lambda: require(cluster.query("job status sweep")["state"] == "failed", "sweep"))
 
 
 def running_results(cluster: Cluster, recording: Recording) -> dict[str, str]:
@@ -141,15 +156,14 @@ def wait_until_layers_are_synced() -> None:
 
 
 def build(cluster: Cluster, recording: Recording, *flags: str) -> None:
-    # The agent then finds that the machine has rebooted, even where the recording was made.
-    (ROOT / "boot_id").write_text("00000000-0000-4000-8000-000000000000\n")
-    system("mount", "--bind", ROOT / "boot_id", Path("/proc/sys/kernel/random/boot_id"))
+    cluster.use_other_boot_id()
     registry.serve()
     for member in VOTERS:
         cluster.start_voter(member, *flags)
     cluster.start_agent()
     if has_spare(recording):
-        (ROOT / "token").write_text(cluster.run("token create --spare"))
+        uses = "--uses 2" if recording.since("0.9.0") else ""
+        (ROOT / "token").write_text(cluster.run(f"token create --spare {uses}"))
         cluster.start_master(SPARE, f"--join={address(1)}", "--join-token-file=token")
         status = ROOT / f"master-{SPARE}/join-status"
         eventually(lambda: require(status.read_text().startswith("done"), status.read_text()))
@@ -183,6 +197,13 @@ def stored_objects(cluster: Cluster, recording: Recording) -> Json:
         team = cluster.query("team show shop")
         objects["team"] = only(team, "name roles users members allocated")
         objects["secrets of the team"] = cluster.query("secret list --team shop")
+    if recording.since("0.9.0"):
+        settings = cluster.query("settings show")
+        objects["settings"] = {it["name"]: it for it in settings if it["source"] == "command"}
+        objects["openings"] = cluster.query("cluster openings")["openings"]
+        logins = [it for it in cluster.query("cert list") if it["role"] == "operator"]
+        objects["logins"] = [only(it, "id revoked_ms") for it in logins]
+        objects["stored result"] = project.stored_result(cluster)
     for job in cluster.query("job list --all"):
         status = cluster.query(f"job status {job['id']}")
         runs = [only(run, STORED_OF_RUN) for run in status["runs"]]
@@ -214,6 +235,8 @@ def observe(cluster: Cluster, recording: Recording) -> Json:
     if recording.since("0.6.0"):
         cluster.run("job cancel gate")
         results["script"] = cluster.result("script")
+    if recording.since("0.9.0"):
+        results |= project.run_waiting_jobs(cluster)
 
     cluster.start_voter(3)
     if has_spare(recording):

@@ -10,7 +10,9 @@
 | `features.tar.gz` | masters and an agent with every kind of object; see `features.py` |
 | `pinned.tar.gz` | the same, of 0.8.0 with `--pin-revision=8` |
 | `joint.tar.gz` | three masters that stopped during a change of voters |
-| `restored.snapshot`, `.key` | a snapshot file of the first cluster |
+| `bucket.tar.gz` | a master whose files are in a bucket, and that bucket |
+| `ledger.tar.gz` | a master, and an agent that died before it read a launcher's ledger |
+| `restored.snapshot`, `.key`, `.workspaces` | a snapshot file of the first cluster |
 | `cover.snapshot`, `.key` | the same, as the CLI of 0.3.0 saves it |
 | `NAME.json` | what the release itself answered when it opened these files |
 
@@ -28,8 +30,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import bucket
 import features
 import joint
+import ledger
 import snapshots
 from cluster import Cluster, Json
 from releases import FIXTURES, Recording
@@ -55,6 +59,8 @@ SCENARIOS = {
         "features", lambda it: it.is_of("0.8.0"), features.build_pinned, features.observe
     ),
     "joint": Scenario("joint", lambda it: it.since("0.3.0"), joint.build, joint.observe),
+    "bucket": Scenario("bucket", lambda it: it.since("0.9.0"), bucket.build, bucket.observe),
+    "ledger": Scenario("ledger", lambda it: it.since("0.9.0"), ledger.build, ledger.observe),
     "restored": Scenario(
         "snapshot", lambda it: it.since("0.3.0"), snapshots.build, snapshots.observe
     ),
