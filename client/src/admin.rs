@@ -280,7 +280,7 @@ fn unless_denied<T>(result: Result<T, ClientError>) -> Result<Result<T, ClientEr
 }
 
 /// Finds the cause of an error with a plain HTTP request, because gRPC reports a refused plaintext
-/// connection or a rejected client certificate as a transport error.
+/// connection, a rejected client certificate or a proxy for HTTP/1.1 as a transport error.
 async fn diagnose(address: &str, error: ClientError) -> ClientError {
     let probe = async {
         let (_, response) = Http::default().get(address, "/version").await?;
@@ -288,6 +288,17 @@ async fn diagnose(address: &str, error: ClientError) -> ClientError {
     };
     match Box::pin(in_time(address, CONNECT_TIMEOUT, probe)).await {
         Err(cause) if cause.access_problem().is_some() => cause,
+        // Masters do not send this header.
+        Ok(response)
+            if error.code().is_none() && response.headers().contains_key(http::header::SERVER) =>
+        {
+            let reason = "it is a proxy that does not pass gRPC: for this command, give the \
+                          addresses of the masters themselves";
+            ClientError::BadAnswer {
+                address: address.to_owned(),
+                reason: reason.to_owned(),
+            }
+        }
         _ => error,
     }
 }

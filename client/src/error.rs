@@ -1,5 +1,6 @@
 //! Errors between a client and the cluster.
 
+pub(crate) mod proxy;
 mod texts;
 
 use caprock_model::ErrorCode;

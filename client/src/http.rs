@@ -10,6 +10,7 @@ pub use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode,
 use http_body_util::BodyExt;
 pub use hyper::body::Incoming;
 
+use crate::error::proxy;
 use crate::failover::Request;
 use crate::tls::{self, HTTPS};
 use crate::{ClientError, ErrorCode};
@@ -225,14 +226,19 @@ pub async fn expect_status(
     if expected.contains(&response.status()) {
         return Ok(response);
     }
-    let status = response.status().as_u16();
+    let status = response.status();
+    let media_type = response.headers().get(header::CONTENT_TYPE);
+    let is_html = media_type.is_some_and(|it| it.as_bytes().starts_with(b"text/html"));
     let code = response.headers().get(ErrorCode::HEADER);
     let code = code.and_then(|name| ErrorCode::named(name.to_str().ok()?));
     let text = body_of(address, response).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
+    if let Some(error) = proxy::error_of(address, status, is_html, &text) {
+        return Err(error);
+    }
     Err(ClientError::of_response(
         address.to_owned(),
-        status,
+        status.as_u16(),
         code,
         text,
     ))

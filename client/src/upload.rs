@@ -19,16 +19,20 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::failover::{Request, Retries, unless_retryable};
 use crate::http::{Http, JSON, body_of, expect_status, in_time};
-use crate::{ClientError, Failover, Masters};
+use crate::{ClientError, ErrorCode, Failover, Masters};
 
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// This lets the chunks in flight pass a link of 250 kbit/s. A master that has died is left much
 /// earlier, because [`Failover`] probes it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// How often an upload starts again because a new leader lacks some of its chunks.
+/// A request that breaks after this time may have exceeded the idle timeout of a proxy.
+const PROXY_TIMEOUT_MIN: Duration = Duration::from_secs(20);
+/// How often an upload starts again because a new leader lacks some of its chunks, and how often a
+/// request that a proxy has cut off is sent.
 const MAX_ROUNDS: u32 = 10;
 /// Above this size, the limit is checked before the files are read, which takes seconds.
 const LARGE_BYTES: u64 = 256 << 20;
@@ -50,7 +54,7 @@ impl From<ClientError> for UploadError {
     fn from(error: ClientError) -> Self {
         match error {
             ClientError::Status {
-                status: 413 | 507,
+                code: ErrorCode::TooLarge | ErrorCode::StoreFull,
                 text,
                 ..
             } => Self::TooLarge(text),
@@ -281,7 +285,7 @@ impl Uploader {
             ..Retries::default()
         };
         let attempt = |address: String| async move {
-            let whole = async {
+            let whole = || async {
                 let sent = self.failover.send(&address, request);
                 let (at, response) = in_time(&address, REQUEST_TIMEOUT, sent).await?;
                 retries.retry_after.note(&address, &response);
@@ -290,12 +294,50 @@ impl Uploader {
                 let body = body_of(&at, response).await?;
                 Ok((at, body))
             };
-            unless_retryable(whole.await)
+            unless_retryable(despite_proxy_timeouts(whole).await)
         };
         self.failover.ask(retries, attempt).await?
     }
 }
 
+/// Repeats a request that has broken after a long wait. A commit is silent while the other masters
+/// fetch the chunks, and the next attempt continues with those that they still lack.
+async fn despite_proxy_timeouts<T, F>(request: impl Fn() -> F) -> Result<T, ClientError>
+where
+    F: Future<Output = Result<T, ClientError>>,
+{
+    for _ in 1..MAX_ROUNDS {
+        let started = Instant::now();
+        match request().await {
+            Err(ClientError::Broken { .. })
+                if (PROXY_TIMEOUT_MIN..REQUEST_TIMEOUT).contains(&started.elapsed()) => {}
+            result => return result,
+        }
+    }
+    request().await
+}
+
 fn list(manifest: &Manifest) -> Bytes {
     json!({ "chunks": manifest.chunks }).to_string().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_request_that_breaks_after_a_long_wait_is_repeated() {
+        for (seconds, expected) in [(1, 1), (50, MAX_ROUNDS), (300, 1)] {
+            let attempts = Cell::new(0);
+            let request = || async {
+                attempts.set(attempts.get() + 1);
+                tokio::time::sleep(Duration::from_secs(seconds)).await;
+                Err::<(), _>(crate::http::silent("127.0.0.1:1", Duration::ZERO))
+            };
+            despite_proxy_timeouts(request).await.unwrap_err();
+            assert_eq!(attempts.get(), expected, "{seconds} s");
+        }
+    }
 }

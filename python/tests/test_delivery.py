@@ -77,6 +77,17 @@ def test_rejected_call_is_not_retried() -> None:
     assert refused.value.status == 400
 
 
+def test_error_page_of_a_proxy_counts_as_a_lost_connection() -> None:
+    page = {"content-type": "text/html"}
+    assert send(Play([Answer(502, page), Answer(504, body=b"Gateway Timeout"), DONE])) == DONE
+    with pytest.raises(Unreachable, match="a proxy answered 504 Gateway Timeout"):
+        send(Play([Answer(504, page, b"<html>")]), repeatable=False)
+    with pytest.raises(Refused, match="client_max_body_size"):
+        send(Play([Answer(413, page, b"<html>")]))
+    with pytest.raises(Refused, match="502: cannot reach agent"):
+        send(Play([Answer(502, body=b"cannot reach agent")]))
+
+
 def test_retries_stop_at_the_deadline() -> None:
     play = Play([REFUSED_CONNECTION] * 1000)
     with pytest.raises(Unreachable, match=r"gave up after 10 s: .*connection refused"):

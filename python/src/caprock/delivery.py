@@ -7,6 +7,7 @@ import math
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from pathlib import Path
 from typing import Protocol
 
@@ -20,6 +21,15 @@ RETRY_SECONDS = 0.1
 # If the state behind an answer is older, its master may be cut off from the others.
 AGE_MS_MAX = 500
 PROBLEM = "application/problem+json"
+PROXY_CAUSES = {
+    502: "it cannot reach a master",
+    503: "it cannot reach a master",
+    504: "no master has responded within its timeout",
+}
+PROXY_TOO_LARGE = (
+    "a proxy in front of the masters has refused the size of the request (413): "
+    "raise its limit, which is client_max_body_size in nginx"
+)
 
 Clock = Callable[[], float]
 type Outcome = Answer | Lost
@@ -201,7 +211,7 @@ class Delivery:
 
     def _has_succeeded(self, attempt: Attempt) -> Steps[bool]:
         url, path = attempt.endpoint.url, (*attempt.via, attempt.endpoint)
-        outcome: Outcome = attempt.pending.outcome
+        outcome = explain_proxy_error(attempt.pending.outcome)
         self._route.note(url, outcome)
         # Only once, because an old answer is better than none.
         if is_old(outcome) and not self._has_seen_old:
@@ -235,6 +245,23 @@ class Delivery:
     def _is_free(self, endpoint: Endpoint) -> bool:
         is_busy = any(it.endpoint == endpoint for it in self._in_flight)
         return not is_busy and self._due_at(endpoint) <= self._clock()
+
+
+def explain_proxy_error(outcome: Outcome) -> Outcome:
+    """Replaces the error page of a reverse proxy. Masters explain these statuses in plain text or
+    JSON, whereas a proxy sends HTML, the name of the status, or nothing."""
+    if isinstance(outcome, Lost) or outcome.status not in (413, *PROXY_CAUSES):
+        return outcome
+    phrase = HTTPStatus(outcome.status).phrase
+    # Mesos sends 503 without a text.
+    is_bare = outcome.body.strip() in (b"", phrase.encode()) and outcome.status != 503
+    if not (is_bare or outcome.headers.get("content-type", "").startswith("text/html")):
+        return outcome
+    if outcome.status == 413:
+        return Answer(413, body=PROXY_TOO_LARGE.encode(), ends=outcome.ends)
+    # As after any broken connection, the request may have been carried out.
+    cause = PROXY_CAUSES[outcome.status]
+    return Lost(f"a proxy answered {outcome.status} {phrase}, because {cause}", sent=True)
 
 
 def may_repeat(call: Call, outcome: Outcome) -> bool:

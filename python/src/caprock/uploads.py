@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
+from .delivery import PROXY_TOO_LARGE
 from .errors import Refused, Unreachable
 from .job_types import Job
 from .steps import FileBody, Steps, Work
@@ -72,7 +73,7 @@ def _explained[T](workspace: Workspace, steps: Steps[T]) -> Steps[T]:
     try:
         return (yield from steps)
     except Refused as error:
-        if error.status in TOO_LARGE:
+        if error.status in TOO_LARGE and error.text != PROXY_TOO_LARGE:
             error.text = (
                 f"{error.text.rstrip('.')}. The largest files in {workspace.directory} are "
                 f"{workspace.largest()}; .caprockignore leaves files out"

@@ -9,6 +9,13 @@ import { stored } from "./storage.js";
 // All modules are served as one script, console/assets/main.js.
 const BASE = new URL("../../", import.meta.url);
 const TIMEOUT_MS = 15_000;
+/** The causes of errors that come without a text. @type {Record<number, string>} */
+const CAUSES = {
+  403: "The ACLs do not allow this",
+  413: "A proxy has refused the size of the request",
+  502: "A proxy cannot reach a master",
+  504: "No master has responded within the timeout of a proxy",
+};
 
 let clockOffsetMs = 0;
 let respondedAt = 0;
@@ -81,7 +88,7 @@ export async function request(path, { signal, timeoutMs = TIMEOUT_MS, tolerate, 
       "This needs a newer version on the masters. Try again after the upgrade.",
     );
   }
-  const fallback = response.status === 403 ? "The ACLs do not allow this" : "The request failed";
+  const fallback = CAUSES[response.status] ?? "The request failed";
   throw new ApiError(response.status, text || `${fallback} (HTTP ${response.status})`);
 }
 
