@@ -244,7 +244,7 @@ pub async fn expect_status(
     ))
 }
 
-fn broken(address: &str, error: &(dyn std::error::Error + 'static)) -> ClientError {
+pub(crate) fn broken(address: &str, error: &(dyn std::error::Error + 'static)) -> ClientError {
     // hyper's message names only the stage, so append the underlying cause.
     let mut reason = error.to_string();
     let mut source = error.source();

@@ -1,34 +1,28 @@
 //! A session: a command that runs in a task's container while a client is connected, or a TCP
 //! connection to a port of the task.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
+mod input;
+
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_proto::mesos::v1::agent::call::{
-    AttachContainerInput, LaunchNestedContainerSession, WaitNestedContainer, attach_container_input,
-};
-use caprock_proto::mesos::v1::agent::process_io::{Control, Data, control, data};
-use caprock_proto::mesos::v1::agent::{Call, ProcessIo, Response, call, process_io};
+use caprock_proto::Protobuf;
+use caprock_proto::mesos::v1::agent::call::{LaunchNestedContainerSession, WaitNestedContainer};
+use caprock_proto::mesos::v1::agent::process_io::Data;
+use caprock_proto::mesos::v1::agent::{Call, ProcessIo, Response, call};
 use caprock_proto::mesos::v1::{CommandInfo, ContainerId, ContainerInfo, TtyInfo};
-use caprock_proto::{Protobuf, recordio};
-use caprock_tls::client::{HttpClient, StreamedBody};
-use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
-use hyper::body::{Body, Frame};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use tokio::sync::mpsc;
 
 use crate::http::{Http, PROTOBUF, body_of, expect_status};
-use crate::{ClientError, EventStream, tls};
+use crate::{ClientError, EventStream};
+pub use input::Input;
 
 const PATH: &str = "/api/v1";
 const RECORDS: &str = "application/recordio";
 
 /// Agents send a heartbeat every 30 s.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
-
-/// The number of input pieces that can be queued.
-const INPUT_CAPACITY: usize = 16;
 
 /// An open session. It ends when this is dropped.
 #[derive(Debug)]
@@ -37,14 +31,8 @@ pub struct Session {
     agent: String,
     id: ContainerId,
     output: EventStream<ProcessIo>,
-    /// Receives the error if the input is rejected or the master is lost.
+    /// Receives the error if the input is rejected or lost, or the master is lost.
     rejections: (mpsc::Sender<ClientError>, mpsc::Receiver<ClientError>),
-}
-
-/// The sender of a session's input.
-#[derive(Debug, Clone)]
-pub struct Input {
-    records: mpsc::Sender<Bytes>,
 }
 
 impl Session {
@@ -130,7 +118,7 @@ impl Session {
     /// Returns the command's next output, or `None` once it has exited.
     ///
     /// # Errors
-    /// Fails if the connection breaks or the input is rejected.
+    /// Fails if the connection breaks or the input is rejected or lost.
     pub async fn next(&mut self) -> Result<Option<Data>, ClientError> {
         self.output.resume();
         loop {
@@ -145,35 +133,12 @@ impl Session {
         }
     }
 
-    /// Connects the input. If that is denied, [`Self::next`] returns the error.
+    /// Connects the input. If that is denied, or the input is lost while the command could still
+    /// read it, [`Self::next`] returns the error.
     pub fn input(&self) -> Input {
-        let (records, body) = mpsc::channel(INPUT_CAPACITY);
-        let first = AttachContainerInput {
-            r#type: Some(attach_container_input::Type::ContainerId.into()),
-            container_id: Some(self.id.clone()),
-            process_io: None,
-        };
-        // The new channel has capacity for the first record.
-        let _ = records.try_send(record_of(first));
-        let request = Request::post(tls::url(&self.agent, PATH))
-            .header(header::CONTENT_TYPE, RECORDS)
-            .header("message-content-type", PROTOBUF)
-            .header(header::ACCEPT, PROTOBUF)
-            .body(StreamedBody::new(Records(body)));
-        if let Ok(mut request) = request {
-            crate::credentials::add_to(request.headers_mut());
-            let client = HttpClient::new(crate::credentials::connector());
-            let (agent, rejections) = (self.agent.clone(), self.rejections.0.clone());
-            tokio::spawn(async move {
-                // Report only access denials. Other failures can simply mean that the command has
-                // exited without reading its input.
-                let response = client.stream(request).await.ok()?;
-                let failure = expect_status(&agent, response, &[StatusCode::OK]).await;
-                let rejection = failure.err().filter(|it| it.access_problem().is_some())?;
-                rejections.send(rejection).await.ok()
-            });
-        }
-        Input { records }
+        let (input, failure) = Input::open(self.agent.clone(), self.id.clone());
+        self.fail_on(failure);
+        input
     }
 
     /// Returns the command's wait status after it has exited.
@@ -198,63 +163,11 @@ impl Session {
     }
 }
 
-impl Input {
-    /// Sends bytes; empty bytes close the input. Returns false if the session accepts no more
-    /// input.
-    pub async fn write(&self, bytes: Bytes) -> bool {
-        let data = Data {
-            r#type: Some(data::Type::Stdin.into()),
-            data: Some(bytes),
-        };
-        let io = ProcessIo {
-            r#type: Some(process_io::Type::Data.into()),
-            data: Some(data),
-            control: None,
-        };
-        self.send(io).await
-    }
-
-    /// Sends the size of the terminal.
-    pub async fn resize(&self, terminal: TtyInfo) -> bool {
-        let control = Control {
-            r#type: Some(control::Type::TtyInfo.into()),
-            tty_info: Some(terminal),
-            heartbeat: None,
-        };
-        let io = ProcessIo {
-            r#type: Some(process_io::Type::Control.into()),
-            data: None,
-            control: Some(control),
-        };
-        self.send(io).await
-    }
-
-    async fn send(&self, io: ProcessIo) -> bool {
-        let input = AttachContainerInput {
-            r#type: Some(attach_container_input::Type::ProcessIo.into()),
-            container_id: None,
-            process_io: Some(io),
-        };
-        self.records.send(record_of(input)).await.is_ok()
-    }
-}
-
 fn mesos() -> ContainerInfo {
     ContainerInfo {
         r#type: caprock_proto::mesos::v1::container_info::Type::Mesos.into(),
         ..ContainerInfo::default()
     }
-}
-
-fn record_of(input: AttachContainerInput) -> Bytes {
-    let call = Call {
-        r#type: Some(call::Type::AttachContainerInput.into()),
-        attach_container_input: Some(input),
-        ..Call::default()
-    };
-    let mut record = Vec::new();
-    recordio::encode(&call.to_protobuf(), &mut record);
-    record.into()
 }
 
 async fn post(
@@ -271,21 +184,4 @@ async fn post(
     let body = call.to_protobuf().into();
     let (address, response) = http.post(agent, PATH, &headers, body).await?;
     expect_status(&address, response, &[StatusCode::OK]).await
-}
-
-/// A request body that stays open as long as there is input.
-struct Records(mpsc::Receiver<Bytes>);
-
-impl Body for Records {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        self.0
-            .poll_recv(context)
-            .map(|record| record.map(|record| Ok(Frame::data(record))))
-    }
 }

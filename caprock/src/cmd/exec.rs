@@ -48,6 +48,8 @@ async fn exec(flags: &ExecFlags) -> anyhow::Result<u8> {
         tokio::spawn(forward(input, flags.tty));
     } else {
         input.write(Bytes::new()).await;
+        // A proxy may pass the request on only when it has ended.
+        drop(input);
     }
     while let Some(piece) = session.next().await? {
         let bytes = piece.data.clone().unwrap_or_default();

@@ -106,7 +106,7 @@ impl Forwarder {
         }
     }
 
-    /// Forwards one connection. Returns false if either end has reset it.
+    /// Forwards one connection. Returns false if the local program has reset it.
     async fn forward(&self, socket: &mut TcpStream) -> anyhow::Result<bool> {
         socket.set_nodelay(true)?;
         let detail = self.client.detail(&self.job).await?;
@@ -138,7 +138,11 @@ async fn receive(mut session: Session, mut writer: WriteHalf<'_>) -> anyhow::Res
             return Ok(false);
         }
     }
-    Ok(is_complete)
+    ensure!(
+        is_complete,
+        "a connection was reset by the task, or lost on the way to it"
+    );
+    Ok(true)
 }
 
 /// Copies the local program's input. It completes only if that program resets the connection.

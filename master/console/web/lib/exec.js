@@ -11,6 +11,8 @@ const JSON_TYPE = "application/json";
 const UNLIMITED_MS = 2 ** 31 - 1;
 const INPUT_PIECE_BYTES = 16 * 1024;
 const PROBE_TIMEOUT_MS = 8000;
+/** Agents send a heartbeat every 30 seconds. */
+const SILENCE_MAX_MS = 120_000;
 
 /** @typedef {{rows: number, columns: number}} Size */
 
@@ -24,6 +26,25 @@ function bytesOf(binary) {
 }
 
 /**
+ * Reads the next piece. A proxy or a firewall may drop a connection without closing it.
+ * @param {ReadableStreamDefaultReader<Uint8Array>} reader
+ */
+async function nextOf(reader) {
+  let timer;
+  /** @type {Promise<never>} */
+  const silence = new Promise((_, reject) => {
+    timer = setTimeout(reject, SILENCE_MAX_MS);
+  });
+  try {
+    return await Promise.race([reader.read(), silence]);
+  } catch (cause) {
+    throw new Error("The connection to the terminal was lost.", { cause });
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+/**
  * Returns the output in a RecordIO stream, where each record follows its length and a newline. All
  * records that have arrived are joined, because a terminal is slow with many small writes.
  * @param {ReadableStream<Uint8Array>} body
@@ -32,7 +53,7 @@ async function* outputOf(body) {
   const [reader, decoder] = [body.getReader(), new TextDecoder()];
   // The records are JSON with base64 data, so their length in bytes is their length in characters.
   let text = "";
-  for (let read = await reader.read(); !read.done; read = await reader.read()) {
+  for (let read = await nextOf(reader); !read.done; read = await nextOf(reader)) {
     text += decoder.decode(read.value, { stream: true });
     let output = "";
     for (let start = text.indexOf("\n") + 1; start > 0; start = text.indexOf("\n") + 1) {
