@@ -232,7 +232,7 @@ impl Samples {
             cpu_ms: cpu.as_millis().try_into().ok(),
             peak_mem_bytes: peak,
             mem_mb_ms: peak.and_then(|_| (self.byte_ms >> 20).try_into().ok()),
-            ran_ms: None,
+            ..Consumption::default()
         }
     }
 }

@@ -3,9 +3,12 @@
 //! Mesos stores `python:3.10` as the number 3.1. Jobs need its spelling, so a scalar also has its
 //! `text`. Frameworks and checkpoints get the form [`as_in_mesos`].
 
-use caprock_proto::mesos::v1::{Attribute, value};
+use caprock_proto::mesos::v1::{AgentInfo, Attribute, value};
 
-use crate::resources::{Ranges, ResourceError, parse_value};
+use crate::resources::{Ranges, ResourceError, Resources, parse_value};
+
+/// Marks an agent that offers its GPUs although no flag asks for that.
+const GPUS_DETECTED: &str = "gpus_detected";
 
 /// Parses the text form of attributes. A value is a scalar, ranges, a set, or otherwise text.
 pub fn parse(text: &str) -> Result<Vec<Attribute>, ResourceError> {
@@ -54,7 +57,8 @@ fn parse_one(token: &str) -> Result<Attribute, ResourceError> {
     })
 }
 
-fn with_text(name: &str, text: &str) -> Attribute {
+/// Creates an attribute of type TEXT.
+pub fn with_text(name: &str, text: &str) -> Attribute {
     Attribute {
         name: name.to_owned(),
         r#type: value::Type::Text.into(),
@@ -117,6 +121,22 @@ pub fn of_host_path(path: &str) -> Option<Attribute> {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
     let is_valid = path.starts_with('/') && path.chars().all(is_plain) && !parts.contains(&"..");
     is_valid.then(|| with_text(&format!("host_path/{}", parts.join("/")), "listed"))
+}
+
+/// Returns the attribute of the agents that offer their GPUs although no flag asks for that.
+pub fn of_detected_gpus() -> Attribute {
+    with_text(GPUS_DETECTED, "true")
+}
+
+/// Returns whether the attributes include [`of_detected_gpus`].
+pub fn has_detected_gpus(attributes: &[Attribute]) -> bool {
+    first(attributes, GPUS_DETECTED).and_then(text_of) == Some("true")
+}
+
+/// Returns whether an agent offers GPUs because its flags ask for that. Only such an agent is kept
+/// from the frameworks that lack the capability GPU_RESOURCES.
+pub fn has_configured_gpus(info: &AgentInfo, total: &Resources) -> bool {
+    !total.gpus().is_zero() && !has_detected_gpus(&info.attributes)
 }
 
 /// Returns the text of an attribute of type TEXT.

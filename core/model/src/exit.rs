@@ -18,6 +18,8 @@ const CRASH_LABEL: &str = "caprock_machine_crashed";
 const CPU_LABEL: &str = "caprock_cpu_ms";
 const PEAK_LABEL: &str = "caprock_peak_mem_bytes";
 const MEM_LABEL: &str = "caprock_mem_mb_ms";
+const GPU_LABEL: &str = "caprock_gpu_ms";
+const GPU_MEM_LABEL: &str = "caprock_gpu_mem_mb_ms";
 const RAN_LABEL: &str = "caprock_ran_ms";
 const SIDECAR_LABEL: &str = "caprock_sidecar_failed";
 const SIDECAR_NAME_LABEL: &str = "caprock_sidecar_name";
@@ -31,6 +33,12 @@ pub struct Consumption {
     pub peak_mem_bytes: Option<u64>,
     /// The memory in use, integrated over time.
     pub mem_mb_ms: Option<u64>,
+    /// The time for which its GPUs were busy, added up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_ms: Option<u64>,
+    /// The memory in use on its GPUs, integrated over time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_mem_mb_ms: Option<u64>,
     /// How long the process ran. After a power failure, how long it is known to have run.
     pub ran_ms: Option<u64>,
 }
@@ -110,6 +118,8 @@ impl ExitReport {
                 cpu_ms: label(status, CPU_LABEL),
                 peak_mem_bytes: label(status, PEAK_LABEL),
                 mem_mb_ms: label(status, MEM_LABEL),
+                gpu_ms: label(status, GPU_LABEL),
+                gpu_mem_mb_ms: label(status, GPU_MEM_LABEL),
                 ran_ms: label(status, RAN_LABEL),
             },
         }
@@ -124,6 +134,8 @@ impl ExitReport {
         add_label(status, CPU_LABEL, self.used.cpu_ms);
         add_label(status, PEAK_LABEL, self.used.peak_mem_bytes);
         add_label(status, MEM_LABEL, self.used.mem_mb_ms);
+        add_label(status, GPU_LABEL, self.used.gpu_ms);
+        add_label(status, GPU_MEM_LABEL, self.used.gpu_mem_mb_ms);
         add_label(status, RAN_LABEL, self.used.ran_ms);
     }
 }

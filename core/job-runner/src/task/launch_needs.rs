@@ -70,7 +70,8 @@ impl LaunchNeeds {
             Kind::Docker => self.docker.is_some(),
             Kind::Bridge => self.needs_bridge(),
             Kind::Networks => self.network.iter().any(|name| !it.except.contains(name)),
-            Kind::Unknown => false,
+            // GPUs are resources, so no task that needs them is placed there.
+            Kind::Gpus | Kind::Unknown => false,
         })
     }
 

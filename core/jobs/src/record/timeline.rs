@@ -122,7 +122,7 @@ impl Stored for Ended {
                 cpu_ms: record.cpu_ms,
                 peak_mem_bytes: record.peak_mem_bytes,
                 mem_mb_ms: record.mem_mb_ms,
-                ran_ms: None,
+                ..Consumption::default()
             },
         };
         let implied = || EndReason::implied(state, &exit).into();

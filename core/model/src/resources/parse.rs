@@ -11,33 +11,50 @@ use crate::units::parse_amount;
 impl Resources {
     /// Parses the value of `--resources`. Resources without a role get `default_role`.
     pub fn parse(text: &str, default_role: &str) -> Result<Resources, ResourceError> {
-        if text.trim_start().starts_with('[') {
-            return Self::parse_json(text, default_role);
+        if is_json(text) {
+            return Self::from_protos(&parse_json(text, default_role)?);
         }
         let mut result = Resources::new();
-        for token in text
-            .split([';', '\n'])
-            .filter(|token| !token.trim().is_empty())
-        {
+        for token in tokens(text) {
             result.insert(&parse_token(token, default_role)?);
         }
         result.within_bounds()
     }
 
-    fn parse_json(text: &str, default_role: &str) -> Result<Resources, ResourceError> {
-        // Parse the array by wrapping it in a message that is only a list of resources.
-        let message = format!("{{\"resources\":{text}}}");
-        let list = offer::operation::Unreserve::from_json(message.as_bytes()).map_err(|error| {
-            ResourceError(format!(
-                "Some JSON resources were not formatted properly: {error}"
-            ))
-        })?;
-        let mut protos = list.resources;
-        for proto in &mut protos {
-            set_default_role(proto, default_role);
+    /// Returns whether a value of `--resources` states the amount of a resource. That may be 0,
+    /// which [`Self::parse`] omits.
+    pub fn is_stated_in(text: &str, name: &str) -> bool {
+        if is_json(text) {
+            return parse_json(text, role::ANY)
+                .is_ok_and(|all| all.iter().any(|it| it.name == name));
         }
-        Self::from_protos(&protos)
+        let mut all = tokens(text).filter_map(|token| parse_token(token, role::ANY).ok());
+        all.any(|it| it.name().as_str() == name)
     }
+}
+
+fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with('[')
+}
+
+fn tokens(text: &str) -> impl Iterator<Item = &str> {
+    text.split([';', '\n'])
+        .filter(|token| !token.trim().is_empty())
+}
+
+fn parse_json(text: &str, default_role: &str) -> Result<Vec<v1::Resource>, ResourceError> {
+    // Parse the array by wrapping it in a message that is only a list of resources.
+    let message = format!("{{\"resources\":{text}}}");
+    let list = offer::operation::Unreserve::from_json(message.as_bytes()).map_err(|error| {
+        ResourceError(format!(
+            "Some JSON resources were not formatted properly: {error}"
+        ))
+    })?;
+    let mut protos = list.resources;
+    for proto in &mut protos {
+        set_default_role(proto, default_role);
+    }
+    Ok(protos)
 }
 
 fn set_default_role(proto: &mut v1::Resource, default_role: &str) {

@@ -7,7 +7,7 @@ use caprock_jobs::record::Key;
 use caprock_jobs::spec::{Spec, prologue};
 use caprock_jobs::timeline::{self, Cause, EndReason, Ended};
 use caprock_jobs::{Index, JobId};
-use caprock_model::exit::ExitReport;
+use caprock_model::exit::{Consumption, ExitReport};
 use caprock_model::{DurationMs, Millis, Resources, marks};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
@@ -143,6 +143,12 @@ impl End {
                 // The record of an attempt has its cause instead.
                 prologue_failed: None,
                 machine_crashed: false,
+                // Only the usage totals keep the use of GPUs.
+                used: Consumption {
+                    gpu_ms: None,
+                    gpu_mem_mb_ms: None,
+                    ..self.exit.used
+                },
                 ..self.exit
             },
             has_sidecars: task.has_sidecars,
