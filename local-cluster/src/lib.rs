@@ -1,5 +1,5 @@
 //! Building blocks for a cluster on one machine: command lines, processes that can be killed and
-//! restarted, certificates, port allocation, a proxied network, disks that can be filled, and two
+//! restarted, certificates, port allocation, a proxied network, disks that fill or hang, and two
 //! schedulers: [`framework`] uses the SDK, and [`wire`] uses raw HTTP. Every workload of a test or
 //! a benchmark should be built on one of them.
 //!
@@ -15,6 +15,7 @@ pub mod raw_http;
 pub mod scheduler;
 mod small_disk;
 mod status;
+mod sync_stall;
 mod wait;
 pub mod wire;
 
@@ -26,4 +27,5 @@ pub use process::{Process, Spec, print_logs_on_drop, signal_process};
 pub use rustix::process::Signal;
 pub use small_disk::SmallDisk;
 pub use status::{active_agents, serving_leader};
+pub use sync_stall::SyncStall;
 pub use wait::{WAIT_TIMEOUT, retry, wait_for};

@@ -2,20 +2,14 @@
 //! snapshot is damaged, or the agents cannot reach them.
 
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use caprock_local_cluster::{Net, free_addresses};
+use caprock_local_cluster::{Net, SyncStall, free_addresses};
 use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
 use caprock_tests::{Cluster, Process, eventually, wire};
 
 use crate::command::{failure, output, run};
-
-/// Makes `fsync` and `fdatasync` hang while the file `$STALL` exists.
-const STALL: &str = "#include <stdlib.h>\n#include <sys/syscall.h>\n#include <unistd.h>\n\
-    int fsync(int fd) { while (!access(getenv(\"STALL\"), F_OK)) usleep(20000);\n\
-    return syscall(SYS_fsync, fd); }\nint fdatasync(int fd) { return fsync(fd); }\n";
 
 /// Waits until the output of a command contains this text, whatever its exit status.
 pub async fn shows(cluster: &Cluster, command: &str, text: &str) {
@@ -45,22 +39,16 @@ async fn ready_says(master: &Process, text: &str) {
     .await;
 }
 
-/// Restarts a master, whose disk then hangs while the returned file exists.
-async fn make_stallable(cluster: &mut Cluster, place: usize) -> Result<PathBuf> {
-    let dir = cluster.dir.path().to_owned();
-    std::fs::write(dir.join("stall.c"), STALL)?;
-    let mut cc = std::process::Command::new("cc");
-    let cc = cc.args(["-shared", "-fPIC", "-o", "stall.so", "stall.c"]);
-    ensure!(cc.current_dir(&dir).status()?.success());
-    let (sick, shown) = (&mut cluster.masters[place], dir.display());
+/// Restarts a master so that its disk can hang, and returns its name.
+async fn make_stallable(cluster: &mut Cluster, place: usize) -> Result<(SyncStall, String)> {
+    let stall = SyncStall::new(cluster.dir.path())?;
+    let sick = &mut cluster.masters[place];
     sick.kill();
-    sick.prepare_with(&format!(
-        "export LD_PRELOAD={shown}/stall.so STALL={shown}/stall"
-    ));
+    stall.preload(&mut sick.spec);
     sick.start_again()?;
     ready_says(sick, "ready").await;
     shows(cluster, "quorum status", "Failure tolerance: 1").await;
-    Ok(dir.join("stall"))
+    Ok((stall, cluster.masters[place].name.clone()))
 }
 
 #[tokio::test]
@@ -68,9 +56,9 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
     // The member whose disk hangs must stay a follower.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let place = cluster.follower().await;
-    let stall = make_stallable(&mut cluster, place).await?;
+    let (stall, sick) = make_stallable(&mut cluster, place).await?;
 
-    std::fs::write(&stall, "")?;
+    stall.begin(&sick)?;
     // The member still answers heartbeats and has the whole log, but cannot store another entry.
     let leader = cluster.leader().await;
     let (healthy, address) = (3 - place - leader + 1, cluster.masters[leader].address());
@@ -89,7 +77,7 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
     shows(&cluster, "quorum status", "Failure tolerance: 0").await;
     shows(&cluster, "status", "failure tolerance 0").await;
 
-    std::fs::remove_file(stall)?;
+    stall.end(&sick)?;
     ready_says(&cluster.masters[place], "ready").await;
     shows(&cluster, "quorum status", "Failure tolerance: 1").await;
     Ok(())
@@ -99,13 +87,13 @@ async fn follower_whose_disk_hangs_is_not_ready_and_not_counted() -> Result<()> 
 async fn leader_closes_its_database_beside_a_follower_whose_disk_hangs() -> Result<()> {
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let place = cluster.follower().await;
-    let stall = make_stallable(&mut cluster, place).await?;
-    std::fs::write(&stall, "")?;
+    let (stall, sick) = make_stallable(&mut cluster, place).await?;
+    stall.begin(&sick)?;
     let leader = cluster.leader().await;
     let leader = &mut cluster.masters[leader];
     ensure!(leader.stop().await.success());
     ensure!(!leader.log().contains("the database is still in use"));
-    std::fs::remove_file(stall)?;
+    stall.end(&sick)?;
     Ok(())
 }
 
@@ -113,19 +101,19 @@ async fn leader_closes_its_database_beside_a_follower_whose_disk_hangs() -> Resu
 async fn former_leader_whose_disk_hangs_names_its_successor() -> Result<()> {
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let place = cluster.follower().await;
-    let stall = make_stallable(&mut cluster, place).await?;
+    let (stall, sick) = make_stallable(&mut cluster, place).await?;
     let (id, address) = ((place + 1).to_string(), cluster.masters[place].address());
     succeeds(&cluster, &format!("quorum transfer-leader --to={id}")).await;
     cluster.leader().await;
 
-    std::fs::write(&stall, "")?;
+    stall.begin(&sick)?;
     // It cannot store the new term, so its engine still considers it the leader.
     output(&["quorum", "transfer-leader", "--masters", &address]).await?;
     eventually("the removal", async || {
         output(&["quorum", "remove", &id, "--yes", "--masters", &address]).await
     })
     .await;
-    std::fs::remove_file(stall)?;
+    stall.end(&sick)?;
     Ok(())
 }
 
