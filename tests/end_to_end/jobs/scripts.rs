@@ -107,13 +107,18 @@ async fn script_means_what_it_means_under_slurm() -> Result<()> {
 #[tokio::test]
 async fn environment_of_a_script_is_shown_to_nobody_and_deleted_with_its_job() -> Result<()> {
     let cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[ACLS]).await?;
-    let script = "#!/bin/sh\n#SBATCH --mem=50\necho $TOKEN | cksum\nexec sleep 900\n";
+    let script = "#!/bin/sh\n#SBATCH --mem=50 --export=ALL,TOKEN\n\
+                  echo $TOKEN$PGPASSWORD | cksum\nexec sleep 900\n";
     fs::write(cluster.path("run.sh"), script)?;
     let submit = "caprock job submit --user nobody --chdir /tmp --output-file - \
                   --idempotency-key once run.sh";
     for token in ["sesame-1", "sesame-2"] {
-        let script = format!("TOKEN={token} {submit}");
-        cluster.prints(&script, "job 1 ").await?;
+        let script = format!("USER=ann PGPASSWORD=sesame TOKEN={token} {submit}");
+        let printed = cluster.output(&script).await?;
+        assert!(
+            printed.contains("job 1 ") && printed.contains("PGPASSWORD"),
+            "{printed}"
+        );
     }
     let expected = cluster.output("echo sesame-1 | cksum").await?;
     cluster.until("caprock job logs 1", &expected).await;

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use caprock_job_file::sbatch::Credentials;
 use caprock_jobs::Spec;
 use caprock_jobs::spec::{Health, Omitted, dotenv};
 use caprock_process::source;
@@ -12,16 +13,17 @@ use super::file::{self, Parsed, Settings};
 use super::script::{self, Script, Submitter};
 use crate::cli::job::{DefinitionFlags, FieldFlags};
 
-/// Returns the jobs that the flags describe. Their users may still be empty.
-pub fn read(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
-    let specs = read_sources(flags)?;
+/// Returns the jobs that the flags describe, whose users may still be empty. A script also has
+/// credentials, for [`super::owner::give_credentials`].
+pub fn read(flags: &DefinitionFlags) -> anyhow::Result<(Vec<Spec>, Credentials)> {
+    let (specs, credentials) = read_sources(flags)?;
     for fetch in specs.iter().flat_map(|spec| &spec.fetch) {
         crate::cmd::fetch_flag::check(&fetch.uri)?;
     }
-    Ok(specs)
+    Ok((specs, credentials))
 }
 
-fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
+fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<(Vec<Spec>, Credentials)> {
     let user = flags.owner.all.user.as_deref().unwrap_or_default();
     let script = Script::read(&flags.files)?;
     ensure!(
@@ -39,12 +41,12 @@ fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
         spec.count_omitted = Omitted(true);
         user.clone_into(&mut spec.user);
         apply(&flags.fields.all, &mut spec)?;
-        return Ok(vec![spec]);
+        return Ok((vec![spec], Credentials::default()));
     }
     if let Some(script) = script {
-        let mut spec = of_script(&script, flags)?;
+        let (mut spec, credentials) = of_script(&script, flags)?;
         user.clone_into(&mut spec.user);
-        return Ok(vec![spec]);
+        return Ok((vec![spec], credentials));
     }
     let paths = flags.files.iter().chain(&flags.variable_files);
     let paths = paths.chain(&flags.fields.typed.environment_files);
@@ -78,24 +80,24 @@ fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<Vec<Spec>> {
             several.len()
         ),
     }
-    Ok(specs)
+    Ok((specs, Credentials::default()))
 }
 
 /// Returns the job of a script. Flags override its `#SBATCH` lines.
-fn of_script(script: &Script, flags: &DefinitionFlags) -> anyhow::Result<Spec> {
+fn of_script(script: &Script, flags: &DefinitionFlags) -> anyhow::Result<(Spec, Credentials)> {
     ensure!(
         flags.variables.is_empty() && flags.variable_files.is_empty(),
         "variables apply only to job files: pass arguments or --env to a script"
     );
     let fields = &flags.fields.all;
-    let (spec, warnings) = script.job(&Submitter::current()?, fields, |spec| {
+    let (spec, credentials, warnings) = script.job(&Submitter::current()?, fields, |spec| {
         spec.count_omitted = Omitted(true);
         apply(fields, spec).with_context(|| format!("cannot submit the script '{}'", script.name()))
     })?;
     for warning in warnings {
         eprintln!("warning: {}", crate::output::visible(&warning));
     }
-    Ok(spec)
+    Ok((spec, credentials))
 }
 
 /// Applies flags to a job, and checks the result. A flag replaces a single value, and adds to a

@@ -1,6 +1,7 @@
 //! The team and the user of jobs that are about to be submitted.
 
 use caprock_client::ClientError;
+use caprock_job_file::sbatch::Credentials;
 use caprock_jobs::Spec;
 use caprock_jobs::view::{JobKind, State, Summary};
 use caprock_model::team;
@@ -53,6 +54,18 @@ pub fn fill_in_users(specs: &mut [Spec], current: Option<&str>) {
         if spec.user.is_empty() && team_of(spec, current).is_none() {
             spec.user.clone_from(&user);
         }
+    }
+}
+
+/// Gives a script its submitter's credentials, or says why it does not. The job needs its user.
+pub fn give_credentials(credentials: Credentials, specs: &mut [Spec], current: Option<&str>) {
+    let Some(spec) = specs.iter_mut().find(|spec| spec.slurm.is_some()) else {
+        return;
+    };
+    let team = team_of(spec, current).map(str::to_owned);
+    let own_user = crate::user::current();
+    if let Some(warning) = credentials.give_if_private(spec, team.as_deref(), &own_user) {
+        eprintln!("warning: {}", crate::output::visible(&warning));
     }
 }
 

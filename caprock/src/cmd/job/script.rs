@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use caprock_job_file::sbatch::{Directives, Export, Overrides};
+use caprock_job_file::sbatch::{Credentials, Directives, Export, Overrides};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::Contents;
 use caprock_model::shell;
@@ -113,13 +113,14 @@ impl Script {
         name.to_string_lossy().into_owned()
     }
 
-    /// Returns the job of the script, with warnings. `apply_flags` overrides its `#SBATCH` lines.
+    /// Returns the job of the script, the credentials that it may still get, and warnings.
+    /// `apply_flags` overrides its `#SBATCH` lines.
     pub fn job(
         &self,
         submitter: &Submitter,
         flags: &FieldFlags,
         apply_flags: impl FnOnce(&mut Spec) -> anyhow::Result<()>,
-    ) -> anyhow::Result<(Spec, Vec<String>)> {
+    ) -> anyhow::Result<(Spec, Credentials, Vec<String>)> {
         let (file, mut spec) = (self.path.display().to_string(), Spec::new("", ""));
         let text = (file.as_str(), self.text.as_str());
         let overrides = Overrides {
@@ -158,7 +159,9 @@ impl Script {
             (None, None) if is_on_host => Export::all(),
             (None, None) => Export::none(),
         };
-        export.apply(&submitter.variables, flags.export.is_none(), &mut spec);
+        let is_in_script =
+            flags.export.is_none() && !submitter.variables.contains_key("SBATCH_EXPORT");
+        let credentials = export.apply(&submitter.variables, is_in_script, &mut spec);
         let environment = &mut spec.slurm.get_or_insert_default().environment;
         if !environment.is_empty() {
             // It is not part of the definition, because a request may be repeated on another host.
@@ -170,7 +173,7 @@ impl Script {
         }
         caprock_jobs::spec::slurm::check_environment(environment)
             .map_err(|it| anyhow::anyhow!(it.0))?;
-        Ok((spec, found.warnings))
+        Ok((spec, credentials, found.warnings))
     }
 
     fn set_command(&self, spec: &mut Spec, interpreter: String) {

@@ -18,11 +18,12 @@ use crate::output::{self, Format};
 
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let waiting = flags.wait.checked()?;
-    let mut specs = definition::read(&flags.definition)?;
+    let (mut specs, credentials) = definition::read(&flags.definition)?;
     let directories = workspace::select(&specs)?;
     if flags.dry_run {
         // A dry run needs no cluster, so it knows only a team that the user has selected.
         owner::fill_in_users(&mut specs, crate::teams::named());
+        owner::give_credentials(credentials, &mut specs, crate::teams::named());
         for spec in &specs {
             if spec.slurm.is_some() && spec.env.contains_key(PARTITION_VARIABLE) {
                 eprintln!("note: --partition applies only if agents define partitions");
@@ -42,6 +43,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.query.target);
     let current = block_on(client.team())??;
     block_on(owner::complete_users(&client, &mut specs, current))??;
+    owner::give_credentials(credentials, &mut specs, current);
     let target = &flags.query.target;
     block_on(workspace::upload_all(&directories, &mut specs, target))??;
     let json = serde_json::to_string(&specs)?;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use caprock_jobs::Spec;
 
+use super::credentials::is_credential;
+
 /// These describe the submitter's shell or machine, or a shell refuses to set them.
 const LOCAL: &str = "_ BASHOPTS BASH_VERSINFO CUDA_VISIBLE_DEVICES EUID HOSTNAME IFS \
     NVIDIA_VISIBLE_DEVICES OLDPWD OPTIND PPID PWD ROCR_VISIBLE_DEVICES SHELLOPTS SHLVL UID";
@@ -14,6 +16,47 @@ const SETTINGS: &str = "CAPROCK_CA_FILE CAPROCK_CONTEXT CAPROCK_MASTERS";
 const OF_NEW_JOB: &str = "SLURM_ARRAY_TASK_ SLURM_CPUS_ SLURM_JOB SLURM_NODE SLURM_NTASKS";
 /// The beginnings of names that describe the job in which the submitter runs.
 const OF_OUTER_JOB: &str = "HOST_PORT LIBPROCESS_ MESOS_ OMPI_COMM_ PMI PORT_ SLURM SRUN_";
+
+/// The submitter's credentials that `ALL` has selected, and that no item of `--export` names. They
+/// stay out of the job until it is known to run in the submitter's own account.
+#[derive(Default)]
+pub struct Credentials(BTreeMap<String, String>);
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.keys()).finish()
+    }
+}
+
+impl Credentials {
+    /// Gives them to a job of the default team that runs as `own_user`. The members of another team
+    /// can enter all of its tasks, whatever their users are. Returns a warning if it omits any.
+    pub fn give_if_private(
+        self,
+        spec: &mut Spec,
+        team: Option<&str>,
+        own_user: &str,
+    ) -> Option<String> {
+        let example = self.0.keys().next()?;
+        if team.is_none() && spec.user == own_user {
+            spec.slurm
+                .get_or_insert_default()
+                .environment
+                .extend(self.0);
+            return None;
+        }
+        let readers = match team {
+            Some(team) => format!("the members of team '{team}'"),
+            None => format!("other processes of user '{}'", spec.user),
+        };
+        let names = Vec::from_iter(self.0.keys().map(String::as_str)).join(", ");
+        Some(format!(
+            "the script does not get these variables, because they look like credentials and \
+             {readers} could read them: {names}. To pass one anyway, name it, as in \
+             --export=ALL,{example}"
+        ))
+    }
+}
 
 /// The value of `--export`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +106,12 @@ impl Export {
 
     /// Gives a job its variables. Later items win, and the job's own variables win over all. Values
     /// that are written in the script are as visible as its text, if `is_in_script`.
-    pub fn apply(&self, own: &BTreeMap<String, String>, is_in_script: bool, spec: &mut Spec) {
+    pub fn apply(
+        &self,
+        own: &BTreeMap<String, String>,
+        is_in_script: bool,
+        spec: &mut Spec,
+    ) -> Credentials {
         let is_in_task = own.contains_key("MESOS_SANDBOX") || own.contains_key("SLURM_JOB_ID");
         let has_ports = is_in_task || spec.port_count() > 0;
         let mut chosen: BTreeMap<&String, (&String, bool)> = BTreeMap::new();
@@ -80,16 +128,26 @@ impl Export {
             }
         }
         chosen.retain(|name, _| !spec.env.contains_key(*name) && !spec.secrets.contains_key(*name));
+        let mut credentials = Credentials::default();
         for (name, (value, is_public)) in chosen {
-            // As part of the private environment, it would apply only to the submitter's account.
-            let is_named = |it: &Item| matches!(it, Item::Name(n) | Item::Pair(n, _) if n == name);
-            if is_public || (name == "HOME" && self.0.iter().any(is_named)) {
+            // A pair before `ALL` loses to the shell's value, and is no request for that value.
+            let names = |it: &Item| match it {
+                Item::All => false,
+                Item::Name(other) => other == name,
+                Item::Pair(other, written) => other == name && (written == value || name == "HOME"),
+            };
+            let is_named = self.0.iter().any(names);
+            // In the private environment, `HOME` would apply only to the submitter's account.
+            if is_public || (name == "HOME" && is_named) {
                 spec.env.insert(name.clone(), value.clone().into());
+            } else if !is_named && is_credential(name, value) {
+                credentials.0.insert(name.clone(), value.clone());
             } else {
                 let environment = &mut spec.slurm.get_or_insert_default().environment;
                 environment.insert(name.clone(), value.clone());
             }
         }
+        credentials
     }
 }
 

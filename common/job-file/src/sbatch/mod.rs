@@ -1,6 +1,7 @@
 //! Reads the `#SBATCH` lines of a Slurm script into a job. Nothing here reads the machine.
 
 mod allocation;
+mod credentials;
 mod directives;
 mod environment;
 mod options;
@@ -9,7 +10,7 @@ mod values;
 use caprock_jobs::spec::{Megabytes, Span};
 
 pub use directives::Directives;
-pub use environment::Export;
+pub use environment::{Credentials, Export};
 
 /// The flags of a submission on which the meaning of other options depends. The caller applies
 /// them to the job afterwards.

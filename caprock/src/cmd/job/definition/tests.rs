@@ -78,8 +78,8 @@ impl Files {
             bail!("not a job command");
         };
         match job.command {
-            JobCommand::Submit(flags) => read(&flags.definition),
-            JobCommand::Plan(flags) => read(&flags.definition),
+            JobCommand::Submit(flags) => Ok(read(&flags.definition)?.0),
+            JobCommand::Plan(flags) => Ok(read(&flags.definition)?.0),
             _ => bail!("another job command"),
         }
     }
@@ -201,7 +201,7 @@ fn environment_describes_a_command_but_does_not_change_a_file() {
     let job = |line: &str| {
         let matches = command.clone().get_matches_from(files.words(line));
         let spec = read(&DefinitionFlags::from_arg_matches(&matches).unwrap());
-        let spec = spec.unwrap().remove(0);
+        let spec = spec.unwrap().0.remove(0);
         (spec.name, spec.count)
     };
     assert_eq!(job("job --command x"), ("caprock".to_owned(), 1));

@@ -36,7 +36,7 @@ fn submit(name: &str, text: &str, flags: &FieldFlags) -> anyhow::Result<Option<(
         "www".clone_into(&mut spec.user);
         Ok(caprock_jobs::check(spec)?)
     };
-    let (spec, warnings) = script.job(&submitter(), flags, check)?;
+    let (spec, _, warnings) = script.job(&submitter(), flags, check)?;
     Ok(Some((json!(spec), warnings.join("\n"))))
 }
 
@@ -161,6 +161,47 @@ fn export_selects_variables_and_keeps_the_submitters_values_private() {
         let (job, _) = with_header(&format!("#SBATCH {options}")).unwrap();
         let found = (&job["slurm"]["environment"], &job["env"]["SEED"]);
         assert_eq!(found, (&private, &seed), "{options}");
+    }
+}
+
+#[test]
+fn credentials_reach_a_shared_account_only_if_they_are_named() {
+    let (own, other, shop) = ((None, "ann"), (None, "www"), (Some("shop"), "ann"));
+    for (options, variable, (team, user), expected) in [
+        ("", None, own, Some("sesame")),
+        ("", None, other, None),
+        ("", None, shop, None),
+        ("--export=ALL", None, shop, None),
+        ("--export=HF_TOKEN=x,ALL", None, shop, None),
+        ("--export=ALL,HF_TOKEN", None, shop, Some("sesame")),
+        ("--export=HF_TOKEN,ALL", None, shop, Some("sesame")),
+        ("", Some("PATH,HF_TOKEN=sesame"), shop, Some("sesame")),
+    ] {
+        let mut submitter = submitter();
+        let variables = [("HF_TOKEN", "sesame")].into_iter();
+        let variables = variables.chain(variable.map(|it| ("SBATCH_EXPORT", it)));
+        let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        submitter.variables.extend(variables);
+        let script = Script {
+            path: "a.sh".into(),
+            text: format!("#!/bin/sh\n#SBATCH {options}\n"),
+            arguments: Vec::new(),
+        };
+        let job = script.job(&submitter, &FieldFlags::default(), |_| Ok(()));
+        let (mut spec, credentials, _) = job.unwrap();
+        user.clone_into(&mut spec.user);
+        let warning = credentials.give_if_private(&mut spec, team, "ann");
+        let job = json!(spec);
+        let environment = &job["slurm"]["environment"];
+        assert_eq!(
+            environment["HF_TOKEN"].as_str(),
+            expected,
+            "{options} {user}"
+        );
+        assert_eq!(environment["PATH"], "/venv/bin");
+        assert!(!job["env"].to_string().contains("sesame"), "{job}");
+        let is_reported = warning.is_some_and(|it| it.ends_with("--export=ALL,HF_TOKEN"));
+        assert_eq!(is_reported, expected.is_none(), "{options} {user}");
     }
 }
 
