@@ -231,6 +231,11 @@ pub enum Fact {
         believed: BTreeSet<String>,
         recorded: BTreeSet<String>,
     },
+    /// The live tasks before the final kills, according to the masters and to the agents.
+    Placements {
+        masters: BTreeSet<String>,
+        agents: BTreeSet<String>,
+    },
     /// A batch job that was accepted.
     Job {
         name: String,

@@ -5,6 +5,7 @@ mod agent_gone;
 mod careless;
 mod clock;
 mod disk;
+mod hung_majority;
 mod kill;
 mod machine;
 mod membership;
@@ -48,6 +49,10 @@ pub enum Kind {
     KillAll,
     /// SIGSTOP of the leader or another master, SIGCONT later
     Pause,
+    /// SIGSTOP of all followers until the leader ends its leadership
+    HungMajority,
+    /// The same, but the followers' disks hang first and return last (with a C compiler)
+    HungMajorityDisks,
     /// SIGTERM of a master, started again
     Restart,
     /// SIGTERM of one master after the other
@@ -123,6 +128,8 @@ impl Kind {
                 Group::Alone
             }
             Kind::ZoneLoss
+            | Kind::HungMajority
+            | Kind::HungMajorityDisks
             | Kind::MachineLoss
             | Kind::LongPauseLeader
             | Kind::LongPauseFollower
@@ -155,6 +162,9 @@ impl Kind {
             Kind::Clock if world.faketime.is_none() => {
                 Some("libfaketime is not installed (Debian: apt-get install libfaketime)")
             }
+            Kind::HungMajorityDisks if world.sync_stall.is_none() => {
+                Some("there is no C compiler (Debian: apt-get install gcc)")
+            }
             Kind::Reset | Kind::SlowNetwork if world.settings.netns => {
                 Some("only the proxies can do it, not --netns (it would need netem)")
             }
@@ -169,6 +179,8 @@ impl Kind {
             | Kind::Bridge
             | Kind::SplitMinority
             | Kind::AgentGone
+            | Kind::HungMajority
+            | Kind::HungMajorityDisks
             | Kind::MachineLoss
                 if world.settings.masters < 3 =>
             {
@@ -187,6 +199,8 @@ impl Kind {
             Kind::KillRandom => kill::any(world, random, span).await,
             Kind::KillAll => kill::all(world, span).await,
             Kind::Pause => pause::run(world, random, span).await,
+            Kind::HungMajority => hung_majority::run(world).await,
+            Kind::HungMajorityDisks => hung_majority::with_disks(world, random).await,
             Kind::Restart => restart::one(world, random, span).await,
             Kind::RollingRestart => restart::rolling(world).await,
             Kind::IsolateLeader => partition::leader(world, random, span).await,

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::executor::Start;
 use crate::history::{Fact, History, What};
 use crate::settings::{Profile, Settings};
-use crate::work::{Work, sets};
+use crate::work::{Work, placements, sets};
 use crate::world::World;
 use crate::{nemesis, operator, upgrade, wide_area};
 
@@ -103,6 +103,7 @@ async fn work(world: &Arc<World>) -> Result<()> {
     work.finish(world).await?;
     progress.abort();
     note_alive(world)?;
+    placements::note(world).await;
     work.last_questions(&world.history).await;
     if let Some(python) = &work.python {
         python.finish(world).await;

@@ -6,6 +6,7 @@ pub mod events;
 mod jobs;
 pub mod operators;
 mod own_registers;
+pub mod placements;
 pub mod pymesos;
 pub mod scheduler;
 pub mod sets;

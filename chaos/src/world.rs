@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use caprock_client::{Admin, Masters};
-use caprock_local_cluster::{EVERYWHERE, Launcher, Spec, free_addresses, quorum_flag};
+use caprock_local_cluster::{EVERYWHERE, Launcher, Spec, SyncStall, free_addresses, quorum_flag};
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 use parking_lot::Mutex;
 
@@ -70,6 +70,8 @@ pub struct World {
     gateways: Mutex<Vec<SocketAddr>>,
     pub has_disks: bool,
     pub faketime: Option<PathBuf>,
+    /// Set if a fault needs it, and it could be built.
+    pub sync_stall: Option<SyncStall>,
     /// The workload, once it is running. Faults reach the schedulers through it.
     pub work: std::sync::OnceLock<Work>,
     /// The size of the state in the wide-area profile, once the zones are separated.
@@ -89,9 +91,13 @@ impl World {
         let nodes = Nodes::new(history.clone(), net.clone());
         let has_disks = settings.own_disks && disk::is_possible(&settings.dir).await;
         let count = settings.masters;
+        let stalls_syncs = settings.nemeses.contains(&Kind::HungMajorityDisks);
+        let sync_stall = stalls_syncs.then(|| SyncStall::new(&settings.dir));
+        let sync_stall = sync_stall.and_then(|it| it.inspect_err(|why| eprintln!("{why:#}")).ok());
         let world = World {
             has_disks,
             faketime: time_shift::library(),
+            sync_stall,
             settings,
             history,
             net,
@@ -176,6 +182,9 @@ impl World {
         if let Some(library) = &self.faketime {
             let shifted = time_shift::environment(library, &slot.clock);
             master.environment.extend(shifted);
+        }
+        if let Some(stall) = &self.sync_stall {
+            stall.preload(&mut master);
         }
         self.start_process(master)
     }

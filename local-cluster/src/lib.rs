@@ -26,6 +26,6 @@ pub use ports::{free_addresses, free_ports, loopback};
 pub use process::{Process, Spec, print_logs_on_drop, signal_process};
 pub use rustix::process::Signal;
 pub use small_disk::SmallDisk;
-pub use status::{active_agents, serving_leader};
+pub use status::{active_agents, is_leaderless, serving_leader};
 pub use sync_stall::SyncStall;
 pub use wait::{WAIT_TIMEOUT, retry, wait_for};

@@ -1,4 +1,5 @@
-//! Each accepted launch happens once, and its terminal state is reported.
+//! Each accepted launch happens once, and its terminal state is reported. The final kills would
+//! hide a launch that never reached its agent, so masters and agents must agree before them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -21,13 +22,29 @@ struct TaskHistory<'a> {
 
 pub fn check(records: &[Record]) -> Finding {
     let stories = stories(records);
-    let mut violations = Vec::new();
+    let mut violations = misplaced(records);
     for (task, story) in &stories {
         if let Some(problem) = problem(story) {
             violations.push(format!("{task}: {problem} ({story:?})"));
         }
     }
     Finding::new(PROMISE, stories.len() as u64, violations)
+}
+
+fn misplaced(records: &[Record]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for record in records {
+        if let What::Final {
+            fact: Fact::Placements { masters, agents },
+        } = &record.what
+        {
+            let missing = masters.difference(agents);
+            violations.extend(missing.map(|task| format!("{task}: live only for the masters")));
+            let unknown = agents.difference(masters);
+            violations.extend(unknown.map(|task| format!("{task}: live only for its agent")));
+        }
+    }
+    violations
 }
 
 fn stories(records: &[Record]) -> BTreeMap<&str, TaskHistory<'_>> {
@@ -142,6 +159,20 @@ mod tests {
         );
         assert_eq!(of(Outcome::Ok, 0, Some("TASK_FINISHED")), 1, "invented");
         assert_eq!(of(Outcome::Ok, 1, Some("TASK_UNKNOWN")), 1, "denied");
+    }
+
+    #[test]
+    fn masters_and_agents_must_have_the_same_live_tasks() {
+        let violations = |masters: &[&str], agents: &[&str]| {
+            let set = |names: &[&str]| names.iter().map(ToString::to_string).collect();
+            let (masters, agents) = (set(masters), set(agents));
+            let mut history = History::default();
+            history.fact(1, "run", Fact::Placements { masters, agents });
+            check(&history.done()).count
+        };
+        assert_eq!(violations(&["a"], &["a"]), 0);
+        assert_eq!(violations(&["a", "b"], &["a"]), 1);
+        assert_eq!(violations(&[], &["a"]), 1);
     }
 
     #[test]

@@ -9,7 +9,13 @@ const PROMISE: &str = "no stall exceeds the limit while a majority is available"
 /// The default limit, for histories that do not record one.
 const LIMIT_SECONDS: f64 = 5.0;
 /// These faults leave no majority, or slow everything down.
-const EXCUSED: [&str; 3] = ["kill-all", "rolling-restart", "slow-network"];
+const EXCUSED: [&str; 5] = [
+    "kill-all",
+    "hung-majority",
+    "hung-majority-disks",
+    "rolling-restart",
+    "slow-network",
+];
 
 pub fn check(records: &[Record]) -> Finding {
     let limit = limit(records);
