@@ -100,6 +100,7 @@ mod repeated_kills;
 mod replication;
 mod reservations;
 mod restart;
+mod resumption;
 mod retries;
 mod routing;
 mod rust_sdk;
