@@ -38,15 +38,13 @@ class Workload:
         return 1000 * elapsed / self.count if self.is_chain else self.count / elapsed
 
 
-RATE = Row(f"2,000 `true` commands, {SLOTS} at a time", "tasks/s", True)
+CONFINED = Row("1,000 `true` commands of a team, which Caprock confines", "tasks/s", True)
 # Each array lasts over a second at 800 tasks/s, and a round takes 45 seconds at 160.
 MEASURED = {
-    RATE: Workload(2000),
+    Row(f"2,000 `true` commands, {SLOTS} at a time", "tasks/s", True): Workload(2000),
     Row("800 commands of 10 ms", "tasks/s", True): Workload(800, seconds=0.01),
     Row("320 commands of 100 ms", "tasks/s", True): Workload(320, seconds=0.1),
-    Row("1,000 `true` commands of a team, which Caprock confines", "tasks/s", True): Workload(
-        1000, is_confined=True
-    ),
+    CONFINED: Workload(1000, is_confined=True),
     Row("a chain of 100 jobs, per step", "ms", False): Workload(100, is_chain=True),
 }
 WARM_UP = Workload(SLOTS)

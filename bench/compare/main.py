@@ -34,7 +34,7 @@ CHARTED = [
     quorum.FOLLOWER_WRITES,
     quorum.JOB,
     launches.ONE_AGENT,
-    commands.RATE,
+    commands.CONFINED,
     projects.SECOND,
 ]
 

@@ -101,12 +101,26 @@ fn outdated_message_is_detected() {
 }
 
 /// The README's figures: the words around each, and its row and column in performance.md.
-const FIGURES: [(&str, &str, usize); 5] = [
+const FIGURES: [(&str, &str, usize); 7] = [
     ("starts after [{} ms]", "power-off to the first job", 1),
     ("job starts in {} ms,", "second submission", 1),
     ("Ray needs {} ms.", "second submission", 2),
-    ("runs {} short commands per second", "2,000 `true`", 1),
-    ("replicates nothing, runs {}.", "2,000 `true`", 2),
+    (
+        "runs {} per second, confined",
+        "1,000 `true` commands of a team",
+        1,
+    ),
+    (
+        "and HyperQueue runs {}.",
+        "1,000 `true` commands of a team",
+        2,
+    ),
+    (
+        "commands of 100 ms, Caprock runs {} and",
+        "320 commands of 100 ms",
+        1,
+    ),
+    ("HyperQueue {}.", "320 commands of 100 ms", 2),
 ];
 
 #[test]
