@@ -1,8 +1,10 @@
 //! Black-box tests of three masters: which member answers, and what a scheduler sees of a failover.
 
+use caprock_local_cluster::wait_for;
 use caprock_master::FollowerMode;
+use serde_json::Value;
 
-use crate::common::{self, Cluster, Stream, call, subscribe};
+use crate::common::{self, Cluster, Master, Stream, call, subscribe};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_redirect_as_mesos_does() {
@@ -123,11 +125,32 @@ async fn a_stream_outlives_its_leader() {
 async fn stopping_leader_transfers_leadership_first() {
     let mut cluster = Cluster::start(3, |_| {});
     let leader = cluster.leader(None).await.id;
+    last_election_of(cluster.master(leader)).await;
     cluster.stop(leader).await;
     let next = cluster.leader(Some(leader)).await;
-    assert_ne!(next.id, leader);
+    // The others would also elect a leader without a transfer, and only its record says why.
+    let election = last_election_of(next).await;
+    assert_eq!(election["cause"], "transfer", "{election}");
+    assert_eq!(
+        election["previous_leader"],
+        leader.to_string(),
+        "{election}"
+    );
     let answer = next.post("/api/v1", &[], r#"{"type":"GET_HEALTH"}"#).await;
     assert_eq!(answer.status, 200);
+}
+
+/// Waits until the last recorded election is that of this master, and returns its attributes.
+async fn last_election_of(master: &Master) -> Value {
+    let recorded = wait_for("the record of the election", common::TIMEOUT, async || {
+        let page = master.get("/events?kind=election&after=0").await?.json();
+        let last = page["events"].as_array().and_then(|events| events.last());
+        let member = master.id.to_string();
+        let own =
+            last.filter(|it| it["action"] == "elected" && it["attributes"]["member"] == member);
+        Ok(own.map(|it| it["attributes"].clone()))
+    });
+    recorded.await.expect("the new leader records its election")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
