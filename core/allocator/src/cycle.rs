@@ -13,7 +13,7 @@ use caprock_model::{Quantities, Resources, Role};
 use crate::allocation::{Grant, JobsTurn, Reason};
 use crate::awake::Prospect;
 use crate::book::Book;
-use crate::entitlement::{is_allocatable, receivable};
+use crate::entitlement::{capabilities_on, is_allocatable, receivable};
 use crate::explain::{Verdict, Watch};
 use crate::faults::{self, Fault};
 use crate::lending;
@@ -378,7 +378,8 @@ impl<'a> Cycle<'a> {
             dimensions: &self.book.dimensions,
         };
         let minimum = client.min_allocatable.as_deref();
-        let offer = (self.portions).offer(client.capabilities, minimum, &terms, &mut self.random);
+        let capabilities = capabilities_on(agent, client.capabilities);
+        let offer = (self.portions).offer(capabilities, minimum, &terms, &mut self.random);
         let mut offered = offer.map_err(|reason| match reason {
             Reason::BelowMinimum | Reason::NotUnderstood if self.is_booked => Reason::Earmarked,
             reason => reason,

@@ -13,7 +13,7 @@ pub(crate) fn receivable(
     capabilities: Capabilities,
     options: &Options,
 ) -> Result<(), Reason> {
-    if agent.has_gpus && options.filter_gpu_resources && !capabilities.gpu_resources {
+    if agent.has_configured_gpus && options.filter_gpu_resources && !capabilities.gpu_resources {
         return Err(Reason::GpuAgent);
     }
     if agent.is_remote && !capabilities.region_aware {
@@ -26,6 +26,16 @@ pub(crate) fn receivable(
         return Err(Reason::AgentLacksHierarchicalRole);
     }
     Ok(())
+}
+
+/// Returns the capabilities that decide which of an agent's resources a framework is offered.
+/// Configured GPUs go to every framework that gets their agent, as in Mesos. Detected ones go only
+/// to those that ask for GPUs, so that the others see the agent as they would under Mesos.
+pub(crate) fn capabilities_on(agent: &AgentSupply, capabilities: Capabilities) -> Capabilities {
+    Capabilities {
+        gpu_resources: capabilities.gpu_resources || agent.has_configured_gpus,
+        ..capabilities
+    }
 }
 
 /// Returns whether the resources contain at least one of the alternative minimums. Ranges and sets

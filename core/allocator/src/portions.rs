@@ -3,7 +3,7 @@
 //! src/common/resources_utils.cpp). Most frameworks in a role get the same portion, so each is
 //! computed once, in reusable buffers.
 
-use caprock_model::{Amount, Capabilities, Quantities, Resource, Resources, Scalar};
+use caprock_model::{Amount, Capabilities, Name, Quantities, Resource, Resources, Scalar};
 
 use crate::allocation::Reason;
 use crate::entitlement::{is_allocatable, is_enough};
@@ -70,7 +70,7 @@ pub(crate) struct Terms<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Portions {
     free: Resources,
-    portions: [Portion; 8],
+    portions: [Portion; 16],
     pub(crate) allowance: Allowance,
     /// A scratch buffer for the remaining allowance.
     left: Vec<i64>,
@@ -101,7 +101,8 @@ impl Portions {
     ) -> Result<Resources, Reason> {
         let number = usize::from(capabilities.shared_resources)
             | usize::from(capabilities.revocable_resources) << 1
-            | usize::from(capabilities.reservation_refinement) << 2;
+            | usize::from(capabilities.reservation_refinement) << 2
+            | usize::from(capabilities.gpu_resources) << 3;
         if !self.portions[number].is_made {
             self.make(number, capabilities, terms, random);
         }
@@ -133,6 +134,7 @@ impl Portions {
             (!entry.is_shared() || capabilities.shared_resources)
                 && (!entry.is_revocable() || capabilities.revocable_resources)
                 && (!entry.is_refined() || capabilities.reservation_refinement)
+                && (*entry.name() != Name::Gpus || capabilities.gpu_resources)
         };
         let portion = &mut self.portions[number];
         portion.is_made = true;

@@ -79,8 +79,8 @@ pub struct AgentSupply {
     /// The resources that are neither offered nor allocated, in unallocated form. This always
     /// includes one copy of each shared volume.
     pub available: Resources,
-    /// Whether the agent has GPUs, free or not.
-    pub has_gpus: bool,
+    /// Whether the agent has GPUs, free or not, because its flags ask for that.
+    pub has_configured_gpus: bool,
     /// Whether the agent is in a different region from the master.
     pub is_remote: bool,
     /// The agent's capabilities.
@@ -95,7 +95,7 @@ impl AgentSupply {
         Self {
             id,
             available,
-            has_gpus: false,
+            has_configured_gpus: false,
             is_remote: false,
             capabilities: AgentCapabilities::ALL,
             lends_idle: false,
@@ -129,7 +129,7 @@ pub struct Options {
     /// An offer must contain at least one of these (`--min_allocatable_resources`). If it is empty,
     /// there is no minimum.
     pub min_allocatable: Vec<Quantities>,
-    /// Whether agents with GPUs are kept for frameworks that ask for them
+    /// Whether agents with configured GPUs are kept for frameworks that ask for them
     /// (`--filter_gpu_resources`).
     pub filter_gpu_resources: bool,
     /// The resources that do not count towards shares (`--fair_sharing_excluded_resource_names`).

@@ -235,7 +235,7 @@ fn add_agents(cluster: &mut ClusterView, count: u32, resources: &Resources) {
     for number in 1..=count {
         let id = AgentId::from(format!("new-{number:05}"));
         let mut supply = AgentSupply::new(id.clone(), resources.clone());
-        supply.has_gpus = !resources.gpus().is_zero();
+        supply.has_configured_gpus = !resources.gpus().is_zero();
         let info = AgentInfo {
             hostname: id.to_string(),
             ..AgentInfo::default()

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use caprock_model::attribute::has_configured_gpus;
 use caprock_model::capabilities::region_of;
 use caprock_model::{AgentTraits, OfferConstraints, Role};
 
@@ -25,7 +26,7 @@ impl Reach {
         let regions = self.region.as_deref().zip(region_of(&stock.info));
         let matches =
             |it: &Arc<OfferConstraints>| it.matches(role, &AgentTraits::from(&*stock.info));
-        (self.gets_gpu_agents || stock.total.gpus().is_zero())
+        (self.gets_gpu_agents || !has_configured_gpus(&stock.info, &stock.total))
             && regions.is_none_or(|(here, there)| here == there)
             && self.constraints.as_ref().is_none_or(matches)
     }

@@ -183,7 +183,7 @@ impl Model {
                 continue;
             };
             let mut supply = AgentSupply::new(id.clone(), free.clone());
-            supply.has_gpus = !total.gpus().is_zero();
+            supply.has_configured_gpus = !total.gpus().is_zero();
             world.agents.push(supply);
             surroundings
                 .capacities
@@ -310,7 +310,7 @@ fn apply_to_agents(step: &Step, model: &mut Model, allocator: &mut Allocator) {
             let (id, total) = (agent(number), Resources::parse(TOTALS[total], "*").unwrap());
             model.outstanding.retain(|grant| grant.agent != id);
             let mut supply = AgentSupply::new(id.clone(), total.clone());
-            supply.has_gpus = !total.gpus().is_zero();
+            supply.has_configured_gpus = !total.gpus().is_zero();
             allocator.set_agent(supply, total.quantities());
             model.agents.insert(id, (total.clone(), total));
             resync(model, allocator);

@@ -172,7 +172,7 @@ fn a_framework_with_two_roles_gets_an_offer_in_each() {
 #[test]
 fn gpu_agents_are_offered_only_to_gpu_frameworks() {
     let mut world = World::new(0, "", &[("a", "f")]);
-    world.agent("cpus:1;mem:64;gpus:1").has_gpus = true;
+    world.agent("cpus:1;mem:64;gpus:1").has_configured_gpus = true;
     let allocation = world.run();
     assert_eq!(allocation.grants, []);
     let tally = allocation.tallies[&("a".into(), "f".into())];

@@ -36,9 +36,9 @@ pub(super) fn any_world() -> impl Strategy<Value = World> {
     (agents, clients, refused, weights, any::<u64>()).prop_map(
         |(agents, clients, refused, weights, seed)| {
             let mut world = World::default();
-            for (resources, has_gpus, is_remote) in agents {
+            for (resources, has_configured_gpus, is_remote) in agents {
                 let agent = world.agent(&resources);
-                agent.has_gpus = has_gpus;
+                agent.has_configured_gpus = has_configured_gpus;
                 agent.is_remote = is_remote;
             }
             for (role, framework, capabilities, allocated) in clients {
@@ -128,7 +128,7 @@ pub(super) fn allowed(world: &World) -> TestCaseResult {
         prop_assert!(grant.resources.iter().all(is_for));
         let minimum = &world.options.min_allocatable;
         prop_assert!(is_allocatable(&grant.resources, minimum));
-        prop_assert!(!agent.has_gpus || demand.capabilities.gpu_resources);
+        prop_assert!(!agent.has_configured_gpus || demand.capabilities.gpu_resources);
         prop_assert!(!agent.is_remote || demand.capabilities.region_aware);
         let pair = (grant.framework.clone(), grant.agent.clone());
         prop_assert!(!world.refused.contains(&pair));
@@ -144,7 +144,7 @@ pub(super) fn used_up(world: &World) -> TestCaseResult {
             let free = left.available_to(role);
             let wanted = demand.frameworks.iter().any(|(framework, demand)| {
                 is_allocatable(&free, &world.options.min_allocatable)
-                    && (!agent.has_gpus || demand.capabilities.gpu_resources)
+                    && (!agent.has_configured_gpus || demand.capabilities.gpu_resources)
                     && (!agent.is_remote || demand.capabilities.region_aware)
                     && !world.refused.contains(&(framework.clone(), id.clone()))
             });

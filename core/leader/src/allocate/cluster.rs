@@ -114,7 +114,10 @@ impl<'a> Cluster<'a> {
             id: agent.id.clone(),
             lends_idle: (self.agents.lending(&agent.id)).is_some_and(|it| it.lends_idle),
             available,
-            has_gpus: !agent.total.gpus().is_zero(),
+            has_configured_gpus: caprock_model::attribute::has_configured_gpus(
+                &agent.info,
+                &agent.total,
+            ),
             is_remote: self.is_remote(agent),
             capabilities: agent.capabilities,
         }

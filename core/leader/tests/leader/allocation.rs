@@ -223,6 +223,29 @@ fn gpus_and_revocable_resources_require_capabilities() {
 }
 
 #[test]
+fn agent_with_detected_gpus_is_offered_to_all_and_its_gpus_only_on_request() {
+    let mut harness = Harness::new();
+    let detected = [("gpus_detected", "true")];
+    agent(&mut harness, "g", "cpus:1;mem:64;gpus:1", &detected, None);
+    let offered = |harness: &mut Harness, capabilities: &[Capability]| {
+        let scheduler = harness.subscribe(in_roles(&["eng"], capabilities));
+        harness.pass(5);
+        let offers = harness.offers(scheduler.session);
+        let all = offers
+            .iter()
+            .map(|it| Resources::from_protos(&it.resources).unwrap());
+        Vec::from_iter(all.map(|it| it.quantities()))
+    };
+    let amounts = |text| [Quantities::parse(text).unwrap()];
+    assert_eq!(offered(&mut harness, &[]), amounts("cpus:1;mem:64"));
+
+    let mut harness = Harness::new();
+    agent(&mut harness, "g", "cpus:1;mem:64;gpus:1", &detected, None);
+    let with_gpus = offered(&mut harness, &[Capability::GpuResources]);
+    assert_eq!(with_gpus, amounts("cpus:1;mem:64;gpus:1"));
+}
+
+#[test]
 fn offers_are_not_smaller_than_the_minimum() {
     let mut harness = Harness::new();
     agent(&mut harness, "a", "cpus:0.005;mem:16;disk:100", &[], None);
