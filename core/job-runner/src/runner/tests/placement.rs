@@ -397,6 +397,27 @@ fn without(world: &mut World, agent: &str, kind: Kind) {
     world.run(1);
 }
 
+#[test]
+fn job_that_waits_for_gpus_names_the_agent_that_does_not_offer_them() {
+    let mut world = World::new(&[4, 4]);
+    without(&mut world, "a2", Kind::Gpus);
+    let plain = world.submit("plain", "ok 900", |spec| spec.gpus = 1);
+    let of_model = world.submit("model", "ok 900", |spec| {
+        spec.gpus = 1;
+        spec.constraints = vec!["gpu_model == h200".into()];
+    });
+    let large = world.submit("large", "ok 900", |spec| spec.cpus = 9.0);
+    world.run(2);
+    for (id, is_named) in [(plain, true), (of_model, true), (large, false)] {
+        let reason = world.reason(id);
+        assert_eq!(
+            reason.contains("; a2: it is not set up"),
+            is_named,
+            "{reason}"
+        );
+    }
+}
+
 fn with_image(spec: &mut Spec) {
     spec.image = Some("app".into());
 }

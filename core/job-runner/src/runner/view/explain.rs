@@ -364,6 +364,18 @@ impl<'a> Explainer<'a> {
         }))
     }
 
+    /// Returns a clause about an agent that does not offer its GPUs, if the run needs GPUs.
+    fn unoffered_gpus(&self, need: &Need<'_>, suits: impl Fn(Host<'_>) -> bool) -> String {
+        if need.spec.gpus == 0 {
+            return String::new();
+        }
+        let mut all = self.samples.unoffered_gpus(self.jobs).iter();
+        let found = all.find(|(host, _)| suits(*host));
+        found.map_or_else(String::new, |(host, reason)| {
+            format!("; {}: {reason}", host.hostname())
+        })
+    }
+
     /// Applies one condition after the other, and names the first that leaves no agent.
     fn suitable_hosts(&self, need: &Need<'_>) -> Result<Vec<Host<'a>>, String> {
         let (spec, demand, role) = (need.spec, &need.demand, &need.role);
@@ -377,12 +389,17 @@ impl<'a> Explainer<'a> {
         }
         if leaves_none(&|host| need.constraints.matches(&host.stock.info)) {
             let constraints = spec.constraints.join("' and '");
-            return Err(format!("no agent matches the constraints '{constraints}'"));
+            // An agent describes only the GPUs that it offers.
+            let hint = self.unoffered_gpus(need, |_| true);
+            return Err(format!(
+                "no agent matches the constraints '{constraints}'{hint}"
+            ));
         }
         let is_large =
             |host: Host<'_>, form| need.room(&host.empty(), form).counts().contains(demand);
         if leaves_none(&|host| need.job.forms().iter().any(|form| is_large(host, *form))) {
-            return Err(format!("no agent is large enough for {demand}"));
+            let hint = self.unoffered_gpus(need, |host| need.constraints.matches(&host.stock.info));
+            return Err(format!("no agent is large enough for {demand}{hint}"));
         }
         if let Some(pool) = spec.resource_pool
             && leaves_none(&|host| {

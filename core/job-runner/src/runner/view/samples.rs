@@ -4,6 +4,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{Quantities, Resource, Role};
+use caprock_proto::caprock::session::missing_feature::Kind;
 
 use crate::cluster::Host;
 use crate::runner::Jobs;
@@ -19,6 +20,8 @@ pub(crate) struct Samples<'a> {
     by_constraints: RefCell<BTreeMap<Vec<String>, Vec<Host<'a>>>>,
     /// One resource of each role that has a reservation.
     reserved: OnceCell<BTreeMap<&'a Role, &'a Resource>>,
+    /// The agents that do not offer their GPUs, each with the reason.
+    unoffered_gpus: OnceCell<Vec<(Host<'a>, &'a str)>>,
     #[cfg(test)]
     pub requests: std::cell::Cell<usize>,
 }
@@ -48,6 +51,18 @@ impl<'a> Samples<'a> {
             firsts.map(|(host, _)| *host).collect()
         });
         sample.clone()
+    }
+
+    /// Returns the agents that do not offer their GPUs, each with the reason.
+    pub fn unoffered_gpus(&self, jobs: &'a Jobs) -> &[(Host<'a>, &'a str)] {
+        self.unoffered_gpus.get_or_init(|| {
+            let all = jobs.hosts.iter().filter_map(|host| {
+                let mut missing = host.stock.missing_features.iter();
+                let found = missing.find(|it| it.kind() == Kind::Gpus)?;
+                Some((host, found.reason.as_str()))
+            });
+            all.collect()
+        })
     }
 
     /// Returns whether any agent has reserved resources that a role may use.
