@@ -258,7 +258,7 @@ groups:
           or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue|agents_unconfined"}
           or caprock_health_problems{kind="reload_refused"}
           or caprock_health_problems{kind="certificates_expiring"}
-          or caprock_health_problems{kind=~"file_doubtful|agents_limited"}
+          or caprock_health_problems{kind=~"file_doubtful|setting_kept|agents_limited"}
           or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable|dns_unavailable"})
         for: 15m
         labels:

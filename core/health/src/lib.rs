@@ -48,6 +48,8 @@ pub struct Facts {
     pub openings: Vec<String>,
     /// Whether the cluster's ACL file has neither `role_bindings` nor `permissive`.
     pub has_undecided_acls: bool,
+    /// The settings whose flag was removed, but that running tasks may need.
+    pub kept_settings: Vec<String>,
     pub quarantined: Quarantined,
     pub state: Option<StateSize>,
     pub store: Option<StoreFacts>,

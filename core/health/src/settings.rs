@@ -8,7 +8,7 @@ use crate::Status::{Ok, Warning};
 use crate::{Check, Facts, Problem};
 
 pub(crate) const UNDECIDED_ACLS: &str = "has neither 'role_bindings' nor 'permissive', so it \
-    allows what it does not mention in the default team, and nothing in others: add one of them";
+    lets every login that is in no team administer the cluster: add one of them";
 
 /// Judges what these members report. There is no check while there is nothing to mention.
 pub(crate) fn check<'a>(
@@ -21,6 +21,19 @@ pub(crate) fn check<'a>(
         let message = format!("logins through --oidc may fail: {first}");
         let problem = Problem::new("issuer_unusable", Warning, message);
         check.report(problem.times(failures.len()).with_alarm());
+    }
+    for name in &facts.kept_settings {
+        let remedy = match name.as_str() {
+            "open" => {
+                "run `caprock cluster close`, or agents without a certificate are cut off".into()
+            }
+            _ => format!("`caprock settings unset --force {name}` removes it"),
+        };
+        let message = format!(
+            "no master has --{name} any more, but it stays in effect while tasks may need it; \
+             {remedy}"
+        );
+        check.report(Problem::new("setting_kept", Warning, message));
     }
     if facts.has_undecided_acls {
         let message = format!("the ACL file {UNDECIDED_ACLS}");

@@ -123,6 +123,13 @@ fn file_that_is_used_despite_a_mistake_is_a_warning() {
 }
 
 #[test]
+fn setting_that_outlasts_its_flag_is_a_warning() {
+    expect(Warning, "setting_kept", |it| {
+        it.kept_settings.push("open".to_owned());
+    });
+}
+
+#[test]
 fn agent_that_cannot_start_some_tasks_is_a_warning() {
     expect(Warning, "agents_limited", |it| {
         it.agents.as_mut().unwrap().launch_problems = vec![("a".to_owned(), "no".to_owned())];

@@ -111,6 +111,7 @@ impl HealthSources {
             owners: Vec::new(),
         });
         facts.has_undecided_acls = self.admin.secrets.access.acls.common().is_undecided();
+        facts.kept_settings = caprock_master_keys::settings::kept(&self.admin.secrets);
         facts.store = self.admin.trees.facts();
         facts.certificates.clone_from(&sample.certificates);
         facts

@@ -156,6 +156,12 @@ pub const WARNINGS: &[Kind] = &[
          file, and send SIGHUP. A value that is not reloaded needs a restart.",
     ),
     kind(
+        "setting_kept",
+        "The last master has removed a flag such as `--open`, but running tasks may need it.",
+        "Check who would be cut off, and [remove the \
+         setting](../operating/settings.md#settings-that-admit-agents-and-frameworks).",
+    ),
+    kind(
         "slow_disk",
         "An fsync on a master takes longer than `--leader-max-fsync`. On the leader, every change \
          waits for it.",

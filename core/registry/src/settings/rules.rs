@@ -11,6 +11,10 @@ use serde_json::Value;
 
 use crate::request_digest;
 
+/// No master has this ID. As the only one that gives a flag, it marks a value that is
+/// [kept](Effect::Kept). A value that has merely outlived its masters, as in a restore, must stay.
+const RUNNING_TASKS: u64 = 0;
+
 /// The text of each flag that a master has, by its name.
 pub type Flags = BTreeMap<String, String>;
 
@@ -46,6 +50,8 @@ pub enum Effect {
     Cleared,
     /// The last master has removed the flag, but running tasks may depend on the value.
     Kept,
+    /// The default has returned, because no task depends on a kept value any more.
+    Released,
     /// The flag differs from the value, and has no effect.
     Ignored,
 }
@@ -65,12 +71,19 @@ impl Settings {
         members.filter(|id| self.submitters.contains(id)).collect()
     }
 
+    /// Returns the settings that only running tasks keep from returning to their defaults.
+    pub fn kept(&self) -> impl Iterator<Item = &str> {
+        let kept = self.records.iter().filter(|(_, record)| is_kept(record));
+        kept.map(|(name, _)| name.as_str())
+    }
+
     /// Sets a value for an administrator, or restores the default.
     pub fn set(&mut self, name: &str, value: Option<&str>) {
         self.locked.remove(name);
         let record = self.record(name);
         record.value = value.map(str::to_owned);
         record.by_command = true;
+        record.given.retain(|it| it.member != RUNNING_TASKS);
     }
 
     /// Applies the flags of a master. Repeating a submission changes nothing.
@@ -88,7 +101,9 @@ impl Settings {
         for name in names {
             let effect = match submission.flags.get(&name) {
                 Some(text) => self.give(&name, text, member),
-                None => self.withdraw(&name, submission),
+                None => self
+                    .withdraw(&name, submission)
+                    .or_else(|| self.release(&name, submission.in_use)),
             };
             effects.extend(effect.map(|effect| (name, effect)));
         }
@@ -119,7 +134,9 @@ impl Settings {
             true
         };
         let differs = record.value.as_deref().map(digest_of).as_ref() != Some(&digest);
-        record.given.retain(|it| it.member != member);
+        record
+            .given
+            .retain(|it| it.member != member && it.member != RUNNING_TASKS);
         record.given.push(GivenFlag { member, digest });
         if !applies {
             return differs.then_some(Effect::Ignored);
@@ -151,10 +168,24 @@ impl Settings {
             return None;
         }
         if submission.in_use.contains(&name) {
+            record.given = vec![GivenFlag {
+                member: RUNNING_TASKS,
+                digest: Bytes::new(),
+            }];
             return Some(Effect::Kept);
         }
         record.value = None;
         Some(Effect::Cleared)
+    }
+
+    fn release(&mut self, name: &str, in_use: &[&str]) -> Option<Effect> {
+        let record = self.records.get_mut(name)?;
+        if !is_kept(record) || in_use.contains(&name) {
+            return None;
+        }
+        record.value = None;
+        record.given.clear();
+        Some(Effect::Released)
     }
 
     fn record(&mut self, name: &str) -> &mut SettingRecord {
@@ -164,6 +195,11 @@ impl Settings {
         };
         self.records.entry(name.to_owned()).or_insert_with(new)
     }
+}
+
+fn is_kept(record: &SettingRecord) -> bool {
+    let is_marked = matches!(&record.given[..], [only] if only.member == RUNNING_TASKS);
+    is_marked && record.value.is_some() && !record.by_command
 }
 
 /// Identifies a value. The layout of JSON does not count.

@@ -92,18 +92,54 @@ fn default_returns_when_the_last_member_removes_the_flag() {
 }
 
 #[test]
-fn default_does_not_return_after_a_command_or_under_running_tasks() {
+fn default_does_not_return_after_a_command() {
     let mut masters = Masters::with([Some("a"), None, None]);
     masters.settings.set(NAME, Some("b"));
     masters.start(2, Some("b"));
     assert_eq!([masters.start(1, None), masters.start(2, None)], [None; 2]);
     assert_eq!(masters.value(), Some("b"));
+}
 
-    let mut masters = Masters::with([Some("a"), None, None]);
+/// Returns masters of which the last has removed the flag while tasks depend on it.
+fn with_kept_value() -> Masters {
+    let mut masters = Masters::with([Some("a"), None, Some("a")]);
+    masters.members.remove(&3);
     masters.in_use.push(NAME);
     assert_eq!(masters.start(1, None), Some(Effect::Kept));
+    masters
+}
+
+#[test]
+fn value_without_a_flag_is_kept_only_while_tasks_may_need_it() {
+    let mut masters = with_kept_value();
+    assert_eq!((masters.start(2, None), masters.value()), (None, Some("a")));
+    assert_eq!(Vec::from_iter(masters.settings.kept()), [NAME]);
+    assert!(masters.settings.overridden(NAME).is_empty());
     masters.in_use.clear();
-    assert_eq!((masters.start(1, None), masters.value()), (None, Some("a")));
+    assert_eq!(masters.start(2, None), Some(Effect::Released));
+    assert!(masters.settings.records.is_empty());
+}
+
+#[test]
+fn value_stays_if_it_is_given_again_or_has_only_outlived_its_masters() {
+    let acts: [fn(&mut Masters); 3] = [
+        |masters| masters.settings.set(NAME, Some("a")),
+        |masters| {
+            masters.start(2, Some("a"));
+            masters.members.remove(&2);
+        },
+        |masters| {
+            masters.start(1, Some("a"));
+            masters.restore();
+        },
+    ];
+    for act in acts {
+        let mut masters = with_kept_value();
+        act(&mut masters);
+        masters.in_use.clear();
+        assert_eq!((masters.start(1, None), masters.value()), (None, Some("a")));
+        assert_eq!(masters.settings.kept().count(), 0);
+    }
 }
 
 #[test]

@@ -74,6 +74,12 @@ pub fn current(secrets: &SecretStore) -> Settings {
     settings
 }
 
+/// Returns the settings that no master has as a flag any more, but that running tasks may need.
+pub fn kept(secrets: &SecretStore) -> Vec<String> {
+    let settings = stored(secrets, &secrets.published.registry_to_keep());
+    settings.kept().map(str::to_owned).collect()
+}
+
 /// Validates, commits and audits new values as one change; `None` restores a default. This master
 /// must be the leader, and the caller must have checked the rights of the current request.
 pub fn change<'a>(

@@ -19,13 +19,15 @@ use caprock_registry::settings::{Effect, Flags, Settings, Submission};
 use caprock_tls::{Mode, Peer};
 use tonic::Status;
 
-use super::{commit, describe, stored};
+use super::{commit, describe, kept, stored};
 use crate::keyring::ask;
 use crate::secrets::SecretStore;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause between attempts after a warning.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval at which the leader checks whether tasks still need a value that has no flag.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(2);
 /// The leader may have to share a key first.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Shorter failures are normal, such as while a new master waits for its certificate.
@@ -37,7 +39,15 @@ pub(crate) async fn keep(secrets: Arc<SecretStore>) {
     let (published, store) = (&secrets.published, &secrets.store);
     let (mut own, mut leadership) = (published.settings.own(), store.leadership());
     let (mut settled, mut warn_at) = (None::<Arc<MasterConfig>>, None::<Instant>);
+    let mut release_at = Instant::now();
     loop {
+        if store.leads() && release_at <= Instant::now() {
+            release_at = Instant::now() + RELEASE_INTERVAL;
+            // Each submission releases the values that are no longer needed.
+            if !kept(&secrets).is_empty() {
+                settled = None;
+            }
+        }
         let locked = published.settings.locked().borrow().clone();
         if !locked.is_empty() && stored(&secrets, &published.registry()).locked != locked {
             published.refresh_settings();
@@ -188,6 +198,10 @@ pub(super) fn apply(
                 let text = format!("{change}, by the flags of member {member}");
                 Some(Requester::current().record(None, Kind::Setting, &text))
             }
+            Effect::Released => {
+                let text = format!("unset {name}, which no master has and no task needs");
+                Some(Requester::current().record(None, Kind::Setting, &text))
+            }
             Effect::Ignored if name == EXTRA_NAMES => None,
             Effect::Ignored => warn(
                 "ignored",
@@ -200,7 +214,7 @@ pub(super) fn apply(
                 "kept",
                 format!(
                     "no master has --{name} any more, but running tasks may depend on it, so it \
-                     stays in effect until `caprock settings unset {name}`"
+                     stays in effect until they have finished"
                 ),
             ),
         }
