@@ -44,6 +44,8 @@ pub struct Case {
     pub has_gpus: bool,
     /// Whether the schedulers have default settings, and only masters fail.
     pub has_default_schedulers: bool,
+    /// Whether the frameworks use subroles of the roles that have quotas.
+    pub has_subroles: bool,
 }
 
 /// The parts of a seed's scenario to keep.
@@ -101,6 +103,7 @@ impl Case {
             lends: false,
             has_gpus: false,
             has_default_schedulers: false,
+            has_subroles: false,
         }
     }
 
@@ -132,6 +135,7 @@ impl Case {
             lends: false,
             has_gpus: false,
             has_default_schedulers: false,
+            has_subroles: false,
         };
         case.faults = fault::plan(&case, &mut Rng::new(seed, 2));
         case.operations = operator::plan(&case, &mut Rng::new(seed, 3));

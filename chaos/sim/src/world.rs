@@ -110,9 +110,14 @@ impl World {
             .collect();
         let count = case.frameworks.iter().max().map_or(0, |last| last + 1);
         let mut tempers = Rng::new(seed, 11);
-        let frameworks = (0..count)
+        let mut frameworks: Vec<_> = (0..count)
             .map(|number| Framework::new(number, case.pace, &mut tempers))
             .collect();
+        if case.has_subroles {
+            for role in frameworks.iter_mut().flat_map(|it| &mut it.info.roles) {
+                role.push_str("/x");
+            }
+        }
         Self {
             rngs,
             now: START,

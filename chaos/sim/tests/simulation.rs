@@ -65,6 +65,19 @@ fn seeds_of_block_3() {
 }
 
 #[test]
+fn limits_bind_frameworks_in_subroles() {
+    for seed in 0..number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 2) {
+        let case = Case {
+            has_subroles: true,
+            ..Case::of(seed)
+        };
+        if let Err(violation) = run_case(case) {
+            panic!("seed {seed} fails with subroles: {violation:?}");
+        }
+    }
+}
+
+#[test]
 fn instances_keep_their_places_in_a_full_queue() {
     let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 2);
     (0..seeds).for_each(|seed| run(caprock_sim::jobs::full_queue::FIRST_SEED + seed));

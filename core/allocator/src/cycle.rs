@@ -361,7 +361,8 @@ impl<'a> Cycle<'a> {
         Subject {
             // As in Mesos, subroles do not receive their parent's guarantee.
             own: (!state.is_nested).then_some(state.top),
-            limits: (!state.is_nested || self.options.limits_hold_below).then_some(state.top),
+            // Unlike in Mesos, they are bound by its limits, or any framework could evade those.
+            limits: Some(state.top),
         }
     }
 

@@ -140,9 +140,6 @@ pub struct Options {
     pub framework_sorter: Sorter,
     /// Which agents are offered first.
     pub placement: Placement,
-    /// Whether a role's limits also restrict offers to its subroles. Mesos restricts only the
-    /// top-level role, although its subroles' allocations count against its quota.
-    pub limits_hold_below: bool,
     /// The seed for the random agent order. It should differ for each cycle.
     pub seed: u64,
 }
@@ -161,7 +158,6 @@ impl Default for Options {
             role_sorter: Sorter::Drf,
             framework_sorter: Sorter::Drf,
             placement: Placement::Random,
-            limits_hold_below: false,
             seed: 0,
         }
     }

@@ -51,8 +51,7 @@ fn agents_above<'a>(
     role: &Role,
     applies: impl Fn(Scalar) -> bool,
 ) -> Vec<&'a AgentId> {
-    // As in Mesos, a limit does not restrict the offers to subroles.
-    let limits = cluster.roles.get(role);
+    let limits = cluster.roles.get(role.top_level());
     let Some(quota) = limits.and_then(|it| it.quota.as_ref()) else {
         return Vec::new();
     };

@@ -217,7 +217,7 @@ fn exhausted_quota_is_the_reason_whether_or_not_the_rest_was_declined() {
 }
 
 #[test]
-fn quota_is_not_blamed_for_the_offers_to_a_subrole() {
+fn quota_of_the_parent_explains_the_offers_to_a_subrole() {
     let mut cluster = cluster();
     let mut subrole = cluster.roles.remove("web").unwrap();
     subrole.charged = Quantities::parse("cpus:0.3").unwrap();
@@ -231,10 +231,8 @@ fn quota_is_not_blamed_for_the_offers_to_a_subrole() {
     web.demands = BTreeMap::from([("eng/web".into(), FrameworkDemand::default())]);
     let answer = framework(&cluster, "f-web");
     let mut refused = answer.roles[0].refused.iter();
-    assert!(refused.all(|it| it.reason != "QUOTA_LIMIT"), "{answer:?}");
-    for summary in [answer.summary, role(&cluster, "eng").summary] {
-        assert!(!summary.contains("quota"), "{summary}");
-    }
+    assert!(refused.any(|it| it.reason == "QUOTA_LIMIT"), "{answer:?}");
+    assert!(answer.summary.contains("quota"), "{answer:?}");
 }
 
 #[test]

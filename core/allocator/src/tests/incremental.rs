@@ -121,16 +121,13 @@ pub(super) fn any_options() -> impl Strategy<Value = Options> {
         weighted,
     ];
     let placement = prop::sample::select(placements);
-    (sorter(), sorter(), placement, any::<bool>()).prop_map(
-        |(role_sorter, framework_sorter, placement, limits_hold_below)| Options {
-            role_sorter,
-            framework_sorter,
-            placement,
-            limits_hold_below,
-            excluded_from_shares: BTreeSet::from(["disk".to_owned()]),
-            ..Options::default()
-        },
-    )
+    (sorter(), sorter(), placement).prop_map(|(role_sorter, framework_sorter, placement)| Options {
+        role_sorter,
+        framework_sorter,
+        placement,
+        excluded_from_shares: BTreeSet::from(["disk".to_owned()]),
+        ..Options::default()
+    })
 }
 
 /// The reference state, from which a new view is built for each cycle.

@@ -192,20 +192,10 @@ fn overcommitted_guarantees_are_still_enforced() {
 }
 
 #[test]
-fn subrole_usage_counts_against_quota_but_is_not_limited() {
-    let world = |hold_below| {
-        let mut world = World::new(2, "cpus:4", &[("q/x", "f1"), ("q", "f2")]);
-        world.quota("q", "", &[("cpus", 4)]);
-        world.options.limits_hold_below = hold_below;
-        world
-    };
-    for_all_seeds(&mut world(false), |world| {
-        let grants = world.run().grants;
-        let roles: Vec<_> = grants.iter().map(|grant| grant.role.as_str()).collect();
-        // As in Mesos, the first agent goes to the role itself and the second to its subrole.
-        assert_eq!(roles, ["q", "q/x"]);
-    });
-    for_all_seeds(&mut world(true), |world| {
+fn limits_bind_subroles() {
+    let mut world = World::new(2, "cpus:4", &[("q/x", "f1"), ("q", "f2")]);
+    world.quota("q", "", &[("cpus", 4)]);
+    for_all_seeds(&mut world, |world| {
         let allocation = world.run();
         assert_eq!(allocation.grants.len(), 1);
         let tally = allocation.tallies[&("q/x".into(), "f1".into())];

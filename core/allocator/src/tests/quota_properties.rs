@@ -27,15 +27,8 @@ pub(super) fn any_world() -> impl Strategy<Value = World> {
     let clients = prop::collection::vec((0..ROLES.len(), 0u8..3), 0..6);
     let quotas = [any_quota(), any_quota(), any_quota()];
     let refused = prop::collection::btree_set((0u8..3, 0u8..8), 0..5);
-    (
-        agents,
-        clients,
-        quotas,
-        refused,
-        any::<bool>(),
-        any::<u64>(),
-    )
-        .prop_map(|(agents, clients, quotas, refused, hold_below, seed)| {
+    (agents, clients, quotas, refused, any::<u64>()).prop_map(
+        |(agents, clients, quotas, refused, seed)| {
             let mut world = World::default();
             for (cpus, mem, role, reserved) in agents {
                 world.agent(&format!("cpus:{cpus};mem:{mem};cpus{role}:{reserved}"));
@@ -56,10 +49,10 @@ pub(super) fn any_world() -> impl Strategy<Value = World> {
                 |(framework, agent)| (format!("f{framework}").into(), format!("S{agent}").into());
             world.refused = refused.into_iter().map(pair).collect();
             world.options.min_allocatable = Vec::new();
-            world.options.limits_hold_below = hold_below;
             world.options.seed = seed;
             world
-        })
+        },
+    )
 }
 
 impl World {
@@ -99,9 +92,7 @@ pub(super) fn limited(world: &World) -> TestCaseResult {
         let Some(quota) = world.roles.get(top).and_then(|role| role.quota.as_ref()) else {
             continue;
         };
-        let is_limited = |grant: &&Grant| {
-            grant.role == top || (world.options.limits_hold_below && grant.role.top_level() == top)
-        };
+        let is_limited = |grant: &&Grant| grant.role.top_level() == top;
         let mut granted = Quantities::new();
         for grant in grants.iter().filter(is_limited) {
             granted += &grant.resources.charged();
