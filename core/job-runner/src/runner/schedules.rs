@@ -254,6 +254,12 @@ impl Jobs {
             started_by: Some(id),
             ..Job::new(Arc::new(spec), now)
         };
+        // A run may have outlived an earlier schedule of this name.
+        if child.spec.is_single_writer()
+            && let Some(other) = self.predecessors_of(&child, JobId::MAX).first()
+        {
+            return Err(NotStarted::Overlap(other.job));
+        }
         if self.check_limits(&child.owner(), 1, child.width()).is_err() {
             return Err(NotStarted::QueueFull);
         }
@@ -267,7 +273,10 @@ impl Jobs {
 impl Job {
     fn spec_of_runs(&self) -> Spec {
         let mut spec = Spec::clone(&self.spec);
-        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, None);
+        (spec.schedule, spec.time_zone) = (None, None);
+        // Only a stated `overlap: false` makes the runs single writers. By default, a dead machine
+        // must not stop the schedule.
+        spec.overlap.take_if(|overlap| *overlap);
         spec.after.clear();
         spec
     }

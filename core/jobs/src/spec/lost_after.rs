@@ -8,8 +8,7 @@ const BATCH_DEFAULT: DurationMs = DurationMs::from_secs(10 * 60);
 const SERVICE_DEFAULT: DurationMs = DurationMs::from_secs(60);
 
 impl Spec {
-    /// Returns whether a task must have exited before its successor starts. The runs of a schedule
-    /// do not inherit `overlap`, so that a dead machine does not stop the schedule.
+    /// Returns whether a task must have exited before its successor starts.
     pub fn is_single_writer(&self) -> bool {
         match &self.service {
             Some(service) => service.stop_first,

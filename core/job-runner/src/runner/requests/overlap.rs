@@ -75,7 +75,7 @@ impl JobTable {
 
 impl Jobs {
     /// Returns the nearest jobs below an ID with which a job must not overlap.
-    pub(super) fn predecessors_of(&self, job: &Job, below: JobId) -> Vec<Dependency> {
+    pub(crate) fn predecessors_of(&self, job: &Job, below: JobId) -> Vec<Dependency> {
         let earlier = self
             .jobs
             .namesakes(&job.spec, job.principal.as_deref(), below);

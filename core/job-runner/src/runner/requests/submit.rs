@@ -337,10 +337,6 @@ impl JobTable {
     /// keeps: the count unless it sets one, and the order of ports that an earlier release sorted.
     pub(crate) fn as_update(&self, mut spec: Spec) -> Spec {
         spec.count = spec.task_count();
-        if spec.schedule.is_some() {
-            // It is the default of a schedule, so it must not count as a change.
-            spec.overlap.take_if(|overlap| !*overlap);
-        }
         if let Some(job) = self.updatable_named(&spec.qualified_name()) {
             spec.named_ports = spec.named_ports.succeeding(&job.spec.named_ports);
         }

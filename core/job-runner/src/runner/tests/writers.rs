@@ -248,18 +248,49 @@ fn surplus_instance_on_a_silent_agent_does_not_hold_up_the_others() {
     assert_eq!(world.lives(), ["web.1.0.2", "web.1.1.1"]);
 }
 
-#[test]
-fn run_of_a_schedule_moves_after_the_usual_time() {
-    let mut world = World::new(&[8]);
-    let schedule = Spec {
+fn yearly(overlap: Option<bool>) -> Spec {
+    Spec {
         schedule: Some("@yearly".to_owned()),
+        overlap,
         ..migration()
-    };
-    let id = deploy(&mut world, schedule);
+    }
+}
+
+/// Starts a run of a schedule on `a1`, adds an idle agent, and lets `a1` fall silent.
+fn cut_off_run(overlap: Option<bool>) -> (World, JobId) {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, yearly(overlap));
+    world.elect();
+    world.run(5);
     world.act(id, Action::Run).unwrap();
     world.run(5);
     world.agents.insert("a2".into(), host(8));
     world.agent("a1").silent_since = Some(world.now);
+    (world, id)
+}
+
+#[test]
+fn run_of_a_schedule_that_omits_overlap_moves_after_the_usual_time() {
+    let (mut world, _) = cut_off_run(None);
     world.run(LONG);
     assert_eq!(world.starts("web"), 2);
+}
+
+#[test]
+fn run_of_a_schedule_without_overlap_waits_for_its_agent() {
+    let (mut world, id) = cut_off_run(Some(false));
+    wait_in_vain(&mut world);
+    assert!(world.act(id, Action::Run).is_err());
+    world.remove("a1");
+    run_alone(&mut world, 30);
+    assert_eq!(world.places("web"), ["a2"]);
+}
+
+#[test]
+fn schedule_without_overlap_waits_for_the_run_of_its_predecessor() {
+    let (mut world, first) = cut_off_run(Some(false));
+    world.jobs.cancel_id(world.now, first, false);
+    let second = deploy(&mut world, yearly(Some(false)));
+    assert!(world.act(second, Action::Run).is_err());
+    run_alone(&mut world, 30);
 }
