@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use caprock_process::open_files::{self, Rank};
 use caprock_tls::{Peer, Tls};
-use http::{HeaderValue, Request, Response, StatusCode, Version};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version};
+use http_body::Body as _;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
@@ -75,6 +76,9 @@ const UNSENT_BYTES: u32 = 256 << 10;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum interval between warnings about rejected clients.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The header that keeps nginx from delaying a stream until its buffer is full.
+const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The body of any response, including gRPC responses.
 pub type AnyBody = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
@@ -469,9 +473,14 @@ fn is_misdirected(request: &Request<Incoming>) -> bool {
 impl<S: Service> Connections<S> {
     async fn answer(&self, request: Request<Incoming>, probation: &Probation) -> Response<AnyBody> {
         let wants_problems = problem::is_wanted(request.headers());
+        let is_http1 = request.version() < Version::HTTP_2;
         let mut answer = self.admit_and_answer(request, probation).await;
         if wants_problems {
             answer = Box::pin(problem::convert(answer)).await;
+        }
+        if is_http1 && answer.body().size_hint().exact().is_none() {
+            let never = HeaderValue::from_static("no");
+            answer.headers_mut().insert(BUFFERING, never);
         }
         answer
     }

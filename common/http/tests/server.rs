@@ -37,6 +37,7 @@ async fn a_record_is_one_chunk_however_large() {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.contains("\r\nMesos-Stream-Id: 7"), "{head}");
     assert!(head.contains("\r\nTransfer-Encoding: chunked"), "{head}");
+    assert!(head.contains("\r\nX-Accel-Buffering: no"), "{head}");
     let large = format!("{LARGE}\n{}", "x".repeat(LARGE));
     let expected = format!("{:X}\r\n{large}\r\n4\r\n2\n{{}}\r\n0\r\n\r\n", large.len());
     assert!(body == expected, "{} bytes, {:?}", body.len(), &body[..40]);

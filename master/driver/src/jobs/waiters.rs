@@ -16,7 +16,8 @@ use http::request::Parts;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-const WAIT_MAX: Duration = Duration::from_secs(60);
+/// A waiting request is silent, and load balancers often close a connection after 50 seconds.
+const WAIT_MAX: Duration = Duration::from_secs(45);
 const WAITERS_MAX: usize = 1024;
 const WAITERS_OF_CLIENT_MAX: usize = 256;
 /// How long a request beyond these limits is held. An error would fail clients that can poll.

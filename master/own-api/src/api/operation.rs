@@ -87,7 +87,7 @@ impl Operation<'_> {
             self = self.header("Idempotency-Key", text);
         }
         if route.waits {
-            let text = "For how many seconds, up to 60, to wait for another `ETag`. A duration \
+            let text = "For how many seconds, up to 45, to wait for another `ETag`. A duration \
                         with a unit is accepted too.";
             let seconds = self.components.of_request::<u64>();
             self.parameter("query", Field::optional(WAIT, seconds, text));

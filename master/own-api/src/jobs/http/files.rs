@@ -1,7 +1,7 @@
 //! `GET /jobs/JOB/files`: joins the files of a job's tasks, from the store and from their
 //! sandboxes, into one tar.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::path::{Component, Path as FilePath, PathBuf};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use caprock_master_store::Store;
 use caprock_model::tree::TreeId;
 use caprock_process::clock;
 use caprock_trees::download::{self as archive, Item, Writer, top_name};
+use futures::stream::{self, StreamExt};
 use http::header::{CONTENT_LENGTH, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -30,6 +31,8 @@ use crate::api::{Answer, Operation, Output, Path, Query, State};
 
 /// How long the other tasks wait for a silent agent.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(8);
+/// How many agents are probed concurrently.
+const PROBES_MAX: usize = 128;
 const REFUSAL_BYTES_MAX: u64 = 1024;
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -165,7 +168,12 @@ impl Copier {
     fn all(&mut self, tasks: &BTreeMap<Index, Vec<Place>>, sink: &mut Sink) -> io::Result<()> {
         let mut writer = Writer::new(sink);
         let (mut problems, mut status) = (Vec::new(), StatusCode::NOT_FOUND);
+        let mut has_probed = false;
         for (index, places) in tasks {
+            if !has_probed && !self.silent_agents.is_empty() {
+                self.probe_agents(tasks.range(*index..).flat_map(|(_, places)| places));
+                has_probed = true;
+            }
             let directory = self.is_indexed.then(|| PathBuf::from(index.0.to_string()));
             let mut output = TaskWriter {
                 writer: &mut writer,
@@ -195,6 +203,25 @@ impl Copier {
             return Ok(());
         }
         writer.finish(&problems)
+    }
+
+    /// Finds the other dead agents concurrently. Waiting for each in turn would keep the response
+    /// silent for longer than a proxy allows.
+    fn probe_agents<'a>(&mut self, places: impl Iterator<Item = &'a Place>) {
+        let agents = places.filter_map(|place| match place {
+            Place::Sandbox { agent_id, .. } => Some(agent_id.as_str()),
+            Place::Store { .. } => None,
+        });
+        let mut agents = BTreeSet::from_iter(agents);
+        agents.retain(|agent| !self.silent_agents.contains_key(*agent));
+        let copier = &*self;
+        // Any response shows that the agent runs, even a refusal.
+        let probe = |agent| async move { (agent, copier.get(agent, "browse?path=").await) };
+        let probes = stream::iter(agents).map(probe).buffer_unordered(PROBES_MAX);
+        let responses: Vec<_> = self.runtime.block_on(probes.collect());
+        for (agent, response) in responses {
+            drop(self.unless_silent(agent, response));
+        }
     }
 
     /// Copies from the first place that has the path.
@@ -323,14 +350,23 @@ impl Copier {
             "{endpoint}?path={}",
             utf8_percent_encode(path, NON_ALPHANUMERIC)
         );
-        let sent = Box::pin(self.request.get_from_agent(agent, &target, None));
+        let response = self.runtime.block_on(self.get(agent, &target));
+        self.unless_silent(agent, response)
+    }
+
+    /// Returns `None` if the agent does not respond in time.
+    async fn get(&self, agent: &str, target: &str) -> Option<Reply> {
+        let sent = Box::pin(self.request.get_from_agent(agent, target, None));
         let sent = Arc::clone(&self.requester).resume(sent);
-        let sent = async { tokio::time::timeout(AGENT_TIMEOUT, sent).await };
-        let response = self.runtime.block_on(sent);
+        tokio::time::timeout(AGENT_TIMEOUT, sent).await.ok()
+    }
+
+    /// Passes a response on, or records that its agent is unavailable.
+    fn unless_silent(&mut self, agent: &str, response: Option<Reply>) -> Result<Reply, Problem> {
         let problem = match response {
-            Ok(response) if response.status().as_u16() < 502 => return Ok(response),
-            Ok(response) => self.refused(agent, response),
-            Err(_) => io::Error::other(format!("agent {agent} does not respond")).into(),
+            Some(response) if response.status().as_u16() < 502 => return Ok(response),
+            Some(response) => self.refused(agent, response),
+            None => io::Error::other(format!("agent {agent} does not respond")).into(),
         };
         self.silent_agents.insert(agent.to_owned(), problem.clone());
         Err(problem)
