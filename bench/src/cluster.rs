@@ -360,6 +360,7 @@ impl Cluster {
             r#type: Some(call::Type::UpdateQuota as i32),
             update_quota: Some(call::UpdateQuota {
                 force: None,
+                mask: None,
                 quota_configs: vec![config],
             }),
             ..Call::default()

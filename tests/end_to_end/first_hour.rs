@@ -35,10 +35,12 @@ async fn names_that_match_nothing_are_resolved_or_reported() -> Result<()> {
     let (masters, agent) = (cluster.addresses(), cluster.agents[0].address());
     let version = format!("version {}", env!("CARGO_PKG_VERSION"));
     #[rustfmt::skip]
-    let cases: [(&str, bool, &[&str]); 12] = [
+    let cases: [(&str, bool, &[&str]); 14] = [
         ("quota set jobs --limits cpu:1;memory:1024", false, &["'cpus'?", "'mem'?"]),
         ("quota", true, &["no quota"]),
         ("quota set db --limits mem:1Gi -o json", true, &["\"mem\": 1024"]),
+        ("quota set db --limits cpus:2 -o json", true, &["\"cpus\": 2", "\"mem\": 1024"]),
+        ("quota set db", false, &["nothing to change"]),
         ("quota set jobs --limits licences:1", true, &["no agent has the resource 'licences'"]),
         ("reserve localhost --role db --resources memory:64", false, &["did you mean 'mem'?"]),
         ("simulate --set quota.jobs.cpu=1", true, &["did you mean 'cpus'?"]),

@@ -24,6 +24,7 @@ async fn set_quota(
     };
     let update_quota = call::UpdateQuota {
         force: None,
+        mask: None,
         quota_configs: vec![QuotaConfig {
             role: role.to_owned(),
             guarantees: amounts(guarantees),

@@ -73,14 +73,14 @@ pub struct QuotaFlags {
 pub enum QuotaCommand {
     /// List the quotas
     List(QueryFlags),
-    /// Set the quota of a top-level role; omitted resources have no guarantee and no limit
+    /// Change the named resources in the quota of a top-level role, and print the whole quota
     Set {
         /// Name of the role
         role: String,
-        /// Resources guaranteed to the role, such as cpus:10;mem:4GB
+        /// Resources guaranteed to the role, such as cpus:10;mem:4GB; cpus:none removes one
         #[arg(long, value_name = "RESOURCES", default_value = "")]
         guarantees: String,
-        /// Maximum resources that the role may use
+        /// Maximum resources that the role and its subroles may use; cpus:none removes one
         #[arg(long, value_name = "RESOURCES", default_value = "")]
         limits: String,
         /// Apply the quota even if total guarantees exceed the cluster's capacity, the role

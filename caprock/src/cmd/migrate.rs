@@ -158,6 +158,7 @@ async fn import_settings(operator: &Operator, source: &Source) -> anyhow::Result
         let call = Call {
             update_quota: Some(call::UpdateQuota {
                 force: Some(true),
+                mask: None,
                 quota_configs,
             }),
             ..of_type(call::Type::UpdateQuota)

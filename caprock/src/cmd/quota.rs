@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
-use anyhow::{anyhow, bail};
+use anyhow::{anyhow, bail, ensure};
 use caprock_client::{ClientError, Operator};
 use caprock_explain::answer::Amounts;
 use caprock_model::Quantities;
 use caprock_model::role::is_within;
 use caprock_model::team::DEFAULT;
+use caprock_proto::mesos::v1::master::call::update_quota::Mask;
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::value::Scalar;
@@ -20,6 +21,9 @@ use crate::block_on;
 use crate::cli::{QueryFlags, QuotaCommand, QuotaFlags};
 use crate::output::{self, Format, Row};
 use crate::teams::Listing;
+
+/// The amounts that a flag names. `None` removes one.
+type Changes = BTreeMap<String, Option<f64>>;
 
 /// The quota of one role.
 #[derive(Debug, Serialize)]
@@ -51,12 +55,13 @@ pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
             force,
             query,
         } => {
-            let config = QuotaConfig {
-                role: role.clone(),
-                guarantees: scalars(guarantees)?,
-                limits: scalars(limits)?,
-            };
-            check_names(query, &config, *force)?;
+            let (guarantees, limits) = (changes(guarantees)?, changes(limits)?);
+            ensure!(
+                !guarantees.is_empty() || !limits.is_empty(),
+                "nothing to change: name resources with --limits or --guarantees, or run 'caprock \
+                 quota remove'"
+            );
+            check_names(query, [&guarantees, &limits], *force)?;
             if block_on(is_unknown_role(&lookup::operator(&query.target), role))?? {
                 eprintln!(
                     "warning: no team has the role '{}', and nothing uses it yet: check the name \
@@ -64,15 +69,61 @@ pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
                     output::visible(role)
                 );
             }
-            update(query, config, *force)
+            set(query, role, [&guarantees, &limits], *force)
         }
         QuotaCommand::Remove { role, query } => {
             let config = QuotaConfig {
                 role: role.clone(),
                 ..QuotaConfig::default()
             };
-            update(query, config, true)
+            let removed = row(&config);
+            block_on(update(&lookup::operator(&query.target), config, None, true))??;
+            if query.output == Format::Json {
+                output::print_one(&removed)?;
+            }
+            Ok(ExitCode::SUCCESS)
         }
+    }
+}
+
+fn set(
+    query: &QueryFlags,
+    role: &str,
+    [guarantees, limits]: [&Changes; 2],
+    force: bool,
+) -> anyhow::Result<ExitCode> {
+    let operator = lookup::operator(&query.target);
+    let find = |all: Vec<QuotaConfig>| all.into_iter().find(|it| it.role == role);
+    let updated = block_on(Box::pin(async {
+        let mut config = find(fetch(&operator).await?).unwrap_or_default();
+        role.clone_into(&mut config.role);
+        apply(guarantees, &mut config.guarantees);
+        apply(limits, &mut config.limits);
+        // The mask protects what another client has just changed, and what the ACLs hide.
+        let mask = Mask {
+            guarantees: guarantees.keys().cloned().collect(),
+            limits: limits.keys().cloned().collect(),
+        };
+        update(&operator, config.clone(), Some(mask), force).await?;
+        let stored = find(fetch(&operator).await?);
+        if stored.is_none() && !(config.guarantees.is_empty() && config.limits.is_empty()) {
+            eprintln!("note: you may not read this quota, so it may have more than your change");
+        }
+        anyhow::Ok(row(&stored.unwrap_or(config)))
+    }))??;
+    match query.output {
+        Format::Json => output::print_one(&updated)?,
+        Format::Table => output::print(Format::Table, &[updated], "quota")?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn apply(changes: &Changes, amounts: &mut BTreeMap<String, Scalar>) {
+    for (name, value) in changes {
+        match *value {
+            Some(value) => amounts.insert(name.clone(), Scalar { value }),
+            None => amounts.remove(name),
+        };
     }
 }
 
@@ -99,9 +150,9 @@ async fn is_unknown_role(operator: &Operator, role: &str) -> anyhow::Result<bool
 }
 
 /// Rejects a misspelled resource, and warns about a custom one that no agent has yet.
-fn check_names(query: &QueryFlags, config: &QuotaConfig, force: bool) -> anyhow::Result<()> {
-    let names = config.guarantees.keys().chain(config.limits.keys());
-    let names: BTreeSet<&str> = names.map(String::as_str).collect();
+fn check_names(query: &QueryFlags, changes: [&Changes; 2], force: bool) -> anyhow::Result<()> {
+    let given = changes.into_iter().flatten().filter(|(_, it)| it.is_some());
+    let names: BTreeSet<&str> = given.map(|(name, _)| name.as_str()).collect();
     if resource_names::unknown(names.iter().copied(), &[]).is_empty() {
         return Ok(());
     }
@@ -120,11 +171,14 @@ fn check_names(query: &QueryFlags, config: &QuotaConfig, force: bool) -> anyhow:
     Ok(())
 }
 
+async fn fetch(operator: &Operator) -> anyhow::Result<Vec<QuotaConfig>> {
+    let response = operator.get(call::Type::GetQuota).await?;
+    Ok(response.get_quota.unwrap_or_default().status.configs)
+}
+
 fn list(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
-    let operator = Operator::new(flags.target.masters.clone(), flags.target.timeout);
-    let response = block_on(operator.get(call::Type::GetQuota))??;
-    let status = response.get_quota.unwrap_or_default().status;
-    let rows: Vec<_> = status.configs.iter().map(row).collect();
+    let configs = block_on(fetch(&lookup::operator(&flags.target)))??;
+    let rows: Vec<_> = configs.iter().map(row).collect();
     output::print(flags.output, &rows, "quota")?;
     Ok(ExitCode::SUCCESS)
 }
@@ -142,35 +196,42 @@ fn row(config: &QuotaConfig) -> QuotaRow {
     }
 }
 
-/// Converts `cpus:10;mem:4096` to the API's form. Zeros are kept, because zero is a valid limit.
-fn scalars(text: &str) -> anyhow::Result<BTreeMap<String, Scalar>> {
-    let quantities = Quantities::parse(text).map_err(|error| {
-        anyhow!("{error}. Write it such as 'cpus:0.5;mem:4GB', with the quotes")
-    })?;
-    let pairs = text.split(';').filter_map(|part| part.split_once(':'));
-    let named = pairs.map(|(name, _)| {
-        let value = quantities.get(name.trim()).to_f64();
-        (name.trim().to_owned(), Scalar { value })
-    });
-    Ok(named.collect())
+/// Parses `cpus:10;mem:none`. Zeros are kept, because zero is a valid limit.
+fn changes(text: &str) -> anyhow::Result<Changes> {
+    let mut changes = Changes::new();
+    for part in text.split(';').filter(|it| !it.trim().is_empty()) {
+        let (name, amount) = part.split_once(':').unwrap_or((part, ""));
+        let value = if amount.trim() == "none" {
+            None
+        } else {
+            let quantities = Quantities::parse(part).map_err(|error| {
+                anyhow!("{error}. Write it such as 'cpus:0.5;mem:4GB', with the quotes")
+            })?;
+            Some(quantities.get(name.trim()).to_f64())
+        };
+        let earlier = changes.insert(name.trim().to_owned(), value);
+        ensure!(earlier.is_none(), "'{}' is named twice", name.trim());
+    }
+    Ok(changes)
 }
 
-fn update(query: &QueryFlags, config: QuotaConfig, force: bool) -> anyhow::Result<ExitCode> {
-    let (target, updated) = (&query.target, row(&config));
-    let operator = Operator::new(target.masters.clone(), target.timeout);
+async fn update(
+    operator: &Operator,
+    config: QuotaConfig,
+    mask: Option<Mask>,
+    force: bool,
+) -> anyhow::Result<()> {
     let call = Call {
         r#type: Some(call::Type::UpdateQuota as i32),
         update_quota: Some(call::UpdateQuota {
             force: Some(force),
             quota_configs: vec![config],
+            mask,
         }),
         ..Call::default()
     };
-    block_on(operator.call(call))??;
-    if query.output == Format::Json {
-        output::print_one(&updated)?;
-    }
-    Ok(ExitCode::SUCCESS)
+    operator.call(call).await?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -178,13 +239,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zero_limit_is_kept() {
-        let limits = scalars("cpus:0; mem:64.5;").unwrap();
-        let limits: Vec<_> = limits
-            .iter()
-            .map(|(name, of)| (&**name, of.value))
-            .collect();
-        assert_eq!(limits, [("cpus", 0.0), ("mem", 64.5)]);
-        assert!(scalars("cpus").is_err());
+    fn zero_limit_is_kept_and_none_removes_one() {
+        let limits = changes("cpus:0; mem:64.5;gpus: none;").unwrap();
+        let limits = Vec::from_iter(limits.iter().map(|(name, it)| (&**name, *it)));
+        let expected = [("cpus", Some(0.0)), ("gpus", None), ("mem", Some(64.5))];
+        assert_eq!(limits, expected);
+        assert!(changes("cpus").is_err() && changes("cpus:1;cpus:none").is_err());
     }
 }

@@ -154,6 +154,7 @@ fn quota(role: &str, limit: Option<(&str, u64)>, guarantees: &[(&str, u64)]) -> 
         r#type: Some(call::Type::UpdateQuota as i32),
         update_quota: Some(call::UpdateQuota {
             force: Some(true),
+            mask: None,
             quota_configs: vec![config],
         }),
         ..Call::default()

@@ -190,6 +190,7 @@ pub(crate) enum Doubt {
     Attach(AgentId),
     AgentCall(PendingAgentCall),
     Maintenance,
+    Quota,
 }
 
 impl Doubt {
@@ -197,7 +198,11 @@ impl Doubt {
         match self {
             Self::Launch(launch) => launch.key.as_ref(),
             Self::Steps { key, .. } => key.as_ref(),
-            Self::Subscribe(_) | Self::Attach(_) | Self::AgentCall(_) | Self::Maintenance => None,
+            Self::Subscribe(_)
+            | Self::Attach(_)
+            | Self::AgentCall(_)
+            | Self::Maintenance
+            | Self::Quota => None,
         }
     }
 }
@@ -237,6 +242,13 @@ impl Proposals {
     pub fn doubts_maintenance(&self) -> bool {
         let mut doubtful = self.doubtful.values();
         doubtful.any(|it| matches!(it, Doubt::Maintenance))
+    }
+
+    /// Returns whether a change of quotas is in flight, or has an unknown outcome.
+    pub fn changes_quotas(&self) -> bool {
+        let (mut pending, mut doubtful) = (self.pending.values(), self.doubtful.values());
+        pending.any(|it| matches!(it, Pending::Quota(_)))
+            || doubtful.any(|it| matches!(it, Doubt::Quota))
     }
 
     /// Iterates over the subscriptions that are in flight.
@@ -281,7 +293,8 @@ impl Proposals {
                 Doubt::Subscribe(_)
                 | Doubt::Attach(_)
                 | Doubt::AgentCall(_)
-                | Doubt::Maintenance => {}
+                | Doubt::Maintenance
+                | Doubt::Quota => {}
             }
         }
         all.sort_by_key(|(id, _)| *id);
@@ -504,7 +517,7 @@ impl LeaderState {
                 self.maintenance_applied(cx, proposal, request, &verdict);
             }
             Pending::Migration { request } => self.migration_applied(cx, request, &verdict),
-            Pending::Quota(pending) => self.quota_applied(cx, &pending, &verdict),
+            Pending::Quota(pending) => self.quota_applied(cx, proposal, &pending, &verdict),
             Pending::Weights(pending) => self.weights_applied(cx, &pending, &verdict),
             Pending::Barrier => {}
         }
@@ -542,7 +555,7 @@ impl LeaderState {
                     .resolve_steps(cx, proposal, &agent, launches),
                 Doubt::Attach(agent) => self.resolve_attach(cx, &agent),
                 Doubt::AgentCall(call) => self.apply_agent_call(cx, &call),
-                Doubt::Subscribe(_) | Doubt::Maintenance => {}
+                Doubt::Subscribe(_) | Doubt::Maintenance | Doubt::Quota => {}
             }
         }
     }

@@ -236,6 +236,7 @@ impl ClusterRig {
             r#type: Some(master::call::Type::UpdateQuota as i32),
             update_quota: Some(master::call::UpdateQuota {
                 force: None,
+                mask: None,
                 quota_configs: vec![config],
             }),
             ..master::Call::default()

@@ -165,6 +165,7 @@ async fn migrate_with_restarts(count: usize) -> Result<()> {
         r#type: Some(master::call::Type::UpdateQuota.into()),
         update_quota: Some(master::call::UpdateQuota {
             force: Some(true),
+            mask: None,
             quota_configs: vec![quota.clone()],
         }),
         ..master::Call::default()

@@ -209,6 +209,7 @@ impl Rig {
         };
         let update_quota = operator::UpdateQuota {
             force: Some(true),
+            mask: None,
             quota_configs: quotas.map(config).collect(),
         };
         if update_quota.quota_configs.is_empty() {

@@ -2,20 +2,24 @@
 //! validates and commits a change, and rescinds conflicting offers. The allocator reads quotas from
 //! the registry, so the change takes effect on its next run.
 
+use std::collections::BTreeMap;
+
 use caprock_model::role::is_within;
 use caprock_model::validate::quota::{config_of_request, quota_configs, quota_request};
 use caprock_model::{OfferId, Quantities, Role};
 use caprock_proto::caprock::registry::update_quotas::Presence;
 use caprock_proto::caprock::registry::{UpdateQuotas, entry::Command};
 use caprock_proto::mesos::v1::master::call;
+use caprock_proto::mesos::v1::master::call::update_quota::Mask;
 use caprock_proto::mesos::v1::quota::{QuotaConfig, QuotaRequest};
-use caprock_registry::{Quota, Rejection};
+use caprock_proto::mesos::v1::value::Scalar;
+use caprock_registry::{Quota, Registry, Rejection};
 
 use crate::context::StepContext;
 use crate::effect::Reply;
-use crate::input::RequestId;
+use crate::input::{ProposalId, RequestId};
 use crate::operator::caller::OperatorCaller;
-use crate::proposals::{Pending, Verdict};
+use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
 
 /// A quota update that is waiting to be committed.
@@ -39,8 +43,18 @@ impl LeaderState {
         &mut self,
         cx: &mut StepContext<'_>,
         caller: OperatorCaller,
-        call: call::UpdateQuota,
+        mut call: call::UpdateQuota,
     ) {
+        if let Some(mask) = &call.mask {
+            // Only this leader writes, so the registry is current unless a change is on its way.
+            if self.proposals.changes_quotas() {
+                let text = "Another change of a quota is in progress; retry later";
+                return cx.reply(caller.request, Reply::Unavailable(text.to_owned()));
+            }
+            for config in &mut call.quota_configs {
+                *config = merged(cx.registry, config, mask);
+            }
+        }
         let known = |role: &str| cx.config.allows_role(role);
         if let Err(error) = quota_configs(&call.quota_configs, known) {
             return cx.reply(caller.request, Reply::BadRequest(error.0));
@@ -48,12 +62,13 @@ impl LeaderState {
         if call.quota_configs.is_empty() {
             return cx.reply(caller.request, Reply::Ok);
         }
-        let checked = !call.force();
+        // What an earlier call has forced must not make a change of the other part need force.
+        let (checked, mask) = (!call.force(), call.mask.as_ref());
         let update = UpdateQuotas {
             configs: call.quota_configs,
             presence: Presence::Any.into(),
-            within_capacity: checked,
-            within_limits: checked,
+            within_capacity: checked && mask.is_none_or(|it| !it.guarantees.is_empty()),
+            within_limits: checked && mask.is_none_or(|it| !it.limits.is_empty()),
         };
         self.propose_quotas(cx, caller, Form::Update, update);
     }
@@ -120,6 +135,7 @@ impl LeaderState {
     pub(crate) fn quota_applied(
         &mut self,
         cx: &mut StepContext<'_>,
+        proposal: ProposalId,
         pending: &PendingQuota,
         verdict: &Verdict,
     ) {
@@ -134,7 +150,11 @@ impl LeaderState {
             Verdict::Rejected(rejection) => {
                 cx.reply(pending.request, refusal(pending.form, rejection));
             }
-            Verdict::NotCommitted | Verdict::Unknown => cx.unavailable(pending.request),
+            Verdict::NotCommitted => cx.unavailable(pending.request),
+            Verdict::Unknown => {
+                cx.unavailable(pending.request);
+                self.proposals.doubt(proposal, Doubt::Quota);
+            }
         }
     }
 
@@ -174,6 +194,25 @@ impl LeaderState {
         let offers = self.offers.iter().filter(|(_, offer)| wanted(&offer.role));
         let amounts = offers.map(|(id, offer)| (id.clone(), offer.resources.charged()));
         amounts.collect()
+    }
+}
+
+/// Returns the current quota of a role, with the resources of the mask taken from a config.
+fn merged(registry: &Registry, config: &QuotaConfig, mask: &Mask) -> QuotaConfig {
+    let role = Role::from(&config.role);
+    let current = registry.quota(&role).cloned().unwrap_or_default();
+    let mut merged = current.to_config(&role);
+    copy(&mask.guarantees, &config.guarantees, &mut merged.guarantees);
+    copy(&mask.limits, &config.limits, &mut merged.limits);
+    merged
+}
+
+fn copy(names: &[String], from: &BTreeMap<String, Scalar>, to: &mut BTreeMap<String, Scalar>) {
+    for name in names {
+        match from.get(name) {
+            Some(amount) => to.insert(name.clone(), *amount),
+            None => to.remove(name),
+        };
     }
 }
 

@@ -217,6 +217,7 @@ impl Cluster {
             r#type: Some(asked::Type::UpdateQuota as i32),
             update_quota: Some(asked::UpdateQuota {
                 force: Some(true),
+                mask: None,
                 quota_configs: vec![config],
             }),
             ..master::Call::default()

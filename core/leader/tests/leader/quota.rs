@@ -33,6 +33,7 @@ fn update_quota(force: bool, quota_configs: Vec<QuotaConfig>) -> Call {
         r#type: Some(call::Type::UpdateQuota as i32),
         update_quota: Some(call::UpdateQuota {
             force: Some(force),
+            mask: None,
             quota_configs,
         }),
         ..Call::default()
@@ -95,6 +96,37 @@ fn text(reply: Reply) -> String {
         Reply::BadRequest(text) | Reply::Conflict(text) => text,
         other => panic!("not refused: {other:?}"),
     }
+}
+
+#[test]
+fn update_with_a_mask_changes_only_what_it_names() {
+    let masked = |config, guarantees: &[&str], limits: &[&str]| {
+        let names = |names: &[&str]| names.iter().map(|it| (*it).to_owned()).collect();
+        let mut call = update_quota(false, vec![config]);
+        call.update_quota.as_mut().unwrap().mask = Some(call::update_quota::Mask {
+            guarantees: names(guarantees),
+            limits: names(limits),
+        });
+        call
+    };
+    let mut harness = Harness::new();
+    harness.agent(AGENT);
+    for call in [
+        update_quota(false, vec![config("a", "", "cpus:1;mem:64")]),
+        masked(config("a", "cpus:0.5", "cpus:3"), &["cpus"], &[]),
+        masked(config("a", "", ""), &[], &["mem"]),
+    ] {
+        assert_eq!(harness.operate(None, call), Reply::Ok);
+    }
+    let above_limit = masked(config("a", "cpus:2", ""), &["cpus"], &[]);
+    assert!(text(harness.operate(None, above_limit)).contains("is not contained within"));
+    let a = subscribe(&mut harness, &["a/x"]);
+    harness.pass(5);
+    let offers = harness.offers(a.session);
+    assert_eq!(
+        (total(&offers, "cpus"), total(&offers, "mem")),
+        (1.0, 1024.0)
+    );
 }
 
 #[test]

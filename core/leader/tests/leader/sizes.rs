@@ -549,6 +549,7 @@ fn quotas_and_weights_can_be_set_in_a_full_state_and_are_bounded() {
             r#type: Some(master::call::Type::UpdateQuota.into()),
             update_quota: Some(master::call::UpdateQuota {
                 force: Some(true),
+                mask: None,
                 quota_configs: vec![config],
             }),
             ..master::Call::default()
