@@ -62,6 +62,12 @@ pub struct Cut {
 
 impl Case {
     pub fn of(seed: u64) -> Self {
+        let mut case = Self::without_resumptions(seed);
+        crate::resumptions::plan(&mut case, &mut Rng::new(seed, 500));
+        case
+    }
+
+    fn without_resumptions(seed: u64) -> Self {
         if seed >= jobs::full_queue::FIRST_SEED {
             return Self::of_full_queue(seed);
         }

@@ -3,6 +3,7 @@
 use caprock_leader::{Applied, Caller, ProposalFailure, ProposalId, Reply, RequestId};
 use caprock_model::ContainerId;
 use caprock_proto::mesos::v1::{executor, master, scheduler};
+use caprock_quorum::LeadershipId;
 
 use crate::network::{End, Payload, PipeId};
 use crate::node::Node;
@@ -26,15 +27,15 @@ pub enum Event {
     Answer {
         member: usize,
         life: u32,
-        term: u64,
+        office: LeadershipId,
         id: ProposalId,
         result: Result<Applied, ProposalFailure>,
     },
-    /// A member learns that it is no longer the leader in this term.
+    /// A member learns that this leadership has ended.
     Depose {
         member: usize,
         life: u32,
-        term: u64,
+        office: LeadershipId,
     },
     /// The members hold an election, if they have no leader by then.
     Election {

@@ -6,6 +6,7 @@ use crate::case::{Case, Planned};
 use crate::event::Event;
 use crate::network::End;
 use crate::node::{Clock, Node, Process};
+use crate::resumptions::Hang;
 use crate::rng::Rng;
 use crate::world::{MEMBERS_APART_MS, World};
 
@@ -41,6 +42,8 @@ pub enum Fault {
         member: usize,
         ms: i64,
     },
+    /// All followers are paused, so that the leader may resume in the same term.
+    HangFollowers(Hang),
     TransferLeader {
         to: usize,
     },
@@ -313,6 +316,7 @@ impl World {
                 }
             }
             Fault::PauseMember { member, ms } => self.pause(Node::Member(member % count), ms),
+            Fault::HangFollowers(hang) => self.prepare_hang(hang),
             Fault::TransferLeader { to } => self.transfer(to),
             Fault::FillMemberDisk { member, ms } => {
                 self.members[member % count].disk_full = true;
@@ -531,6 +535,7 @@ impl World {
         match node {
             Node::Member(member) => {
                 self.members[member].disk_full = false;
+                self.members[member].disk_hangs = false;
                 self.members_changed();
             }
             Node::Agent(agent) => {

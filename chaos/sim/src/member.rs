@@ -9,6 +9,7 @@ use caprock_leader::{
 use caprock_model::Millis;
 use caprock_proto::caprock::session::{FromMaster, Hello, Standing, from_agent, from_master};
 use caprock_proto::mesos::v1::{Address, MasterInfo};
+use caprock_quorum::LeadershipId;
 use caprock_registry::{LogIndex, Outcome, Registry};
 
 use crate::event::Event;
@@ -37,10 +38,14 @@ pub struct Member {
     pub stored: usize,
     pub snapshot: Option<Snapshot>,
     pub disk_full: bool,
+    /// Whether it answers heartbeats, but stores no entry.
+    pub disk_hangs: bool,
     /// Whether it has caught up with the commit index at least once since its disk was empty.
     pub caught_up: bool,
-    /// The term in which it believes itself to be the leader.
-    pub office: Option<Term>,
+    /// The leadership that it believes to hold.
+    pub office: Option<LeadershipId>,
+    /// The number of leaderships that this process has begun.
+    pub serial: u64,
     pub known_term: Term,
     /// The member's unapplied proposals, keyed by the length that the log has once each is
     /// appended.
@@ -66,8 +71,10 @@ impl Member {
             stored: 0,
             snapshot: None,
             disk_full: false,
+            disk_hangs: false,
             caught_up: true,
             office: None,
+            serial: 0,
             known_term: 0,
             waiting: BTreeMap::new(),
             answered_at: 0,
@@ -82,9 +89,14 @@ impl Member {
         self.present && self.caught_up && !self.disk_full
     }
 
+    /// Returns the term in which it believes itself to be the leader.
+    pub fn term_in_office(&self) -> Option<Term> {
+        self.office.map(|it| it.term)
+    }
+
     /// Drops all in-memory state.
     pub fn forget(&mut self) {
-        self.office = None;
+        (self.office, self.serial) = (None, 0);
         self.runner = None;
         self.followed.clear();
         self.waiting.clear();
@@ -94,10 +106,10 @@ impl Member {
     }
 }
 
-fn master_info(member: usize, term: Term) -> MasterInfo {
+fn master_info(member: usize, id: String) -> MasterInfo {
     let port = 5050 + member as u32;
     MasterInfo {
-        id: format!("master-{term}"),
+        id,
         ip: 0x0100_007f,
         port,
         hostname: Some("localhost".to_owned()),
@@ -164,7 +176,7 @@ impl World {
         let state = &mut self.members[member];
         state.answered_at = state.answered_at.max(now + delay);
         let (at, life) = (state.answered_at, state.process.life);
-        let Some(term) = state.office else {
+        let Some(office) = state.office else {
             return;
         };
         self.at(
@@ -172,20 +184,25 @@ impl World {
             Event::Answer {
                 member,
                 life,
-                term,
+                office,
                 id,
                 result,
             },
         );
     }
 
-    pub fn take_office(&mut self, member: usize, term: Term) {
-        if self.members[member].office.is_some() {
-            self.leave_office(member);
-        }
-        self.members[member].office = Some(term);
-        self.members[member].known_term = term;
-        let master = master_info(member, term);
+    /// Begins a leadership in the current term.
+    pub fn take_office(&mut self, member: usize, resumes: bool) {
+        let state = &mut self.members[member];
+        state.serial += 1;
+        let (term, serial) = (self.quorum.term, state.serial);
+        state.office = Some(LeadershipId { term, serial });
+        state.known_term = term;
+        let id = match resumes {
+            true => format!("master-{term}.{serial}"),
+            false => format!("master-{term}"),
+        };
+        let master = master_info(member, id);
         // With slow turns, the leader announces itself to one agent after another.
         for other in 0..self.members.len() {
             if (other != member) == self.case.has_slow_turns() {
@@ -196,7 +213,7 @@ impl World {
             member,
             Input::Elected {
                 term,
-                serial: term,
+                serial,
                 master,
             },
         );
@@ -242,7 +259,9 @@ impl World {
     fn announce(&mut self, member: usize) {
         let pipes: Vec<PipeId> = self.members[member].hellos.keys().copied().collect();
         for pipe in pipes {
-            self.send_standing(member, pipe);
+            if !self.skips_notice(member) {
+                self.send_standing(member, pipe);
+            }
         }
     }
 
@@ -258,10 +277,10 @@ impl World {
 
     fn send_to_agent(&mut self, member: usize, pipe: PipeId, message: from_master::Message) {
         let state = &self.members[member];
-        let term = state.office.unwrap_or(state.known_term);
+        let term = state.term_in_office().unwrap_or(state.known_term);
         let message = FromMaster {
             term,
-            serial: state.office.unwrap_or(0),
+            serial: state.office.map_or(0, |it| it.serial),
             epoch: 1,
             leader_id: state.office.map_or(0, |_| member as u64 + 1),
             message: Some(message),
@@ -272,6 +291,7 @@ impl World {
     /// Handles a message from an agent's session.
     pub fn deliver_to_member(&mut self, member: usize, pipe: PipeId, message: from_agent::Message) {
         let session = AgentSessionId(pipe);
+        self.note_from_agent(member, pipe, &message);
         if let from_agent::Message::Health(report) = &message {
             let has_conditions = !report.conditions.is_empty();
             self.oracles.conditions.note_report(pipe, has_conditions);

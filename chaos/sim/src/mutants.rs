@@ -46,6 +46,21 @@ const LIST_FAULTS: [(&str, &str); 9] = [
     ("CountReturns", "but is an attempt"),
 ];
 
+/// The faults that need a leader that resumes in the same term.
+const RESUMPTION_FAULTS: [(&str, &[&str], &str); 3] = [
+    ("ResumeEarly", &[property::LAUNCHES], "was never started"),
+    (
+        "IgnoreResumptions",
+        &[property::LEADERSHIPS],
+        "sends an update",
+    ),
+    (
+        "TrustEarlierReports",
+        &[property::LEADERSHIPS],
+        "on a report",
+    ),
+];
+
 /// Returns every mutant.
 pub fn all() -> Vec<Mutant> {
     use property::*;
@@ -148,7 +163,10 @@ pub fn all() -> Vec<Mutant> {
         text,
     };
     let all = faults.into_iter().chain(size_faults).chain(job_faults);
-    let all = all.chain(eviction_faults).chain(store_faults);
+    let all = all
+        .chain(eviction_faults)
+        .chain(store_faults)
+        .chain(RESUMPTION_FAULTS);
     all.map(mutant).collect()
 }
 
@@ -241,6 +259,9 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
             "LaunchUnasked" => Case::of(crate::lost_machines::seed(seed)),
             _ if LIST_FAULTS.iter().any(|it| it.0 == mutant.fault) => {
                 Case::of(short_tasks::seed(seed))
+            }
+            _ if RESUMPTION_FAULTS.iter().any(|it| it.0 == mutant.fault) => {
+                Case::of(crate::resumptions::seed(seed))
             }
             _ if mutant.caught_by == [property::STORE] => Case::of(projects::FIRST_SEED + seed),
             _ => Case::of(seed),

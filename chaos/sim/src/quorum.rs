@@ -1,6 +1,24 @@
 //! A model of a replicated log. Entries that a majority has written are committed. An election
 //! keeps only those uncommitted entries that the winner has. Each member applies entries at its own
-//! pace.
+//! pace. A leader that loses its majority and regains it without an election resumes: it begins
+//! another leadership in the same term.
+//!
+//! The model assumes these properties of the real store, which `caprock-raft-sim` checks:
+//!
+//! - `one_log`: all members apply the same entries in the same order, without gaps.
+//! - `durable`: a committed entry survives every election, restart and snapshot.
+//! - `one_leader`: a term has at most one leader, and a later leadership never has a lower term.
+//! - `new_serial`: each leadership of a process has a higher serial number, also within a term.
+//! - `new_term_after_restart`: a restarted member never leads a term that it has led before.
+//! - `caught_up`: a leadership begins only after its member has applied every committed entry.
+//! - `no_late_entry`: once a leadership has begun, no proposal of an earlier one is ever applied.
+//! - `own_leadership`: a proposal enters the log at most once, and only in its own leadership.
+//! - `in_order`: the proposals of a leadership enter the log in the order of their submission.
+//! - `true_success`: a success has the entry's index and outcome, and the proposer has applied it.
+//! - `true_refusal`: a proposal that is reported as not committed is never applied.
+//! - `answered`: every proposal gets a result, or its leadership ends.
+//! - `deposed`: a leader without a majority learns within a bounded time that it no longer leads.
+//! - `progress`: a connected majority with working disks gets a leadership within a bounded time.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -8,9 +26,12 @@ use std::rc::Rc;
 use caprock_leader::{Input, ProposalFailure, ProposalId, Term};
 use caprock_model::marks;
 use caprock_proto::caprock::registry::Entry;
+use caprock_quorum::LeadershipId;
 
 use crate::event::Event;
+use crate::faults::{self, Fault};
 use crate::node::Node;
+use crate::resumptions::Hang;
 use crate::world::World;
 
 /// The lag at which a follower gets a snapshot instead of entries.
@@ -28,6 +49,12 @@ pub struct Quorum {
     pub voters: BTreeSet<usize>,
     /// Length of the log that the leader has to apply before it may act.
     takes_office: Option<usize>,
+    /// The length of the log with the first entry of this term.
+    term_start: usize,
+    /// While the leader waits to resume, the length that was committed when it stopped serving.
+    gap: Option<usize>,
+    /// The hangs that begin with a certain kind of entry.
+    pub traps: Vec<Hang>,
     /// Increases with each scheduled election.
     serial: u64,
     called: bool,
@@ -36,6 +63,11 @@ pub struct Quorum {
 impl Quorum {
     fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
+    }
+
+    /// Returns whether this member has stopped serving, and can resume in the same term.
+    pub fn is_suspended(&self, member: usize) -> bool {
+        self.leader == Some(member) && self.gap.is_some()
     }
 }
 
@@ -88,7 +120,14 @@ impl World {
         self.quorum.called = false;
         if let Some(leader) = self.quorum.leader {
             if self.has_majority(leader) {
+                if self.quorum.is_suspended(leader) {
+                    self.notify_committed(leader);
+                }
                 return;
+            }
+            if self.keeps_term() {
+                self.suspend(leader);
+                return self.call_election();
             }
             self.lose_leader();
         }
@@ -130,11 +169,32 @@ impl World {
         let Some(previous) = self.quorum.leader.take() else {
             return;
         };
-        self.quorum.takes_office = None;
+        (self.quorum.takes_office, self.quorum.gap) = (None, None);
+        self.end_leadership(previous);
+    }
+
+    /// Ends the leadership, but not the term. The next one begins when the whole log is applied.
+    fn suspend(&mut self, leader: usize) {
+        if self.quorum.takes_office.is_some() {
+            return;
+        }
+        self.quorum.gap = Some(self.quorum.committed);
+        self.quorum.takes_office = Some(match faults::is(Fault::ResumeEarly) {
+            true => self.quorum.committed,
+            false => self.quorum.log.len(),
+        });
+        self.end_leadership(leader);
+    }
+
+    fn end_leadership(&mut self, previous: usize) {
         self.note(|| format!("member {previous} has lost its majority"));
         self.note_leader_lost(previous);
         let member = &mut self.members[previous];
-        let (life, term) = (member.process.life, self.quorum.term);
+        let life = member.process.life;
+        let office = LeadershipId {
+            term: self.quorum.term,
+            serial: member.serial,
+        };
         let waiting = std::mem::take(&mut member.waiting);
         for (_, id) in waiting {
             self.answer(previous, id, Err(ProposalFailure::Unknown));
@@ -145,7 +205,7 @@ impl World {
             Event::Depose {
                 member: previous,
                 life,
-                term,
+                office,
             },
         );
     }
@@ -164,7 +224,8 @@ impl World {
         // earlier ones.
         self.quorum.log.push(None);
         self.quorum.leader = Some(winner);
-        self.quorum.takes_office = Some(self.quorum.log.len());
+        self.quorum.term_start = self.quorum.log.len();
+        self.quorum.takes_office = Some(self.quorum.term_start);
         let term = self.quorum.term;
         self.note(|| format!("member {winner} is elected in term {term}"));
         self.replicate();
@@ -214,7 +275,7 @@ impl World {
 
     pub fn stored(&mut self, member: usize, life: u32, term: Term, upto: usize) {
         let outdated = term != self.quorum.term || !self.members[member].process.lives(life);
-        if outdated || self.members[member].disk_full {
+        if outdated || self.members[member].disk_full || self.members[member].disk_hangs {
             return;
         }
         let Some(leader) = self.quorum.leader else {
@@ -253,8 +314,7 @@ impl World {
         let agreed = stored.get(self.quorum.majority() - 1).copied();
         let agreed = agreed.unwrap_or(0);
         // Entries of earlier terms are committed only together with an entry of this term.
-        let own = self.quorum.takes_office.unwrap_or(0);
-        if agreed <= self.quorum.committed || agreed < own {
+        if agreed <= self.quorum.committed || agreed < self.quorum.term_start {
             return;
         }
         self.quorum.committed = agreed;
@@ -293,17 +353,28 @@ impl World {
             .quorum
             .takes_office
             .is_some_and(|needed| self.members[member].applied >= needed);
-        if ready && self.quorum.leader == Some(member) {
-            self.quorum.takes_office = None;
-            self.take_office(member, self.quorum.term);
+        if !ready || self.quorum.leader != Some(member) {
+            return;
         }
+        if self.quorum.gap.is_some() && !self.has_majority(member) {
+            return;
+        }
+        if self.members[member].office.is_some() {
+            self.leave_office(member);
+        }
+        self.quorum.takes_office = None;
+        let gap = self.quorum.gap.take();
+        if let Some(committed) = gap {
+            self.note_resumption(member, committed);
+        }
+        self.take_office(member, gap.is_some());
     }
 
-    /// Returns whether a member is the leader and knows it. A re-elected member may still act as
-    /// the leader of an earlier term, whose state no longer matches the registry.
+    /// Returns whether a member is the leader and knows it. A member that is re-elected or resumes
+    /// may still act in an earlier leadership, whose state no longer matches the registry.
     pub fn is_in_office(&self, member: usize) -> bool {
-        let leads = self.quorum.leader == Some(member);
-        leads && self.members[member].office == Some(self.quorum.term)
+        let leads = self.quorum.leader == Some(member) && self.quorum.takes_office.is_none();
+        leads && self.members[member].term_in_office() == Some(self.quorum.term)
     }
 
     /// Starts to replicate a leader's proposal.
@@ -337,6 +408,7 @@ impl World {
     /// Appends an entry to the leader's log.
     pub fn append(&mut self, member: usize, entry: Entry) {
         if self.is_in_office(member) {
+            self.spring_trap(&entry);
             self.quorum.log.push(Some(Rc::new(entry)));
             self.replicate();
         }
@@ -344,17 +416,17 @@ impl World {
 
     fn answer_late(&mut self, member: usize, id: ProposalId, failure: ProposalFailure) {
         let delay = self.rngs.quorum.between(0, 30);
-        let (life, term) = (
-            self.members[member].process.life,
-            self.members[member].office.unwrap_or(0),
-        );
+        let life = self.members[member].process.life;
+        let Some(office) = self.members[member].office else {
+            return;
+        };
         let result = Err(failure);
         self.after(
             delay,
             Event::Answer {
                 member,
                 life,
-                term,
+                office,
                 id,
                 result,
             },
@@ -415,21 +487,21 @@ impl World {
         true
     }
 
-    pub fn depose(&mut self, member: usize, life: u32, term: Term) {
+    pub fn depose(&mut self, member: usize, life: u32, office: LeadershipId) {
         let state = &self.members[member];
-        if state.process.lives(life) && state.office == Some(term) {
+        if state.process.lives(life) && state.office == Some(office) {
             self.leave_office(member);
         }
     }
 
     pub fn answered(
         &mut self,
-        (member, life, term): (usize, u32, Term),
+        (member, life, office): (usize, u32, LeadershipId),
         proposal: ProposalId,
         result: Result<caprock_leader::Applied, ProposalFailure>,
     ) {
         let state = &self.members[member];
-        if state.process.lives(life) && state.office == Some(term) {
+        if state.process.lives(life) && state.office == Some(office) {
             self.step_member(member, Input::Applied { proposal, result });
         }
     }

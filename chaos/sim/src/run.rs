@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use caprock_model::marks;
 
@@ -87,8 +87,8 @@ pub struct Summary {
 /// Which seeds to run, on how many threads, and when to stop.
 pub struct Plan<'a> {
     pub from: u64,
-    /// The distance between two seeds.
-    pub stride: u64,
+    /// Selects the seeds from there on.
+    pub is_wanted: &'a (dyn Fn(u64) -> bool + Sync),
     pub seeds: u64,
     pub jobs: usize,
     /// Whether to stop at the first failure.
@@ -109,19 +109,19 @@ impl std::fmt::Debug for Plan<'_> {
 
 /// Runs the seeds of a plan.
 pub fn run_many(plan: &Plan<'_>) -> Summary {
-    let next = AtomicU64::new(0);
+    let seeds = (plan.from..u64::MAX).filter(|seed| (plan.is_wanted)(*seed));
+    let seeds = Mutex::new(seeds.take(usize::try_from(plan.seeds).unwrap_or(usize::MAX)));
+    let next = || seeds.lock().expect("no run panics with the lock").next();
     let stop = AtomicBool::new(false);
     let summary = Mutex::new(Summary::default());
     std::thread::scope(|scope| {
         for _ in 0..plan.jobs.max(1) {
             scope.spawn(|| {
                 (plan.prepare)();
-                loop {
-                    let at = next.fetch_add(1, Ordering::Relaxed);
-                    if at >= plan.seeds || stop.load(Ordering::Relaxed) || (plan.is_finished)() {
+                while let Some(seed) = next() {
+                    if stop.load(Ordering::Relaxed) || (plan.is_finished)() {
                         break;
                     }
-                    let seed = plan.from + at * plan.stride;
                     let result = run_case(Case::of(seed));
                     (plan.on_run)(seed, &result);
                     if result.is_err() && plan.fail_fast {

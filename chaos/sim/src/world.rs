@@ -37,6 +37,7 @@ pub struct Rngs {
     pub faults: Rng,
     pub jobs: Rng,
     pub sizes: Rng,
+    pub resumptions: Rng,
 }
 
 /// The statistics of a run.
@@ -92,6 +93,7 @@ impl World {
             faults: Rng::new(seed, 9),
             jobs: Rng::new(seed, 21),
             sizes: Rng::new(seed, 120),
+            resumptions: Rng::new(seed, 501),
         };
         let mut process = |skew: i64| Process::running(Clock::ahead_by(setup.between(-skew, skew)));
         let member = |number: usize, process| {
@@ -324,11 +326,15 @@ impl World {
             E::Answer {
                 member,
                 life,
-                term,
+                office,
                 id,
                 result,
-            } => self.answered((member, life, term), id, result),
-            E::Depose { member, life, term } => self.depose(member, life, term),
+            } => self.answered((member, life, office), id, result),
+            E::Depose {
+                member,
+                life,
+                office,
+            } => self.depose(member, life, office),
             E::Election { serial } => self.election(serial),
             E::Wake { node, life } => self.wake(node, life),
             E::Arrive { pipe, to, payload } => self.arrive(pipe, to, *payload),

@@ -143,6 +143,36 @@ fn lists_of_short_tasks_meet_every_fault_and_limit() {
 
 #[cfg(debug_assertions)]
 #[test]
+fn resumed_leaders_meet_entries_reports_and_updates_in_flight() {
+    let marks = [
+        "leader_resumes",
+        "launch_commits_in_a_gap",
+        "teardown_commits_in_a_gap",
+        "drain_commits_in_a_gap",
+        "kill_commits_in_a_gap",
+        "launch_of_a_job_commits_in_a_gap",
+        "write_of_the_job_runner_commits_in_a_gap",
+        "attached_agent_misses_the_notice_of_a_gap",
+        "report_from_before_a_gap_arrives",
+        "update_from_before_a_gap_arrives",
+    ];
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS);
+    reach_marks(caprock_sim::resumptions::seed, seeds, &marks);
+}
+
+#[test]
+fn stores_and_full_queues_survive_resumed_leaders() {
+    use caprock_sim::jobs::{full_queue, projects};
+
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 10);
+    for first in [projects::FIRST_SEED, full_queue::FIRST_SEED] {
+        let chosen = caprock_sim::resumptions::seeds_from(first);
+        chosen.take(seeds as usize).for_each(run);
+    }
+}
+
+#[cfg(debug_assertions)]
+#[test]
 fn tasks_in_lists_save_their_results() {
     let seed_of = caprock_sim::jobs::projects::seed_with_short_tasks;
     reach_marks(seed_of, 1, &["task_in_a_list_saves_results"]);

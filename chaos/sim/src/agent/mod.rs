@@ -344,6 +344,7 @@ impl World {
         let Some(member) = self.agents[agent].member_of(pipe) else {
             return;
         };
+        self.oracles.leaderships.note_to_agent(pipe, &message);
         match &message.message {
             Some(from_master::Message::Order(given)) => {
                 self.oracles.terms.expect(Some(message.term));

@@ -11,7 +11,7 @@ use caprock_model::units::parse_duration_or;
 use caprock_model::{DurationMs, marks};
 use caprock_sim::jobs::{full_queue, projects, short_tasks};
 use caprock_sim::run::{Plan, Summary, replay_command, run_many};
-use caprock_sim::{Cut, Violation};
+use caprock_sim::{Cut, Violation, resumptions};
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -31,6 +31,9 @@ pub struct Run {
     /// Run only the seeds with arrays of short tasks
     #[arg(long, conflicts_with_all = ["full_queue", "store"])]
     short_tasks: bool,
+    /// Run only the seeds in which leaders resume in the same term
+    #[arg(long)]
+    resumptions: bool,
     /// Number of threads; by default one per CPU
     #[arg(long)]
     jobs: Option<usize>,
@@ -76,10 +79,9 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
             }
             false => args.from,
         },
-        stride: if args.short_tasks {
-            short_tasks::EVERY
-        } else {
-            1
+        is_wanted: &|seed| {
+            (!args.short_tasks || short_tasks::is_chosen(seed))
+                && (!args.resumptions || resumptions::is_chosen(seed))
         },
         seeds: if limit.is_some() {
             u64::MAX

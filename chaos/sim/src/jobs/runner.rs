@@ -389,7 +389,8 @@ impl World {
         let caller = Caller {
             is_job_runner: true,
             stream_id: Some(format!("stream-{}", session.0)),
-            term: self.members[member].office,
+            term: self.members[member].term_in_office(),
+            serial: self.members[member].office.map(|it| it.serial),
             ..Caller::default()
         };
         if !write.claims.is_empty() || !write.calls.is_empty() {
@@ -424,7 +425,8 @@ impl World {
         let id = runner.core.jobs.framework_id();
         let caller = Caller {
             is_job_runner: true,
-            term: state.office,
+            term: state.term_in_office(),
+            serial: state.office.map(|it| it.serial),
             ..Caller::default()
         };
         self.runner_calls(member, |request| Input::Subscribe {

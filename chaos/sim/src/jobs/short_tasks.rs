@@ -17,7 +17,7 @@ pub const BRIEF: &str = "brief";
 /// The seeds with this scenario start after the fixed seeds of the others.
 const FIRST_SEED: u64 = 5_001;
 /// It is prime, so that the scenario meets all those that are chosen by a remainder of the seed.
-pub const EVERY: u64 = 11;
+const EVERY: u64 = 11;
 /// The time after a submission at which the other events aim.
 const BUSY_MS: i64 = 700;
 

@@ -13,6 +13,7 @@ mod harm;
 mod health;
 mod jobs;
 mod launches;
+mod leaderships;
 mod offers;
 mod once;
 mod quota;
@@ -49,6 +50,7 @@ pub mod property {
     pub const HEALTH: &str = "health";
     pub const JOBS: &str = "jobs";
     pub const LAUNCHES: &str = "launches";
+    pub const LEADERSHIPS: &str = "leaderships";
     pub const LIVENESS: &str = "liveness";
     pub const OFFERS: &str = "offers";
     pub const ONCE: &str = "once";
@@ -84,6 +86,7 @@ pub struct Oracles {
     evictions: evictions::Evictions,
     pub harm: harm::Harm,
     pub jobs: jobs::JobHistory,
+    pub leaderships: leaderships::Leaderships,
     once: once::Once,
     pub store: store::Stored,
     pub terms: terms::Terms,
@@ -174,7 +177,9 @@ impl World {
         if !self.is_in_office(member) {
             marks::reach_if(
                 "reelected_leader_acts_for_its_earlier_term",
-                self.quorum.leader == Some(member) && self.members[member].office.is_some(),
+                self.quorum.leader == Some(member)
+                    && self.members[member].office.is_some()
+                    && !self.quorum.is_suspended(member),
             );
             return;
         }
@@ -188,6 +193,7 @@ impl World {
             // checks it.
             return;
         }
+        self.judge_attachments(member, effects);
         self.judge_job_launches(member, effects);
         self.judge_drain_orders(member, effects);
         self.judge_reconciliation(member, effects);
@@ -215,6 +221,7 @@ impl World {
     /// Observes an agent's step before its effects are executed.
     pub fn observe_agent(&mut self, agent: usize, effects: &[AgentEffect]) {
         self.judge_terms(agent, effects);
+        self.judge_recipients(agent, effects);
         self.judge_updates(agent, effects);
         self.judge_agent_evictions(agent, effects);
         self.judge_grace(agent, effects);

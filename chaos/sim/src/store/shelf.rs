@@ -184,7 +184,7 @@ impl World {
 
     /// Reads the manifests that a leader lacks, before its first admission in a term.
     pub(super) fn count_recorded(&mut self, leader: usize) {
-        let term = self.members[leader].office;
+        let term = self.members[leader].term_in_office();
         if std::mem::replace(&mut self.shelf(leader).counted_term, term) == term {
             return;
         }
