@@ -166,8 +166,7 @@ fn counters(from: &MetricSources, caller: &Caller) -> Values {
         for (name, value) in &view.metrics {
             values.set(*name, *value);
         }
-        let term = from.store.status().term;
-        let refused = from.published.state_refusals.in_term(term) as f64;
+        let refused = from.published.state_refusals.of(&view) as f64;
         *values.named.entry(STATE_REFUSALS.to_owned()).or_default() += refused;
         for (end, count) in &view.task_ends {
             count_end(end, *count as f64, &mut values);

@@ -31,20 +31,30 @@ const CHANGE_BUFFER: usize = 16_384;
 const LEADER_AGE_MAX_MS: u64 = 500;
 
 /// Counts the jobs and secrets that were refused because of the quota. Like the counters of the
-/// leader's state machine, which has all other refusals, it restarts in each term.
+/// leader's state machine, which has all other refusals, it restarts with each leadership.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<(u64, u64)>);
 
 impl Refusals {
-    pub fn add(&self, term: u64, more: u64) {
+    /// Counts refusals in the leadership that has this view.
+    pub fn add(&self, view: &LeaderView, more: u64) {
         let mut counted = self.0.lock();
-        let earlier = if counted.0 == term { counted.1 } else { 0 };
-        *counted = (term, earlier + more);
+        let earlier = if counted.0 == view.serial {
+            counted.1
+        } else {
+            0
+        };
+        *counted = (view.serial, earlier + more);
     }
 
-    pub fn in_term(&self, term: u64) -> u64 {
+    /// Returns the refusals in the leadership that has this view.
+    pub fn of(&self, view: &LeaderView) -> u64 {
         let counted = self.0.lock();
-        if counted.0 == term { counted.1 } else { 0 }
+        if counted.0 == view.serial {
+            counted.1
+        } else {
+            0
+        }
     }
 }
 
@@ -315,4 +325,24 @@ impl Published {
 /// Returns the size that a snapshot of the registry would have.
 fn snapshot_bytes(registry: &Registry) -> usize {
     registry.encoded_chunks().map(|chunk| chunk.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_restart_when_the_leader_resumes_in_its_term() {
+        let [first, second] = [1, 2].map(|serial| LeaderView {
+            term: 7,
+            serial,
+            ..LeaderView::default()
+        });
+        let refusals = Refusals::default();
+        refusals.add(&first, 2);
+        refusals.add(&first, 1);
+        assert_eq!((refusals.of(&first), refusals.of(&second)), (3, 0));
+        refusals.add(&second, 1);
+        assert_eq!(refusals.of(&second), 1);
+    }
 }

@@ -270,10 +270,8 @@ impl<'a> Session<'a> {
             });
         let answers = self.core.step(now, &Cluster(master), work, events);
         let refused = self.core.jobs.take_space_refusals();
-        master
-            .published
-            .state_refusals
-            .add(self.leadership.term, refused);
+        let view = master.published.view();
+        master.published.state_refusals.add(&view, refused);
         if !self.core.is_subscribed() {
             self.stream = None;
         }

@@ -114,8 +114,8 @@ pub fn admit_size(
     let quota = secrets.published.config().sizes.max_state_size;
     let share = registry.accounts().share(owner, quota);
     caprock_model::sizes::admit(owner, share, size, Work::New).map_err(|full| {
-        let term = secrets.store.status().term;
-        secrets.published.state_refusals.add(term, 1);
+        let published = &secrets.published;
+        published.state_refusals.add(&published.view(), 1);
         let text = format!("No space for a new secret: {full}");
         Box::new(reply::text(StatusCode::CONFLICT, text))
     })
