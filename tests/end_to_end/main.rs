@@ -91,6 +91,7 @@ mod power_failure;
 mod preemption;
 mod program;
 mod project;
+mod proxies;
 mod quorum_faults;
 mod quota;
 mod readiness;
