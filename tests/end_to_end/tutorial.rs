@@ -97,6 +97,24 @@ fn tutorial_commands_print_what_the_page_shows() -> Result<()> {
     })
 }
 
+/// The terminals of these tests have `pipefail`, which the shell of a task lacks.
+#[test]
+fn job_of_the_tutorial_fails_if_its_program_does() -> Result<()> {
+    let page = std::fs::read_to_string(repository("docs/tutorial.md"))?;
+    let command = page
+        .split('\'')
+        .find(|it| it.starts_with("python3 main.py"));
+    let script = format!("python3() {{ false; }}; {}", command.context("no command")?);
+    let directory = tempfile::tempdir()?;
+    let mut shell = std::process::Command::new("sh");
+    let status = shell
+        .args(["-c", &script])
+        .current_dir(&directory)
+        .status()?;
+    assert_eq!(status.code(), Some(1), "{script}");
+    Ok(())
+}
+
 #[test]
 fn readme_commands_succeed() -> Result<()> {
     on_own_machines("tutorial::readme_commands_succeed", async {

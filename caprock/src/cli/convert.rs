@@ -21,7 +21,7 @@ const HELP: &str = "\
 Every field that cannot be translated is named in a note, on standard error and as a comment.
 
   caprock job convert app.json > web.yaml
-  curl http://marathon:8080/v2/groups | caprock job convert - > all.yaml";
+  curl -fsS http://marathon:8080/v2/groups | caprock job convert - > all.yaml";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum ConvertFormat {

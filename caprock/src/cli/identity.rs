@@ -36,8 +36,8 @@ pub enum TokenCommand {
     },
     /// Print a current bearer token of your login, for curl and other clients
     ///
-    /// For example: curl -H "Authorization: Bearer $(caprock token print)" URL. The token expires
-    /// within minutes, so run this command again for each use.
+    /// For example: curl --cacert ca.pem -H "Authorization: Bearer $(caprock token print)" URL. The
+    /// token expires within minutes, so run this command again for each use.
     Print(QueryFlags),
 }
 
