@@ -193,9 +193,6 @@ pub struct Job {
     pub is_forced: bool,
     /// An update that waits for the jobs in `after`.
     pub pending: Option<Arc<Spec>>,
-    /// The definition before the last update, if that changed the routes but created no version.
-    /// A rollback restores only its routes.
-    pub before_routes: Option<Arc<Spec>>,
     /// Why the last update failed; empty otherwise.
     pub update_failed: String,
     /// The highest task number of any removed run. The task numbers of new runs start above it, so
@@ -258,7 +255,6 @@ impl Job {
             unpromoted: false,
             is_forced: false,
             pending: None,
-            before_routes: None,
             update_failed: String::new(),
             number_floor: 0,
             pins: Vec::new(),

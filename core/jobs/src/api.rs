@@ -64,16 +64,13 @@ pub struct Affected {
     /// The earlier version whose definition that version has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<u32>,
-    /// Whether a rollback undoes only a change of the count or the routes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_version: bool,
     /// The new revision of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
     /// The number of the entry in the job's `deployments` that reports the result of this action.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deployment: Option<u32>,
-    /// Which running tasks a new time limit does not reach, or what a rollback discards or keeps.
+    /// Which running tasks a new time limit does not reach, or what a rollback discards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }

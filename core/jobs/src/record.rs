@@ -259,8 +259,6 @@ pub struct JobRecord {
     pub pins: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub unpromoted: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub before_routes: Option<SpecRecord>,
     /// Added in log revision 8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expired: Option<ExpiredRecord>,

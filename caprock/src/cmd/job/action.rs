@@ -49,20 +49,16 @@ pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> 
         action.key.cloned(),
     ))?;
     let affected: Affected = sent.map_err(|error| with_advice(action, error))?;
-    let mut warning = affected.warning.as_deref().map(output::visible);
-    // This is the result of the command, so it must not be lost with stderr.
-    let kept = warning.take_if(|_| affected.keeps_version && flags.output == Format::Table);
-    if let Some(warning) = warning {
+    if let Some(warning) = affected.warning.as_deref().map(output::visible) {
         eprintln!("warning: {warning}");
     }
     match flags.output {
         Format::Json => output::print_one(&affected)?,
         Format::Table => {
-            let target = match (kept, affected.restores.zip(affected.version)) {
-                (Some(kept), _) => format!(" the last change: {kept}"),
-                (_, Some((old, new))) if old == new => format!(" to version {old}"),
-                (_, Some((old, new))) => format!(" to version {old}, deployed as version {new}"),
-                (None, None) => String::new(),
+            let target = match affected.restores.zip(affected.version) {
+                Some((old, new)) if old == new => format!(" to version {old}"),
+                Some((old, new)) => format!(" to version {old}, deployed as version {new}"),
+                None => String::new(),
             };
             let line = format!("job {}: {}{target}\n", affected.id, action.outcome);
             output::write_out(line.as_bytes())?;

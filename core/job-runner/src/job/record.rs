@@ -80,7 +80,6 @@ impl Stored for Job {
             held_by: self.held_by.clone(),
             timeline: self.timeline.to_record(),
             deployments: self.deployments.0.iter().map(Stored::to_record).collect(),
-            before_routes: self.before_routes.as_ref().map(Stored::to_record),
             expired: self.expired.map(|totals| ExpiredRecord {
                 succeeded: totals.succeeded,
                 failed: totals.failed,
@@ -151,7 +150,6 @@ impl Stored for Job {
             deployments: Deployments(Vec::from_iter(
                 record.deployments.into_iter().map(Stored::from_record),
             )),
-            before_routes: record.before_routes.map(Arc::from_record),
             expired: record.expired.map(|record| Totals {
                 succeeded: record.succeeded,
                 failed: record.failed,

@@ -155,7 +155,7 @@ fn changes_of_action<'a>(jobs: &JobTable, job: &'a Job, action: Action) -> Vec<C
             current.chain(previous).collect()
         }
         Action::Rollback(version) => match jobs.decide_rollback(job, version) {
-            Ok(rollback) => vec![Change::replaces(spec, rollback.spec)],
+            Ok(restored) => vec![Change::replaces(spec, restored)],
             // The refusal is reported once the caller is known to have rights to the job.
             Err(_) => vec![Change::stops(spec)],
         },

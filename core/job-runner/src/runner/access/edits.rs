@@ -151,7 +151,6 @@ impl Guarded<'_> {
             id: jobs.act(now, id, action, &edit.key)?,
             version: None,
             restores: None,
-            keeps_version: false,
             revision: jobs.preconditions().revision(id).filter(|_| !is_retry),
             deployment: None,
             warning: None,
@@ -184,16 +183,12 @@ impl Guarded<'_> {
         {
             answer.version = Some(version);
             answer.restores = requested.or(original).or(Some(version));
-            let discarded = (had_pending && !is_retry).then(|| {
+            answer.warning = (had_pending && !is_retry).then(|| {
                 format!(
                     "the update that was waiting for other jobs is discarded, and the service runs \
                      version {version}; those jobs keep running"
                 )
             });
-            let is_unchanged = versions.is_some_and(|(before, _)| before == version);
-            let kept = (jobs.jobs[&id].note_on_kept_version()).filter(|_| is_unchanged);
-            answer.keeps_version = kept.is_some();
-            answer.warning = discarded.or(kept);
         }
         Ok(answer)
     }
@@ -242,7 +237,6 @@ impl Guarded<'_> {
             id,
             version: None,
             restores: None,
-            keeps_version: false,
             revision: jobs.preconditions().revision(id),
             deployment: jobs.jobs[&id].deployments.get(next).map(|it| it.number),
             warning: jobs.warning_after_move(id),

@@ -310,7 +310,7 @@ impl Visible<'_> {
         let jobs = &self.jobs.jobs;
         let job = jobs.get(&self.id).filter(|job| job.is_service());
         let job = job.ok_or_else(|| Refusal::Conflict("only a service has versions".to_owned()))?;
-        Ok(jobs.decide_rollback(job, version)?.spec)
+        jobs.decide_rollback(job, version)
     }
 
     /// Returns what is stored for an index, or else for the first one that has anything. Reading

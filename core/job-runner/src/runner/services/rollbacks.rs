@@ -1,28 +1,22 @@
 //! Rollbacks on request: what they undo, and why they are refused.
 //!
-//! Pipelines run `submit --wait || rollback`. So a rollback undoes only what the last request has
-//! changed, which may be nothing.
+//! Pipelines run `submit --wait || rollback`, and people roll back a bad release. If the last
+//! request has deployed no release, the first want to keep the running one and the second want to
+//! leave it. Such a rollback is refused, and needs the number of a version.
 
 use std::sync::Arc;
 
 use caprock_jobs::JobId;
 use caprock_jobs::deployment::{Deployment, DeploymentRequest, DeploymentState, Predecessor};
-use caprock_jobs::spec::{Route, Spec};
+use caprock_jobs::spec::Spec;
 use caprock_model::{Millis, team};
 
 use crate::job::{Fallback, Job, Phase};
 use crate::runner::limits::sizes::Change;
 use crate::runner::{JobTable, Jobs, Refusal};
 
-/// What a rollback does.
-pub(crate) struct Rollback {
-    /// The definition that the service gets, with its count.
-    pub spec: Spec,
-    undoes_routes: bool,
-}
-
 impl Jobs {
-    /// Returns to the version with this number, or else undoes the last change.
+    /// Returns to the version with this number, or else undoes the last update.
     pub(crate) fn roll_back_to(
         &mut self,
         now: Millis,
@@ -30,10 +24,7 @@ impl Jobs {
         number: Option<u32>,
     ) -> Result<(), Refusal> {
         let job = &self.jobs[&id];
-        let Rollback {
-            spec,
-            undoes_routes,
-        } = self.jobs.decide_rollback(job, number)?;
+        let spec = self.jobs.decide_rollback(job, number)?;
         let ends_update = job.update_ended_by_rollback(number).is_some();
         let spec = Arc::new(spec);
         (self.services.volumes).check(&self.hosts, &spec, self.roles.role_of(&spec))?;
@@ -63,10 +54,6 @@ impl Jobs {
             (job.spec, job.version) = (old.spec, old.version);
         }
         self.update_service(now, id, spec);
-        // Otherwise the next rollback would undo this one.
-        if undoes_routes {
-            self.jobs[&id].before_routes = None;
-        }
         if changes_version || ends_update {
             self.quarantine.confirm_service(id, &mut self.changed);
             self.change_service(id, |versions| versions.skip_canaries());
@@ -87,12 +74,8 @@ impl Jobs {
 }
 
 impl JobTable {
-    /// Decides what a rollback does, for its authorization and for its execution.
-    pub(crate) fn decide_rollback(
-        &self,
-        job: &Job,
-        number: Option<u32>,
-    ) -> Result<Rollback, Refusal> {
+    /// Returns the definition that a rollback deploys, for its authorization and its execution.
+    pub(crate) fn decide_rollback(&self, job: &Job, number: Option<u32>) -> Result<Spec, Refusal> {
         let name = &job.spec.name;
         if number.is_none() && job.spec.is_stand_in() && job.pending.is_none() {
             return Err(Refusal::Conflict(format!(
@@ -104,8 +87,13 @@ impl JobTable {
             && let Some(last) = job.last_change()
             && let Some(previous) = last.keeping(job.version)
         {
-            if let Some(rollback) = job.undo_in_place(last, previous) {
-                return Ok(rollback);
+            if let Some(changed) = job.changed_in_place(last, previous) {
+                return Err(Refusal::Conflict(format!(
+                    "the last deployment of '{name}' has changed its {changed} but no task, so \
+                     undoing it would leave version {} running: choose an older version from its \
+                     history, or submit the previous definition again",
+                    job.version
+                )));
             }
             if last.request == DeploymentRequest::Submit
                 && !self.has_submission_succeeded(job, last)
@@ -128,13 +116,19 @@ impl JobTable {
                 job.version
             )));
         }
+        if number.is_none()
+            && let Some(version) = job.version_kept_by_unfinished_update()
+        {
+            return Err(Refusal::Conflict(format!(
+                "the unfinished update of '{name}' keeps the tasks' definition, so undoing it \
+                 would leave version {version} running: choose an older version from its history, \
+                 or version {version} to stop that update"
+            )));
+        }
         let Some(target) = job.rollback_target(number) else {
             return Err(Refusal::Conflict(job.why_no_rollback(number)));
         };
-        Ok(Rollback {
-            spec: target.with_count(job.count_after_rollback(number)),
-            undoes_routes: number.is_none() && job.routes_to_restore().is_some(),
-        })
+        Ok(target.with_count(job.count_after_rollback(number)))
     }
 
     /// Returns whether all jobs of a service's last submission have succeeded.
@@ -149,7 +143,7 @@ impl JobTable {
 }
 
 impl Job {
-    /// Returns the request that a rollback undoes, unless an update is in progress. Scaling counts
+    /// Returns the request that a rollback judges, unless an update is in progress. Scaling counts
     /// only while it has not succeeded in adding instances, so that an autoscaler hides no release.
     fn last_change(&self) -> Option<&Deployment> {
         if self.pending.is_some() || self.fallback.is_some() {
@@ -173,65 +167,38 @@ impl Job {
             .rfind(|it| it.request != DeploymentRequest::Scale)
     }
 
-    /// Undoes a request that has kept the version, if it has changed the count or the routes.
-    fn undo_in_place(&self, last: &Deployment, previous: Predecessor) -> Option<Rollback> {
-        // A rollback neither stops a service nor undoes later scaling.
-        let count = match self.deployments.newest() == Some(last) && previous.count > 0 {
-            true => previous.count,
-            false => self.spec.count,
-        };
-        let mut spec = self.spec.with_count(count);
-        let routes = self
-            .routes_to_restore()
-            .filter(|_| previous.had_other_routes);
-        if let Some(routes) = routes {
-            routes.clone_into(&mut spec.service.as_mut()?.routes);
-        }
-        let undoes_routes = routes.is_some();
-        (spec != *self.spec).then_some(Rollback {
-            spec,
-            undoes_routes,
-        })
-    }
-
-    /// Explains a rollback that has just changed the count or the routes, but not the version.
-    pub(crate) fn note_on_kept_version(&self) -> Option<String> {
-        let before = self.deployments.newest()?.keeping(self.version)?;
-        let count = (before.count != self.spec.count).then(|| {
-            format!(
-                "the count returns from {} to {}",
-                before.count, self.spec.count
-            )
-        });
-        let routes = (before.had_other_routes).then(|| "the previous routes return".to_owned());
-        let changes = Vec::from_iter(count.into_iter().chain(routes));
-        if changes.is_empty() {
+    /// Names what a request that has kept the version has changed, if that is the count or the
+    /// routes. A count that was scaled afterwards is no longer the effect of that request.
+    fn changed_in_place(&self, last: &Deployment, previous: Predecessor) -> Option<&'static str> {
+        if !matches!(
+            last.request,
+            DeploymentRequest::Submit | DeploymentRequest::Scale
+        ) {
             return None;
         }
-        let (version, changes) = (self.version, changes.join(" and "));
-        let note = format!("version {version} keeps running, and only {changes}");
-        let mut earlier = self.history.range(..version);
-        let release = earlier.rfind(|(_, it)| it.deployed && !it.spec.has_same_tasks(&self.spec));
-        Some(
-            match release.filter(|(_, it)| it.spec.team() == self.spec.team()) {
-                Some((number, _)) => format!(
-                    "{note}; to return to version {number}, run 'caprock job rollback {} --to \
-                     {number}'",
-                    self.spec.qualified_name()
-                ),
-                None => note,
-            },
-        )
+        let has_other_count =
+            self.deployments.newest() == Some(last) && previous.count != self.spec.count;
+        match (has_other_count, previous.had_other_routes) {
+            (true, true) => Some("count and routes"),
+            (true, false) => Some("count"),
+            (false, true) => Some("routes"),
+            (false, false) => None,
+        }
     }
 
-    /// Returns the given version. The default is the one before an unfinished update, the current
-    /// one with its previous routes, or else the one that was deployed before.
-    fn rollback_target(&self, number: Option<u32>) -> Option<Arc<Spec>> {
-        if let Some(routes) = self.routes_to_restore().filter(|_| number.is_none()) {
-            let mut spec = Spec::clone(&self.spec);
-            routes.clone_into(&mut spec.service.as_mut()?.routes);
-            return Some(Arc::new(spec));
+    /// Returns the version before an unfinished update that defines the same tasks, such as a
+    /// restart, or a new count that waits for a migration.
+    fn version_kept_by_unfinished_update(&self) -> Option<u32> {
+        match (&self.pending, &self.fallback) {
+            (Some(pending), _) => self.spec.has_same_tasks(pending).then_some(self.version),
+            (None, Some(old)) => old.spec.has_same_tasks(&self.spec).then_some(old.version),
+            (None, None) => None,
         }
+    }
+
+    /// Returns the given version. The default is the one before an unfinished update, or else the
+    /// one that was deployed before.
+    fn rollback_target(&self, number: Option<u32>) -> Option<Arc<Spec>> {
         let target = match (number, &self.fallback) {
             (Some(number), _) => self.history.get(&number).map(|version| &version.spec),
             (None, _) if self.pending.is_some() => Some(&self.spec),
@@ -287,18 +254,10 @@ impl Job {
         old.map_or(self.spec.count, |old| old.spec.count)
     }
 
-    /// Returns the previous routes, if their change is the update that a rollback would undo.
-    fn routes_to_restore(&self) -> Option<&[Route]> {
-        let is_settled = self.pending.is_none() && self.fallback.is_none();
-        let before = self.before_routes.as_deref().filter(|_| is_settled);
-        before.map(Spec::routes)
-    }
-
     /// Returns whether the last update has failed, so that nothing is left to roll back.
     fn is_rolled_back(&self) -> bool {
         let newest = self.history.last_key_value();
         let has_failed = newest.is_some_and(|(n, it)| *n != self.version && !it.failure.is_empty());
-        let has_failed = has_failed && self.before_routes.is_none();
         // An update that was rejected, or whose dependency has failed, never became a version.
         let never_started = match self.last_update() {
             Some(last) => last.was_dropped(),

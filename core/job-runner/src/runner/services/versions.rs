@@ -44,9 +44,6 @@ impl<'a> Versions<'a> {
             if let Some(fallback) = job.fallback.as_mut().filter(|_| is_scaled) {
                 fallback.spec = Arc::new(fallback.spec.with_count(spec.count));
             }
-            if job.fallback.is_none() && job.spec.routes() != spec.routes() {
-                job.before_routes = Some(Arc::clone(&job.spec));
-            }
             job.spec = spec;
             job.unpromoted = job.awaits_promotion();
             if let Some(version) = job.history.get_mut(&job.version) {
@@ -70,7 +67,6 @@ impl<'a> Versions<'a> {
         // Users scale to 0 before an update precisely so that the old version never runs again.
         let is_stopped = job.is_suspended_update();
         job.fallback.take_if(|_| is_stopped);
-        job.before_routes = None;
         job.versions = job.versions.max(version) + 1;
         (job.version, job.update_failed) = (job.versions, String::new());
         let has_canaries = job.spec.service.as_ref().is_some_and(|it| it.canaries > 0);

@@ -94,7 +94,7 @@ fn scaling_and_restarts_are_replaced_by_their_opposites() {
         world.act(id, action).unwrap();
     }
     world.run(30);
-    for action in [Action::Restart, Action::Rollback(None)] {
+    for action in [Action::Restart, Action::Rollback(Some(1))] {
         world.act(id, action).unwrap();
     }
     world.run(30);

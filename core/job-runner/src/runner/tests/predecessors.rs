@@ -31,7 +31,7 @@ fn roll_back(world: &mut World, id: JobId) -> Result<(String, u32), String> {
 }
 
 #[test]
-fn rollback_of_a_submitted_count_keeps_the_version() {
+fn rollback_after_a_submitted_count_needs_a_version() {
     for (counts, seconds) in [
         (&[9][..], 0),
         (&[9], 600),
@@ -45,24 +45,54 @@ fn rollback_of_a_submitted_count_keeps_the_version() {
             world.run(seconds);
             assert_eq!(states(&world, id).pop() == Some(Ready), *count < 9);
         }
-        assert_eq!(roll_back(&mut world, id), Ok((NEW.into(), 2)), "{counts:?}");
-        let note = world.jobs.jobs[&id].note_on_kept_version().unwrap();
-        assert!(note.starts_with("version 2 keeps running"), "{note}");
-        assert!(
-            note.ends_with("'caprock job rollback web --to 1'"),
-            "{note}"
-        );
+        let before = world.detail(id).spec;
+        let refusal = roll_back(&mut world, id).unwrap_err();
+        let expected = "its count but no task, so undoing it would leave version 2 running";
+        assert!(refusal.contains(expected), "{counts:?}: {refusal}");
+        assert_eq!(world.detail(id).spec, before);
+        world.act(id, Action::Rollback(Some(1))).unwrap();
+        let spec = world.detail(id).spec;
+        assert_eq!((spec.command, spec.count), (OLD.into(), before.count));
     }
 }
 
 /// Scaling is independent of releases (kubernetes/kubernetes#25236).
 #[test]
-fn rollback_undoes_scaling_only_if_that_has_not_succeeded() {
-    for (count, expected) in [(9, (NEW.into(), 2)), (3, (OLD.into(), 3))] {
+fn rollback_after_scaling_needs_a_version_only_if_that_has_not_succeeded() {
+    for count in [9, 3] {
         let (mut world, id) = two_releases();
         world.act(id, Action::Scale(count)).unwrap();
         world.run(30);
-        assert_eq!(roll_back(&mut world, id), Ok(expected));
+        let result = roll_back(&mut world, id);
+        match count {
+            3 => assert_eq!(result, Ok((OLD.into(), 3))),
+            _ => assert!(result.unwrap_err().contains("its count but no")),
+        }
+    }
+}
+
+#[test]
+fn rollback_of_an_unfinished_update_with_the_same_tasks_needs_a_version() {
+    for is_restart in [true, false] {
+        let (mut world, id) = two_releases();
+        if is_restart {
+            world.act(id, Action::Restart).unwrap();
+        } else {
+            let mut update = web(NEW, 3);
+            update.after = vec!["migrate".to_owned()];
+            let specs = vec![spec("migrate", "ok 900"), update];
+            world.submit_all(specs).unwrap();
+        }
+        let refusal = world.act(id, Action::Rollback(None)).unwrap_err();
+        let refusal = refusal.to_string();
+        assert!(
+            refusal.ends_with("version 2 to stop that update"),
+            "{refusal}"
+        );
+        world.act(id, Action::Rollback(Some(2))).unwrap();
+        let job = &world.jobs.jobs[&id];
+        assert!(job.pending.is_none() && job.fallback.is_none());
+        assert_eq!((job.version, job.spec.count), (2, 2));
     }
 }
 

@@ -71,7 +71,7 @@ fn revision_follows_the_definition_and_survives_an_election() {
         world.jobs.preconditions().revision(id).as_ref(),
         seen.last()
     );
-    for action in [Action::Scale(2), Action::Restart, Action::Rollback(None)] {
+    for action in [Action::Scale(2), Action::Restart, Action::Rollback(Some(1))] {
         let before = Precondition::Revision(seen.clone());
         assert_eq!(
             world.jobs.preconditions().check_change(id, &before, "key"),

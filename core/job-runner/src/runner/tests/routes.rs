@@ -192,7 +192,7 @@ fn changing_routes_replaces_no_instance_and_cancelling_removes_them() {
 }
 
 #[test]
-fn rollback_undoes_a_change_of_the_routes_and_keeps_the_version() {
+fn rollback_after_a_change_of_the_routes_needs_a_version() {
     let mut world = World::new(&[8]);
     let version = |command: &str, host: &str| Spec {
         command: command.to_owned(),
@@ -202,34 +202,16 @@ fn rollback_undoes_a_change_of_the_routes_and_keeps_the_version() {
     deploy(&mut world, version("ok 9001", "old"));
     deploy(&mut world, version("ok 9001", "new"));
     world.elect();
-    world.act(id, Action::Rollback(None)).unwrap();
+    let refusal = world.act(id, Action::Rollback(None)).unwrap_err();
+    assert!(refusal.to_string().contains("its routes but"), "{refusal}");
     world.run(60);
-    assert_eq!(world.detail(id).spec, version("ok 9001", "old"));
+    assert_eq!(world.detail(id).spec, version("ok 9001", "new"));
     assert_eq!(world.starts("web"), 2);
 
-    // A later version takes the place of that change.
+    // A later version returns to the routes that its predecessor had last.
     deploy(&mut world, version("ok 9002", "old"));
     world.act(id, Action::Rollback(None)).unwrap();
-    assert_eq!(world.detail(id).spec, version("ok 9001", "old"));
-}
-
-#[test]
-fn rollback_of_the_routes_keeps_later_settings_and_is_not_undone_by_the_next() {
-    let mut world = World::new(&[8]);
-    let version = |command: &str, host: &str, priority| Spec {
-        command: command.to_owned(),
-        priority,
-        ..routed("web", "me", json!([host]))
-    };
-    let id = deploy(&mut world, version("ok 9000", "first", 0));
-    deploy(&mut world, version("ok 9001", "old", 0));
-    deploy(&mut world, version("ok 9001", "new", 0));
-    deploy(&mut world, version("ok 9001", "new", 5));
-    world.act(id, Action::Rollback(None)).unwrap();
-    assert_eq!(world.detail(id).spec, version("ok 9001", "old", 5));
-    world.elect();
-    world.act(id, Action::Rollback(None)).unwrap();
-    assert_eq!(world.detail(id).spec, version("ok 9000", "first", 0));
+    assert_eq!(world.detail(id).spec, version("ok 9001", "new"));
 }
 
 #[test]

@@ -206,7 +206,7 @@ fn rollback_after_a_failed_update_deploys_nothing_older() {
     let id = deploy(&mut world, web(OLD, 1));
     deploy(&mut world, web(NEW, 1));
     world.act(id, Action::Restart).unwrap();
-    world.act(id, Action::Rollback(None)).unwrap();
+    world.act(id, Action::Rollback(Some(2))).unwrap();
     assert_eq!(world.jobs.deployed_version(id), Some((2, None)));
     deploy(&mut world, web("fail 1", 1));
     world.act(id, Action::Scale(2)).unwrap();

@@ -90,7 +90,7 @@ function refuseRollback(title, error) {
   ]);
 }
 
-/** Shows what the leader would undo, and asks. @param {JobDetail} shown @param {number} [version] by default, it undoes the last change */
+/** Shows what the leader would undo, and asks. @param {JobDetail} shown @param {number} [version] by default, it undoes the last update */
 export async function rollBack(shown, version) {
   const title = `Roll back ${qualified(shown)}`;
   const query = { id: shown.id, limit: 1, rollback: version ?? "last" };
@@ -109,7 +109,7 @@ export async function rollBack(shown, version) {
       h(
         "p",
         null,
-        version ? `The service returns to version ${version}.` : "The last deployment is undone.",
+        version ? `The service returns to version ${version}.` : "The last update is undone.",
         job.changes &&
           !changes.some(({ field }) => field === "count") &&
           !job.spec.every_agent &&

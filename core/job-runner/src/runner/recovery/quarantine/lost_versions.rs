@@ -178,7 +178,6 @@ impl Jobs {
         let update = update.map(|_| (Arc::clone(&job.spec), job.version));
         let version = number.max(job.versions.max(job.version).saturating_add(1));
         (job.spec, job.version, job.versions) = (Arc::clone(&spec), version, version);
-        job.before_routes = None;
         job.update_failed.clear();
         Versions::of(&mut job, &mut self.changed).record(now);
         job.history

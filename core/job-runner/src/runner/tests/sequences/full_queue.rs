@@ -280,8 +280,9 @@ impl Model {
             host.silent_since = None;
         }
         self.run(30)?;
-        if self.world.jobs.jobs[&self.id].fallback.is_some() {
-            self.apply(0, Step::Act(Action::Rollback(None)))?;
+        let fallback = self.world.jobs.jobs[&self.id].fallback.as_ref();
+        if let Some(version) = fallback.map(|it| it.version) {
+            self.apply(0, Step::Act(Action::Rollback(Some(version))))?;
         }
         let is_down = |model: &Self, index: &u32| {
             let mut serving = model.world.serving("web").into_iter();
