@@ -69,6 +69,7 @@ mod logging;
 mod logins;
 mod logout;
 mod machine;
+mod manual_examples;
 mod membership;
 mod metrics;
 mod metrics_access;
