@@ -12,7 +12,7 @@ use crate::output::{self, Format, visible};
 
 const COLUMNS: [&str; 3] = ["day", "team", "user"];
 /// The name in CSV and the title in a table of each number that [`hours`] returns.
-const HOURS: [(&str, &str); 7] = [
+const HOURS: [(&str, &str); 10] = [
     ("cpu_hours_allocated", "CPU HOURS"),
     ("cpu_hours_used", "USED"),
     ("cpu_hours_unmeasured", "UNMEASURED"),
@@ -20,10 +20,14 @@ const HOURS: [(&str, &str); 7] = [
     ("mem_gib_hours_used", "USED"),
     ("mem_gib_hours_unmeasured", "UNMEASURED"),
     ("gpu_hours_allocated", "GPU HOURS"),
+    ("gpu_hours_used", "USED"),
+    ("gpu_hours_unmeasured", "UNMEASURED"),
+    ("gpu_mem_gib_hours_used", "GPU MEMORY GiB HOURS USED"),
 ];
+/// A table has the columns after these only if a GPU was allocated.
+const HOURS_WITHOUT_GPUS: usize = 7;
 const NOTE: &str = "Hours are allocated hours. UNMEASURED is the part whose use is unknown, such \
-                    as that of\nrunning tasks. The use of GPUs is not measured. --now shows who \
-                    has the resources now.";
+                    as that of\nrunning tasks. --now shows who has the resources now.";
 
 pub fn run(flags: &UsageFlags) -> anyhow::Result<ExitCode> {
     if flags.now {
@@ -54,7 +58,7 @@ pub fn run(flags: &UsageFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn hours(row: &Row) -> [Option<f64>; 7] {
+fn hours(row: &Row) -> [Option<f64>; 10] {
     [
         Some(row.cpu_hours_allocated),
         row.cpu_hours_used,
@@ -63,13 +67,28 @@ fn hours(row: &Row) -> [Option<f64>; 7] {
         row.mem_gib_hours_used,
         Some(row.mem_gib_hours_unmeasured),
         Some(row.gpu_hours_allocated),
+        row.gpu_hours_used,
+        // Masters of 0.9.0 measure no GPUs, and omit the field.
+        Some(
+            row.gpu_hours_used
+                .map_or(row.gpu_hours_allocated, |_| row.gpu_hours_unmeasured),
+        ),
+        row.gpu_mem_gib_hours_used,
     ]
 }
 
 fn table(columns: &[&str], rows: &[Row]) -> String {
     let mut table = output::empty_table();
     let names = columns.iter().map(|name| name.to_uppercase());
-    let numbers = ["ATTEMPTS"].into_iter().chain(HOURS.map(|it| it.1));
+    let has_gpus = rows.iter().any(|it| it.gpu_hours_allocated > 0.0);
+    let shown = if has_gpus {
+        HOURS.len()
+    } else {
+        HOURS_WITHOUT_GPUS
+    };
+    let numbers = ["ATTEMPTS"]
+        .into_iter()
+        .chain(HOURS.iter().take(shown).map(|it| it.1));
     table.set_header(names.chain(numbers.map(str::to_owned)));
     for row in rows {
         let names = [&row.day, &row.team, &row.user].into_iter().flatten();
@@ -77,7 +96,7 @@ fn table(columns: &[&str], rows: &[Row]) -> String {
             MERGED_USERS => "(merged)".to_owned(),
             name => visible(name).into_owned(),
         });
-        let hours = hours(row).map(|hours| match hours {
+        let hours = hours(row).into_iter().take(shown).map(|hours| match hours {
             None => "unknown".to_owned(),
             Some(hours) if hours > 0.0 && hours < 0.005 => "<0.01".to_owned(),
             Some(hours) => format!("{hours:.2}"),

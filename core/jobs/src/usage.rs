@@ -50,6 +50,8 @@ pub struct Totals {
     pub attempts: u64,
     /// CPUs, memory and GPUs.
     pub amounts: [Amounts; 3],
+    /// The memory in use on GPUs, which is not allocated by itself. `None` if none was measured.
+    pub gpu_mem_mb_ms: Option<u64>,
 }
 
 impl Totals {
@@ -59,6 +61,10 @@ impl Totals {
             sum.allocated = sum.allocated.saturating_add(more.allocated);
             sum.measured = sum.measured.saturating_add(more.measured);
             sum.used = sum.used.saturating_add(more.used);
+        }
+        if let Some(more) = other.gpu_mem_mb_ms {
+            let sum = self.gpu_mem_mb_ms.get_or_insert(0);
+            *sum = sum.saturating_add(more);
         }
     }
 }
@@ -90,8 +96,8 @@ impl Allocated {
             ..Amounts::default()
         });
         Totals {
-            attempts: 0,
             amounts,
+            ..Totals::default()
         }
     }
 }
@@ -173,15 +179,17 @@ impl Ledger {
         period: Period,
         used: Consumption,
     ) {
+        let gpu_mem_mb_ms = used.gpu_mem_mb_ms;
         let used = [
             used.cpu_ms.map(|ms| ms.saturating_mul(1000)),
             used.mem_mb_ms,
-            None,
+            used.gpu_ms.map(|ms| ms.saturating_mul(1000)),
         ];
         let last = Day::of(period.end);
         for day in Day::of(period.start).through(last) {
             let mut totals = allocated.for_ms(period.on(day));
             totals.attempts = u64::from(day == last);
+            totals.gpu_mem_mb_ms = gpu_mem_mb_ms.map(|it| period.part(day, it));
             for (amounts, used) in totals.amounts.iter_mut().zip(used) {
                 if let Some(used) = used {
                     (amounts.measured, amounts.used) = (amounts.allocated, period.part(day, used));

@@ -5,7 +5,7 @@
 //! selects any new behaviour, and [`to_revision`](crate::to_revision) removes that field.
 
 /// The newest revision of the log that this build supports.
-pub const REVISION: u32 = 12;
+pub const REVISION: u32 = 13;
 
 /// The floor: the oldest revision that this build writes, which is the newest one of
 /// [the previous release](caprock_model::release::PREVIOUS). A leader commits it before it serves.
@@ -41,10 +41,9 @@ impl Feature {
     }
 }
 
-// A row has this form:
-//
-//     13 => {
-//         /// What the feature adds.
-//         Name,
-//     }
-features! {}
+features! {
+    13 => {
+        /// The usage totals have the memory that tasks have used on their GPUs.
+        GpuMemory,
+    }
+}

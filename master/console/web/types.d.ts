@@ -485,6 +485,9 @@ interface UsageRow {
   mem_gib_hours_used: number | null;
   mem_gib_hours_unmeasured: number;
   gpu_hours_allocated: number;
+  gpu_hours_used?: number | null;
+  gpu_hours_unmeasured?: number;
+  gpu_mem_gib_hours_used?: number | null;
 }
 
 interface UsageReport {

@@ -14,6 +14,9 @@ pub struct TotalsRecord {
     mem_mb_ms: [u64; 3],
     #[serde(skip_serializing_if = "is_default")]
     gpu_us: [u64; 3],
+    /// Added in log revision 13.
+    #[serde(skip_serializing_if = "is_default")]
+    gpu_mem_mb_ms: Option<u64>,
 }
 
 impl Stored for Totals {
@@ -27,6 +30,7 @@ impl Stored for Totals {
             cpu_us,
             mem_mb_ms,
             gpu_us,
+            gpu_mem_mb_ms: self.gpu_mem_mb_ms,
         }
     }
 
@@ -34,6 +38,7 @@ impl Stored for Totals {
         let amounts = [record.cpu_us, record.mem_mb_ms, record.gpu_us];
         Self {
             attempts: record.attempts,
+            gpu_mem_mb_ms: record.gpu_mem_mb_ms,
             amounts: amounts.map(|[allocated, measured, used]| Amounts {
                 allocated,
                 measured,

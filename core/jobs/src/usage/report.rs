@@ -105,8 +105,14 @@ pub struct Row {
     pub mem_gib_hours_used: Option<f64>,
     /// The part of the allocation whose use is unknown.
     pub mem_gib_hours_unmeasured: f64,
-    /// The use of GPUs is not measured.
     pub gpu_hours_allocated: f64,
+    /// The busy time of the GPUs of the measured attempts, or null if none was measured.
+    pub gpu_hours_used: Option<f64>,
+    /// The part of the allocation whose use is unknown.
+    #[serde(default)]
+    pub gpu_hours_unmeasured: f64,
+    /// The GPU memory that the measured attempts have used, or null if none was measured.
+    pub gpu_mem_gib_hours_used: Option<f64>,
 }
 
 impl Ledger {
@@ -140,6 +146,7 @@ impl Ledger {
 fn row(totals: &Totals) -> Row {
     let [cpus, mem, gpus] = totals.amounts;
     let (cpus, mem) = (hours(cpus, 1000.0), hours(mem, 1024.0));
+    let gpus = hours(gpus, 1000.0);
     Row {
         attempts: totals.attempts,
         cpu_hours_allocated: cpus.0,
@@ -148,7 +155,10 @@ fn row(totals: &Totals) -> Row {
         mem_gib_hours_allocated: mem.0,
         mem_gib_hours_used: mem.1,
         mem_gib_hours_unmeasured: mem.2,
-        gpu_hours_allocated: hours(gpus, 1000.0).0,
+        gpu_hours_allocated: gpus.0,
+        gpu_hours_used: gpus.1,
+        gpu_hours_unmeasured: gpus.2,
+        gpu_mem_gib_hours_used: totals.gpu_mem_mb_ms.map(|it| it as f64 / 1024.0 / HOUR_MS),
         ..Row::default()
     }
 }

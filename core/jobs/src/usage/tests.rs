@@ -28,6 +28,8 @@ fn attempt_counts_on_each_day_on_which_it_ran() {
     let mut ledger = Ledger::default();
     let used = Consumption {
         cpu_ms: Some(18 * HOUR as u64),
+        gpu_ms: Some(9 * HOUR as u64),
+        gpu_mem_mb_ms: Some(36 * 2048 * HOUR as u64),
         ..Consumption::default()
     };
     ledger.add_attempt(&payer("shop", "ann"), ALLOCATED, hours(18, 54), used);
@@ -49,6 +51,8 @@ fn attempt_counts_on_each_day_on_which_it_ran() {
         mem_gib_hours_used: None,
         mem_gib_hours_unmeasured: 24.0,
         gpu_hours_allocated: 24.0,
+        gpu_hours_used: Some(6.0),
+        gpu_mem_gib_hours_used: Some(48.0),
         ..Row::default()
     };
     assert_eq!(rows[1], expected);

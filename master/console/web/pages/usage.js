@@ -40,8 +40,8 @@ const RESOURCES = [
   {
     title: "GPU hours",
     allocated: (it) => it.gpu_hours_allocated,
-    unmeasured: (it) => it.gpu_hours_allocated,
-    used: () => null,
+    unmeasured: (it) => it.gpu_hours_unmeasured ?? it.gpu_hours_allocated,
+    used: (it) => it.gpu_hours_used ?? null,
   },
 ];
 
@@ -103,7 +103,7 @@ function plots(report) {
   const kinds = [
     ["used", "used"],
     ["allocated", "allocated and measured"],
-    ["unmeasured", "allocated, use unknown: running and lost tasks, and GPUs"],
+    ["unmeasured", "allocated, use unknown: running and lost tasks"],
   ];
   const key = kinds.map(([kind, text]) => h("span", null, h("i.dot", { class: kind }), text));
   const figures = RESOURCES.map((it) => plot(it, report));
@@ -119,6 +119,7 @@ function users({ rows }) {
     cell: (it) => hours(of(it)),
   });
   const [cpus, mem, gpus] = RESOURCES;
+  const isShown = () => rows.some((it) => it.gpu_hours_allocated > 0);
   const sorted = rows.toSorted((a, b) => b.cpu_hours_allocated - a.cpu_hours_allocated);
   const shown = table(
     [
@@ -131,6 +132,8 @@ function users({ rows }) {
       column(mem.title, mem.allocated),
       column("Memory used", mem.used),
       column(gpus.title, gpus.allocated),
+      { ...column("GPU used", gpus.used), isShown },
+      { ...column("GPU memory used", (it) => it.gpu_mem_gib_hours_used ?? null), isShown },
     ],
     sorted.slice(0, USERS_MAX),
   );

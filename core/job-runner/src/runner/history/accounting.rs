@@ -13,6 +13,7 @@ use caprock_jobs::{Index, JobId};
 use caprock_model::exit::Consumption;
 use caprock_model::sizes::truncated;
 use caprock_model::{Millis, account, team};
+use caprock_registry::Feature;
 
 use crate::job::{Counted, Job, Live, Run};
 use crate::runner::{Changed, JobTable, Jobs};
@@ -120,8 +121,11 @@ impl Jobs {
         ended_at: Millis,
         (id, index): (JobId, Index),
         task: &Live,
-        used: Consumption,
+        mut used: Consumption,
     ) {
+        if !Feature::GpuMemory.is_in(self.mode.revision()) {
+            used.gpu_mem_mb_ms = None;
+        }
         let period = Period::new(
             self.clock.wall_time(task.launched_at),
             self.clock.wall_time(ended_at),

@@ -140,6 +140,29 @@ fn late_exit(agent_clock: DurationMs) -> (i64, i64) {
 }
 
 #[test]
+fn use_of_gpu_memory_is_counted_only_with_its_revision() {
+    for (revision, is_stored) in [(12, false), (13, true)] {
+        let mut world = World::new(&[4]);
+        world.submit("step", "ok 900000", |_| {});
+        world.run(100);
+        world.jobs.set_common_revision(revision);
+        let mut status = TaskStatus {
+            task_id: world.lives()[0].as_str().into(),
+            state: TaskState::TaskFinished as i32,
+            ..TaskStatus::default()
+        };
+        let mut exit = ExitReport::default();
+        exit.used.gpu_mem_mb_ms = Some(1024 * 3_600_000);
+        exit.write(&mut status);
+        world.jobs.update(world.now, &status);
+        let query = Query::parse(Day::of(world.now), [None, None, Some("team")]).unwrap();
+        let ledger = world.jobs.usage_totals(world.now, &query.days);
+        let used = ledger.report(&query, |_, _| true).rows[0].gpu_mem_gib_hours_used;
+        assert_eq!(used, is_stored.then_some(1.0));
+    }
+}
+
+#[test]
 fn task_is_charged_until_its_exit_however_late_that_is_reported() {
     let (charged, recorded) = late_exit(DurationMs::ZERO);
     assert!((99..=100).contains(&charged), "{charged}");
