@@ -377,6 +377,41 @@ fn only_the_raft_store_uses_openraft() {
     );
 }
 
+/// A build of the workspace enables these features for every crate, but a package has none of them.
+/// `script/lint/rust` checks the crates that declare them.
+#[test]
+fn binary_uses_no_module_that_only_a_feature_of_tests_provides() {
+    let modules = [
+        ("caprock-images", "testing"),
+        ("caprock-raft-store", "simulation"),
+    ];
+    let mut problems = Vec::new();
+    for path in files().iter().filter(|it| it.ends_with("/Cargo.toml")) {
+        let text = read(path);
+        let enabled = text.lines().filter_map(|it| it.split_once(" = { "));
+        for (name, _) in enabled.filter(|it| it.1.contains("features")) {
+            if name.starts_with("caprock-") && modules.iter().all(|it| it.0 != name) {
+                problems.push(format!("{path}: list {name} here and in script/lint/rust"));
+            }
+        }
+    }
+    for (path, text) in sources() {
+        if is_test(&path) || path.starts_with("chaos/") || path.starts_with("bench/load/") {
+            continue;
+        }
+        let code: String = product_lines(&text).iter().map(|it| it.1).collect();
+        for (name, module) in modules {
+            let prefix = format!("{}::", name.replace('-', "_"));
+            let rests = code.split(&prefix).skip(1);
+            let mut paths = rests.filter_map(|rest| rest.split([';', '(']).next());
+            if paths.any(|it| it.contains(module)) {
+                problems.push(format!("{path} uses {prefix}{module}"));
+            }
+        }
+    }
+    assert_none(&problems, "features of tests");
+}
+
 /// The authenticator trusts a `Bearer`, and the crate that verifies tokens has to create it.
 #[test]
 fn only_the_verifier_of_tokens_creates_a_bearer() {
