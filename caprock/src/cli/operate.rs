@@ -256,10 +256,10 @@ pub enum MaintenanceCommand {
     Schedule {
         #[command(flatten)]
         machines: Machines,
-        /// Time from now until the window starts
-        #[arg(long, default_value = "0secs", value_parser = duration, value_name = "DURATION")]
-        start_in: Duration,
-        /// Length of the window [default: unlimited]
+        /// Time from now until the window starts [default: as scheduled, or now]
+        #[arg(long, value_parser = duration, value_name = "DURATION")]
+        start_in: Option<Duration>,
+        /// Length of the window [default: as scheduled, or unlimited]
         #[arg(long, value_parser = duration, value_name = "DURATION")]
         duration: Option<Duration>,
     },

@@ -90,17 +90,13 @@ async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Re
                     );
                 }
             }
-            let unavailability = unavailability(*start_in, *duration);
+            let now = output::now_ms().saturating_mul(NANOS_PER_MS);
             let add = |schedule: &mut Schedule| {
                 let machine_ids = resolve_all(machines, |word| {
                     let name = machine_named(word, &agents)?;
                     Ok(scheduled(schedule, name).unwrap_or_else(|| new_id(name)))
                 })?;
-                remove(schedule, &machine_ids);
-                schedule.windows.push(Window {
-                    machine_ids,
-                    unavailability,
-                });
+                reschedule(schedule, machine_ids, now, (*start_in, *duration));
                 Ok(())
             };
             return edit_schedule(operator, add).await;
@@ -188,17 +184,48 @@ async fn edit_schedule(
     }
 }
 
-fn unavailability(start_in: Duration, duration: Option<Duration>) -> Unavailability {
+/// Gives machines a window. Each keeps the start and the duration that the command omits, unless
+/// its previous window has passed. `now` is in nanoseconds.
+fn reschedule(
+    schedule: &mut Schedule,
+    machines: Vec<MachineId>,
+    now: i64,
+    (start_in, duration): (Option<Duration>, Option<Duration>),
+) {
     let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-    let now = output::now_ms().saturating_mul(NANOS_PER_MS);
-    Unavailability {
-        start: TimeInfo {
-            nanoseconds: now.saturating_add(nanos(start_in)),
-        },
-        duration: duration.map(|duration| DurationInfo {
-            nanoseconds: nanos(duration),
-        }),
+    let start = start_in.map(|it| TimeInfo {
+        nanoseconds: now.saturating_add(nanos(it)),
+    });
+    let duration = duration.map(|it| DurationInfo {
+        nanoseconds: nanos(it),
+    });
+    let has_passed = |it: &Unavailability| {
+        let length = it.duration.map_or(i64::MAX, |it| it.nanoseconds);
+        it.start.nanoseconds.saturating_add(length) <= now
+    };
+    let before = schedule.windows.clone();
+    remove(schedule, &machines);
+    let mut added: Vec<Window> = Vec::new();
+    for id in machines {
+        let old = before.iter().find(|it| it.machine_ids.contains(&id));
+        let old = old.map(|it| it.unavailability).filter(|it| !has_passed(it));
+        let start = start.or(old.map(|it| it.start));
+        let unavailability = Unavailability {
+            start: start.unwrap_or(TimeInfo { nanoseconds: now }),
+            duration: duration.or(old.and_then(|it| it.duration)),
+        };
+        match added
+            .iter_mut()
+            .find(|it| it.unavailability == unavailability)
+        {
+            Some(window) => window.machine_ids.push(id),
+            None => added.push(Window {
+                machine_ids: vec![id],
+                unavailability,
+            }),
+        }
     }
+    schedule.windows.extend(added);
 }
 
 fn new_id(name: &str) -> MachineId {
@@ -307,4 +334,31 @@ async fn list(operator: &Operator, query: &QueryFlags) -> anyhow::Result<ExitCod
     }
     output::print(query.output, &rows, "machines are scheduled")?;
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn window_keeps_what_a_command_omits_until_it_has_passed() {
+        let mut schedule = Schedule::default();
+        let mut set = |names: &[&str], now, start_in: Option<u64>, duration: Option<u64>| {
+            let times = (
+                start_in.map(Duration::from_nanos),
+                duration.map(Duration::from_nanos),
+            );
+            let machines = names.iter().map(|it| new_id(it)).collect();
+            reschedule(&mut schedule, machines, now, times);
+            let windows = schedule.windows.iter().map(|it| it.unavailability);
+            let times =
+                windows.map(|it| (it.start.nanoseconds, it.duration.map(|it| it.nanoseconds)));
+            Vec::from_iter(times)
+        };
+        assert_eq!(set(&["a"], 0, Some(50), Some(10)), [(50, Some(10))]);
+        assert_eq!(set(&["a"], 1, None, Some(20)), [(50, Some(20))]);
+        let moved = set(&["a", "b"], 2, Some(60), None);
+        assert_eq!(moved, [(62, Some(20)), (62, None)]);
+        assert_eq!(set(&["a"], 90, None, None), [(62, None), (90, None)]);
+    }
 }
