@@ -136,6 +136,7 @@ enum Rule {
 #[rustfmt::skip]
 const RULES: &[(&str, &str, &str, Rule)] = &[
     ("agent drain", "a", "deadline", Needs("wait")),
+    ("agent drain", "a", "no-mark-gone", Excludes("mark-gone")),
     ("bench scale", "", "queued", Excludes("svg json tasks-per-agent jobs baseline")),
     ("bench scale", "", "teams", Needs("queued")),
     ("bench scale", "", "services", Needs("queued")),

@@ -64,6 +64,9 @@ pub struct DrainFlags {
     /// Remove the agent permanently once it is drained
     #[arg(long)]
     pub mark_gone: bool,
+    /// Take back the --mark-gone of a drain in progress
+    #[arg(long, conflicts_with = "mark_gone")]
+    pub no_mark_gone: bool,
     /// Show progress until the agent is drained
     #[arg(long)]
     pub wait: bool,

@@ -7,8 +7,8 @@ use anyhow::bail;
 use caprock_client::Operator;
 use caprock_jobs::view::drains::{Drain, Drains, Reason};
 use caprock_proto::google::protobuf;
-use caprock_proto::mesos::v1::DrainState;
 use caprock_proto::mesos::v1::master::{Call, call};
+use caprock_proto::mesos::v1::{DrainInfo, DrainState};
 use serde_json::json;
 
 use super::{reachable, tasks_on};
@@ -22,6 +22,29 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The exit status when `--deadline` passes, the same as that of timeout(1).
 const TIMED_OUT: u8 = 124;
 
+/// How an agent is drained. The leader itself keeps the deadline of `--force-after`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Terms {
+    max_grace_period: Option<Duration>,
+    mark_gone: bool,
+}
+
+impl Terms {
+    /// Combines a command with the drain in progress, which keeps what the command omits.
+    fn of(drain: Option<&DrainInfo>, grace: Option<Duration>, mark_gone: Option<bool>) -> Self {
+        let in_progress = drain.filter(|it| it.state() == DrainState::Draining);
+        let config = in_progress.map(|it| it.config).unwrap_or_default();
+        let earlier = config.max_grace_period.map(|it| {
+            // Repeating a drain with a period of zero would force it.
+            Duration::from_nanos(it.nanoseconds.unsigned_abs()).max(Duration::from_millis(1))
+        });
+        Self {
+            max_grace_period: grace.or(earlier),
+            mark_gone: mark_gone.unwrap_or(config.mark_gone()),
+        }
+    }
+}
+
 pub(super) async fn run(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
     let (query, word) = (&flags.agent.query, &flags.agent.agent);
     let operator = lookup::operator(&query.target);
@@ -31,7 +54,10 @@ pub(super) async fn run(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
     }
     let cluster = State::fetch(&operator).await?;
     let agent = reachable(Intent::Change, &operator, word, &cluster.agents).await?;
-    confirm(&operator, agent, tasks_on(&cluster, agent).count(), flags).await?;
+    let mark_gone = (flags.mark_gone || flags.no_mark_gone).then_some(flags.mark_gone);
+    let terms = Terms::of(agent.drain_info.as_ref(), flags.max_grace_period, mark_gone);
+    let tasks = tasks_on(&cluster, agent).count();
+    confirm(&operator, agent, tasks, flags, terms).await?;
     let to_proto = |it: Duration| protobuf::Duration {
         seconds: i64::try_from(it.as_secs()).unwrap_or(i64::MAX),
         nanos: i32::try_from(it.subsec_nanos()).unwrap_or_default(),
@@ -40,8 +66,8 @@ pub(super) async fn run(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
         r#type: Some(call::Type::DrainAgent.into()),
         drain_agent: Some(call::DrainAgent {
             agent_id: agent.id().into(),
-            max_grace_period: flags.max_grace_period.map(to_proto),
-            mark_gone: Some(flags.mark_gone),
+            max_grace_period: terms.max_grace_period.map(to_proto),
+            mark_gone: Some(terms.mark_gone),
             force_after: flags.force_after.map(to_proto),
         }),
         ..Call::default()
@@ -57,7 +83,7 @@ pub(super) async fn run(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
     let (id, name) = (agent.id(), agent.name());
     if !flags.wait {
         watch.update().await;
-    } else if let Some(result) = watch.until_drained(flags).await? {
+    } else if let Some(result) = watch.until_drained(flags, terms).await? {
         return report(query.output, id, name, result);
     }
     match query.output {
@@ -79,12 +105,13 @@ async fn confirm(
     agent: &AgentState,
     tasks: usize,
     flags: &DrainFlags,
+    terms: Terms,
 ) -> anyhow::Result<()> {
     let mut action = format!("drain {} of its {tasks} task(s)", agent.name());
     if flags.force_after.is_some() {
         action += ", even if batch tasks lose their progress or services have too few instances";
     }
-    let (kind, action) = match flags.mark_gone {
+    let (kind, action) = match terms.mark_gone {
         true => ("drain_and_remove", action + ", then remove it permanently"),
         false => ("drain", action),
     };
@@ -164,7 +191,11 @@ impl Watch<'_> {
     }
 
     /// Returns the agent's final state, or `None` if `--deadline` passes.
-    async fn until_drained(&mut self, flags: &DrainFlags) -> anyhow::Result<Option<&'static str>> {
+    async fn until_drained(
+        &mut self,
+        flags: &DrainFlags,
+        terms: Terms,
+    ) -> anyhow::Result<Option<&'static str>> {
         let (started, agent) = (Instant::now(), self.agent);
         let name = output::visible(agent.name());
         let (mut reported, mut outage) = (None, Outage::default());
@@ -189,10 +220,10 @@ impl Watch<'_> {
             let remaining = tasks_on(&cluster, agent).count();
             let now = cluster.agents.iter().find(|now| now.id() == agent.id());
             match now.map(|now| now.drain_info.as_ref()) {
-                None if flags.mark_gone && remaining == 0 => return Ok(Some("gone")),
+                None if terms.mark_gone && remaining == 0 => return Ok(Some("gone")),
                 None => bail!("agent {name} became unreachable or was removed during the drain"),
                 Some(None) => bail!("the drain of agent {name} was cancelled"),
-                Some(Some(drain)) if drain.state() == DrainState::Drained && !flags.mark_gone => {
+                Some(Some(drain)) if drain.state() == DrainState::Drained && !terms.mark_gone => {
                     return Ok(Some("drained"));
                 }
                 Some(Some(_)) => {}
@@ -206,5 +237,33 @@ impl Watch<'_> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_proto::mesos::v1::{DrainConfig, DurationInfo};
+
+    use super::*;
+
+    #[test]
+    fn repeated_drain_keeps_what_it_omits_and_is_not_forced_by_that() {
+        let mut drain = DrainInfo {
+            config: DrainConfig {
+                max_grace_period: Some(DurationInfo { nanoseconds: 0 }),
+                mark_gone: Some(true),
+            },
+            ..DrainInfo::default()
+        };
+        drain.set_state(DrainState::Draining);
+        let kept = Terms::of(Some(&drain), None, None);
+        assert!(kept.mark_gone && kept.max_grace_period == Some(Duration::from_millis(1)));
+        let changed = Terms::of(Some(&drain), Some(Duration::ZERO), Some(false));
+        assert!(!changed.mark_gone && changed.max_grace_period == Some(Duration::ZERO));
+        drain.set_state(DrainState::Drained);
+        assert_eq!(
+            Terms::of(Some(&drain), None, None),
+            Terms::of(None, None, None)
+        );
     }
 }
