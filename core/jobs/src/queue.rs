@@ -24,7 +24,6 @@ pub enum Order {
 /// The policy of the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[schemars(rename = "QueuePolicy")]
 pub struct Rules {
     pub order: Order,
     /// Whether later jobs may pass one that waits, if they do not delay it.

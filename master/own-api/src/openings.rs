@@ -96,7 +96,14 @@ pub(crate) async fn open(
 ) -> Answer<Json<ChangedOpening>> {
     let new = body.expecting(r#"{"source": "10.1.0.0/16", "purposes": ["mesos-agents"]}"#)?;
     let source = parse(&new.source)?;
-    let principal = new.principal.unwrap_or_default();
+    let before = Arc::clone(console.published.registry().openings());
+    // Only this purpose may omit the principal. Repeating its opening must not remove one.
+    let is_repeated = |it: &caprock_model::opening::Opening<'_>| {
+        *it.source == source && it.purpose == Purpose::MesosAgents && new.purposes == [it.purpose]
+    };
+    let earlier = before.iter().find(is_repeated).and_then(|it| it.principal);
+    let principal = new.principal.as_deref().or(earlier);
+    let principal = principal.unwrap_or_default().to_owned();
     if caprock_tls::is_master_principal(&principal) {
         let text = "An opening cannot give the rights of a master: choose another principal";
         return Err(Box::new(reply::bad_request(text)));
@@ -107,7 +114,7 @@ pub(crate) async fn open(
         principal,
         close: false,
     };
-    let mut after = Openings::clone(console.published.registry().openings());
+    let mut after = Openings::clone(&before);
     after.apply(&call).map_err(|it| reply::bad_request(it.0))?;
     let changed = ChangedOpening {
         warnings: warnings(&console, &source, &new.purposes, &call.principal),

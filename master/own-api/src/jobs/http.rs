@@ -20,7 +20,7 @@ use caprock_job_runner::Refusal;
 use caprock_job_runner::access::{Edit, Guarded, Rejection};
 use caprock_jobs::api::{Precondition, Unmet};
 use caprock_jobs::view::Queue;
-use caprock_jobs::{JobId, Rules};
+use caprock_jobs::{JobId, Order, Rules};
 use caprock_master_access::{Caller, Selection};
 use caprock_master_driver::jobs::{LastKnown, Trace};
 use caprock_master_state::audit::Requester;
@@ -40,6 +40,15 @@ use crate::api::{
 
 const NOT_READY: &str = "The job runner is not ready because there is no leader, or the leader has \
                          just changed: try again";
+
+/// The policy of the queue. A change keeps the fields that it omits.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "QueuePolicy")]
+pub(crate) struct PolicyChange {
+    order: Option<Order>,
+    /// Whether later jobs may pass one that waits, if they do not delay it.
+    backfill: Option<bool>,
+}
 
 type Changed<T> = Result<(Vec<Audited>, T), Rejection>;
 
@@ -119,10 +128,19 @@ impl Request {
         Ok(Json::of(&self.ask(|jobs, _| Ok(jobs.queue())).await?))
     }
 
-    pub async fn set_policy(self, _: Query<NoQuery>, body: Body<Rules>) -> Answer<Json<Queue>> {
-        let rules = body.expecting(r#"{"order": "sjf", "backfill": true}"#)?;
-        let text = format!("set the policy {}", serde_json::json!(rules));
+    pub async fn set_policy(
+        self,
+        _: Query<NoQuery>,
+        body: Body<PolicyChange>,
+    ) -> Answer<Json<Queue>> {
+        let change = body.expecting(r#"{"order": "sjf", "backfill": true}"#)?;
         let set = self.change(move |jobs, _| {
+            let before = jobs.queue().rules;
+            let rules = Rules {
+                order: change.order.unwrap_or(before.order),
+                backfill: change.backfill.unwrap_or(before.backfill),
+            };
+            let text = format!("set the policy {}", serde_json::json!(rules));
             jobs.set_rules(rules)?;
             Ok((vec![Audited::Other(text)], jobs.queue()))
         });
