@@ -179,6 +179,12 @@ async fn member_learns_who_has_the_gpus_and_what_fills_the_disk() -> Result<()> 
             .await?;
         ensure!(!text.contains("blog") && !text.contains("rank"), "{text}");
     }
+    let script = "set -e; caprock cluster open 192.0.2.1 --for mesos-agents --as nodes
+        caprock cluster open 192.0.2.1 --for mesos-agents";
+    cluster.output(script).await?;
+    cluster.prints("caprock cluster openings", "nodes").await?;
+    let script = r#"caprock settings set acls '{"run_tasks": []}'"#;
+    cluster.fails(script, "neither 'role_bindings'").await?;
     cluster.output("caprock weight set spark 2").await?;
     for (role, warns) in [("shpo", true), ("blog", false), ("spark", false)] {
         let script = format!("caprock quota set {role} --limits gpus:8");
