@@ -66,6 +66,28 @@ async fn dns_starts_once_its_port_is_free_and_follows_its_settings() -> Result<(
 }
 
 #[tokio::test]
+async fn setting_outlasts_its_flag_with_a_warning_until_the_tasks_have_finished() -> Result<()> {
+    let flag = "--tls-extra-names=lb.example";
+    let mut cluster = Cluster::start_with(1, 1, &[flag]).await?;
+    succeeds(&cluster, "job submit --name idle --command sleep${IFS}999").await;
+    shows(&cluster, "task list", "TASK_RUNNING").await;
+    let master = &mut cluster.masters[0];
+    master.stop().await;
+    master.spec.arguments.retain(|it| it != flag);
+    master.start_again()?;
+    shows(&cluster, "status -o json", "setting_kept").await;
+    shows(&cluster, "settings show tls-extra-names", "lb.example").await;
+    succeeds(&cluster, "job cancel idle").await;
+    shows(
+        &cluster,
+        "settings show tls-extra-names -o json",
+        "\"default\"",
+    )
+    .await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn new_team_runs_jobs_after_root_submissions_has_changed() -> Result<()> {
     let cluster = SecureCluster::start("127.0.0.1", &["a"], &[]).await?;
     let run = "caprock job submit --command true --user nobody --wait";
