@@ -15,6 +15,7 @@ use caprock_model::owner::RunOwner;
 use caprock_tls::{Peer, is_master_principal};
 use http::{Extensions, HeaderMap, StatusCode};
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 
 use super::Refusal;
 use super::on_behalf::Proxied;
@@ -23,6 +24,10 @@ use crate::acl::{Acls, Viewer};
 use crate::auth::{Authenticator, Caller};
 use crate::cluster_rules::RuleFollower;
 use crate::passwords::Proved;
+
+/// How long a caller whom the cluster does not know waits for the teams. It is in none, so they
+/// only tell which roles to hide, and the agent must stay readable while the masters are down.
+const ROLES_TIMEOUT: Duration = Duration::from_millis(500);
 
 const NO_RULES: &str = "this agent has not received the ACLs of the cluster from a master yet; try \
     again later";
@@ -129,10 +134,11 @@ impl Permission {
             Box::pin(this.add_cluster(name, is_checked)).await?;
         }
         if this.layers.iter().any(|it| it.rules.is_undecided()) {
-            let fetched = Box::pin(this.fetch_teams()).await;
-            // A caller whom the cluster does not know is in no team, so it need not wait.
+            let teams = Box::pin(this.fetch_teams());
             if !is_local && this.member().is_some() {
-                fetched?;
+                teams.await?;
+            } else if !matches!(timeout(ROLES_TIMEOUT, teams).await, Ok(Ok(_))) {
+                tracing::debug!("answering a caller that is in no team without the teams' roles");
             }
         }
         Ok((caller, this))

@@ -193,15 +193,20 @@ impl Caller {
             }
             _ => self.require(Action::ManageTeams, None)?,
         }
-        // Otherwise the admin of any team could take the rights of a framework or an operator.
-        if let Some(Change::PutMember(member)) = &call.change
+        // A membership decides whether an undecided file applies to a principal. The admin of any
+        // team could otherwise take the rights of an operator, and a member gain them by leaving.
+        let changes_reach = match &call.change {
+            Some(Change::PutMember(it)) => !self.rules().is_in_other_team(Some(&it.principal)),
+            other => matches!(other, Some(Change::RemoveMember(_))),
+        };
+        if changes_reach
             && self.rules().is_undecided()
             && team::stored(name).is_some()
-            && !self.rules().is_in_other_team(Some(&member.principal))
             && !self.allows(Action::ManageTeams, None)
         {
-            let text = "A new member would lose the rights that the ACL file gives it: ask an \
-                        administrator to add 'role_bindings' or 'permissive' to that file";
+            let text = "The ACL file has neither 'role_bindings' nor 'permissive', so it gives \
+                        its rights to every login that is in no team: ask an administrator to add \
+                        one of them, or to change this member";
             return Err(forbidden(text.to_owned()));
         }
         Ok(self.approved(call))

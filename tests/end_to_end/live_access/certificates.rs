@@ -76,3 +76,38 @@ async fn certificate_users_enter_their_teams_tasks_until_they_are_removed() -> R
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn acl_file_without_a_default_keeps_teams_and_their_members_apart() -> Result<()> {
+    let mut cluster = SecureCluster::start("127.0.0.1", &[], &["--acls={}"]).await?;
+    cluster.start_agent("node-a", &["--acls={}"])?;
+    let script = r#"set -e; caprock team create shop --users $ME; caprock team add shop cara
+        for name in cara dave; do
+            caprock token create --role operator --name $name > $name.token
+            export XDG_CONFIG_HOME=$PWD/$name CAPROCK_MASTERS=$MASTERS
+            caprock login --join-token-file $name.token
+            caprock job submit --wait --name of-$name --user $ME --command "echo $name wrote"
+            export XDG_CONFIG_HOME=$ADMIN
+        done"#;
+    let script = format!("ADMIN=$XDG_CONFIG_HOME; {script}");
+    cluster.output(&script).await?;
+    let agent = cluster.agents[0].address();
+    for (name, other) in [("cara", "of-dave@default"), ("dave", "of-cara@shop")] {
+        let by = format!("export XDG_CONFIG_HOME=$PWD/{name} CAPROCK_MASTERS=$MASTERS");
+        let script = format!("{by}; caprock job logs of-{name} && ! caprock job logs {other}");
+        cluster.prints(&script, &format!("{name} wrote")).await?;
+        let script = format!(
+            "curl -qsk --noproxy '*' --cert $(find {name} -name identity.pem) \
+             https://{agent}/state | grep -oE 'of-(cara|dave)' | sort -u"
+        );
+        assert_eq!(cluster.output(&script).await?.trim(), format!("of-{name}"));
+    }
+    // Outside her team, the file would make her an administrator.
+    let leaves = "export XDG_CONFIG_HOME=$PWD/cara CAPROCK_MASTERS=$MASTERS; \
+                  ! caprock team remove shop cara 2>&1";
+    cluster.prints(leaves, "login that is in no team").await?;
+    for warning in ["the ACL file has neither", "such as node-a, has neither"] {
+        cluster.until("caprock status; true", warning).await;
+    }
+    Ok(())
+}
