@@ -161,10 +161,9 @@ pub struct Jobs {
 impl Jobs {
     /// Returns whether there is work that needs a subscription.
     pub fn is_busy(&self) -> bool {
-        let is_idle = |job: &Job| job.is_scheduled() && job.phase == Phase::Active;
         !self.live.is_empty()
             || !self.queue.ready.is_empty()
-            || !self.jobs.unfinished().all(is_idle)
+            || !self.jobs.has_only_idle_schedules()
     }
 
     /// Returns the numbers of waiting and of running tasks.

@@ -56,6 +56,7 @@ impl Registry {
         faults.0.extend(idempotency.check(limits.idempotency_keys));
         faults.0.extend(self.maintenance.check());
         faults.0.extend(self.pki.check());
+        faults.0.extend(self.check_secret_keys());
         for (id, _) in removed_agents.iter() {
             faults.check(self.agent(id).is_none(), || {
                 format!("agent {id}: both removed and registered")

@@ -1,7 +1,7 @@
 //! The cluster's CAs, join tokens and issued certificates. It holds no secrets: private keys are
 //! sealed, and only the hash of a token's secret is stored.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use caprock_model::{AgentId, Millis};
@@ -25,6 +25,14 @@ pub struct PkiState {
     certificates: Map<CertificateKey, Arc<CertificateRecord>>,
     /// The serial numbers of revoked certificates, derived from the certificate records.
     revoked: Map<Bytes, ()>,
+    summary: OnceLock<Summary>,
+}
+
+/// What periodic checks ask about all tokens and certificates. It is computed once for each change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Summary {
+    last_use: Option<Millis>,
+    has_reusable_tokens: bool,
 }
 
 impl PkiState {
@@ -80,6 +88,33 @@ impl PkiState {
     /// Returns the serial numbers of revoked certificates that have not expired.
     pub fn revoked(&self) -> impl Iterator<Item = &Bytes> {
         self.revoked.keys()
+    }
+
+    /// Returns whether a token is valid, or a certificate that is not a master's.
+    pub fn is_used_at(&self, now: Millis) -> bool {
+        self.summary().last_use > Some(now)
+    }
+
+    /// Returns whether any token, valid or not, admits several masters.
+    pub fn has_reusable_tokens(&self) -> bool {
+        self.summary().has_reusable_tokens
+    }
+
+    fn summary(&self) -> &Summary {
+        self.summary.get_or_init(|| self.summarize())
+    }
+
+    fn summarize(&self) -> Summary {
+        let issued = self.certificates();
+        let issued =
+            issued.filter(|it| it.role() != IdentityRole::Master && it.revoked_ms.is_none());
+        let ends = issued
+            .map(|it| it.ends_ms)
+            .chain(self.tokens().map(|it| it.ends_ms));
+        Summary {
+            last_use: ends.max().map(Millis),
+            has_reusable_tokens: self.tokens().any(|it| is_reusable(it)),
+        }
     }
 
     pub(crate) fn put_token(&mut self, token: JoinTokenRecord) {
@@ -175,6 +210,9 @@ impl PkiState {
 
     /// Checks the invariants, and describes a violation.
     pub(crate) fn check(&self) -> Option<String> {
+        if *self.summary() != self.summarize() {
+            return Some("certificates: the summary is outdated".to_owned());
+        }
         let signing = |record: &&AuthorityRecord| record.trusted_until_ms.is_none();
         let one_signs = self.authorities.iter().filter(signing).count() == 1
             && self.authorities.last().as_ref().is_some_and(signing);
@@ -218,6 +256,13 @@ impl Registry {
         &self.pki
     }
 
+    /// Returns them for a change. Every change must begin here.
+    pub(crate) fn pki_mut(&mut self) -> &mut PkiState {
+        let pki = Arc::make_mut(&mut self.pki);
+        pki.summary.take();
+        pki
+    }
+
     /// Makes this the only CA, and drops all certificates and join tokens, which belong to the
     /// previous CAs. An offline restore uses this.
     pub fn reset_identities(&mut self, authority: AuthorityRecord) {
@@ -235,7 +280,7 @@ impl Registry {
         let own: Vec<_> = own.cloned().collect();
         let is_revoked = !own.is_empty() && own.iter().all(|it| it.revoked_ms.is_some());
         if is_revoked {
-            Arc::make_mut(&mut self.pki).forget_certificates(own);
+            self.pki_mut().forget_certificates(own);
         }
     }
 
@@ -271,7 +316,7 @@ impl Registry {
             })
             .collect();
         if !revoked.is_empty() {
-            let pki = Arc::make_mut(&mut self.pki);
+            let pki = self.pki_mut();
             for record in revoked {
                 pki.put_certificate(record);
             }

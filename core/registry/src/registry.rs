@@ -22,7 +22,7 @@ use crate::quarantine::Quarantine;
 use crate::quota::Quota;
 use crate::removed::{RemovedAgent, RemovedAgents};
 use crate::revoked_users::RevokedUsers;
-use crate::secrets::Secrets;
+use crate::secrets::{KeyIndex, Secrets};
 use crate::upgrade::{self, Unsupported};
 use crate::{Agent, FORMAT, Framework, History, Limits, LogIndex, Map, Task, apply};
 
@@ -51,6 +51,7 @@ pub struct Registry {
     pub(crate) weights: Map<Role, f64>,
     pub(crate) jobs: JobRecords,
     pub(crate) secrets: Secrets,
+    pub(crate) secret_keys: KeyIndex,
     pub(crate) settings: Arc<SettingsRecord>,
     pub(crate) openings: Arc<Openings>,
     pub(crate) teams: Arc<Teams>,
@@ -94,6 +95,7 @@ impl Registry {
             weights: Map::new_sync(),
             jobs: JobRecords::new_sync(),
             secrets: Secrets::new_sync(),
+            secret_keys: KeyIndex::default(),
             settings: Arc::default(),
             openings: Arc::default(),
             teams: Arc::default(),

@@ -45,7 +45,7 @@ impl Registry {
     pub fn drop_encrypted_setting(&mut self, name: &str) {
         let settings = Arc::make_mut(&mut self.settings);
         settings.encrypted.retain(|it| it != name);
-        self.secrets.remove_mut(secret_name(name).as_str());
+        self.remove_secret(&secret_name(name));
     }
 
     /// Makes the masters of a restored cluster new ones, although they may have the IDs of the lost
@@ -69,7 +69,7 @@ impl Registry {
         let previous = std::mem::replace(&mut self.settings, Arc::new(next.clone()));
         for name in &previous.encrypted {
             if !next.encrypted.contains(name) {
-                self.secrets.remove_mut(secret_name(name).as_str());
+                self.remove_secret(&secret_name(name));
             }
         }
         for secret in &change.sealed {

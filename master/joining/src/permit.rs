@@ -29,7 +29,7 @@ pub(crate) struct Permit {
 /// evicted, and may return.
 pub(crate) fn reusable_tokens(logged: &PkiState) -> Vec<JoinTokenRecord> {
     // Most clusters have none, and need not check any CA.
-    if !logged.tokens().any(|it| is_reusable(it)) {
+    if !logged.has_reusable_tokens() {
         return Vec::new();
     }
     let valid = tokens::valid(logged).into_iter();

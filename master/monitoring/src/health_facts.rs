@@ -18,7 +18,7 @@ use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events::alarms::differing_states;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
-use caprock_model::{Confinement, team};
+use caprock_model::{Confinement, DurationMs, team};
 use caprock_process::clock;
 use caprock_proto::caprock::admin::{QuorumStatusRequest, QuorumStatusResponse};
 use caprock_raft_store::{Finding, NotReady};
@@ -188,7 +188,8 @@ impl HealthSources {
             if is_first && self.has_many_jobs() {
                 tokio::time::sleep(JOBS_DELAY).await;
             }
-            let listed = self.jobs.services_and_failures();
+            let since = clock::wall() - DurationMs(caprock_health::RECENT_MS);
+            let listed = self.jobs.services_and_failures(since);
             let listed = tokio::time::timeout(SAMPLE_INTERVAL, listed).await;
             troubled_jobs = listed.ok().flatten().map(|mut jobs| {
                 jobs.retain(|job| is_troubled(job, clock::wall().0));

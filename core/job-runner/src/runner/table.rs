@@ -6,19 +6,21 @@
 //!
 //! A clone shares the jobs with the original until they change, which keeps a reader's copy cheap.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::{self, RangeBounds};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use caprock_jobs::record::Key;
 use caprock_jobs::{Index, JobId};
+use caprock_model::Millis;
 use caprock_model::job_task::JobTaskId;
 use rpds::RedBlackTreeSetSync;
 
 use super::Changed;
 use super::paged::Paged;
-use crate::job::{Job, Run};
+use super::view::may_be_troubled;
+use crate::job::{Job, Phase, Run};
 use crate::task::Place;
 
 #[derive(Clone, Default)]
@@ -37,10 +39,21 @@ pub(crate) struct JobTable {
     updatable: BTreeMap<String, JobId>,
     /// The tasks of lost services whose name another service has taken, each with that service.
     inherited: BTreeMap<String, JobId>,
+    surveys: Surveys,
+}
+
+/// What periodic checks ask about all jobs. An answer lasts until a job is added, removed or
+/// borrowed mutably, so that an idle leader visits no job.
+#[derive(Clone, Default)]
+struct Surveys {
+    has_only_idle_schedules: OnceLock<bool>,
+    /// The jobs that may be troubled, after the times at which they have failed, in that order.
+    suspects: OnceLock<Arc<[(Millis, JobId)]>>,
 }
 
 impl JobTable {
     pub fn insert(&mut self, job: Job) {
+        self.surveys = Surveys::default();
         let (id, name) = (job.id, job.spec.qualified_name());
         self.keys.insert_mut((job.key.clone(), id));
         self.names.insert_mut((name.clone(), id));
@@ -59,6 +72,7 @@ impl JobTable {
     /// Removes a job, which must exist.
     #[track_caller]
     pub fn remove(&mut self, id: JobId) -> Job {
+        self.surveys = Surveys::default();
         let Some(job) = self.all.remove(id) else {
             missing_job(id)
         };
@@ -98,6 +112,7 @@ impl JobTable {
     }
 
     pub fn get_mut(&mut self, id: &JobId) -> Option<&mut Job> {
+        self.surveys = Surveys::default();
         let job = Arc::make_mut(self.all.get_mut(*id)?);
         if job.phase.is_finished() {
             self.open.insert(*id, ());
@@ -166,6 +181,35 @@ impl JobTable {
     /// Returns the unfinished jobs, at a cost that does not grow with the history.
     pub fn unfinished(&self) -> impl Iterator<Item = &Job> {
         self.unfinished_in(..)
+    }
+
+    /// Returns whether every unfinished job is a schedule that waits for its next start.
+    pub fn has_only_idle_schedules(&self) -> bool {
+        let is_idle = |job: &Job| job.is_scheduled() && job.phase == Phase::Active;
+        let known = &self.surveys.has_only_idle_schedules;
+        *known.get_or_init(|| self.unfinished().all(is_idle))
+    }
+
+    /// Returns the jobs that may be troubled by ID, except those that have failed before `since`.
+    pub fn suspects(&self, since: Millis) -> impl Iterator<Item = &Job> {
+        let all = self.surveys.suspects.get_or_init(|| {
+            let failed_at = |job: &Job| job.ended_at.filter(|_| job.phase == Phase::Failed);
+            let entry = |job: &Job| (failed_at(job).unwrap_or(Millis(i64::MAX)), job.id);
+            let jobs = self.values().filter(|job| may_be_troubled(job));
+            let mut entries = Vec::from_iter(jobs.map(entry));
+            entries.sort_unstable();
+            entries.into()
+        });
+        let recent = &all[all.partition_point(|(at, _)| *at < since)..];
+        let ids = BTreeSet::from_iter(recent.iter().map(|(_, id)| *id));
+        ids.into_iter().map(|id| &self[&id])
+    }
+
+    /// Returns whether both surveys would be answered without a visit to any job.
+    #[cfg(test)]
+    pub fn has_surveys(&self) -> bool {
+        self.surveys.has_only_idle_schedules.get().is_some()
+            && self.surveys.suspects.get().is_some()
     }
 
     pub fn unfinished_in(&self, ids: impl RangeBounds<JobId>) -> impl Iterator<Item = &Job> {

@@ -19,6 +19,7 @@ use caprock_jobs::view::{
     VersionState, VersionSummary,
 };
 use caprock_jobs::{Index, JobId};
+use caprock_model::Millis;
 use caprock_registry::readiness;
 
 use crate::job::{Job, Kind, Live, Outcome, Phase, Readiness, Run, Version};
@@ -60,11 +61,10 @@ impl Jobs {
         summaries(jobs.filter(|job| is_visible(&job.spec)), explainer)
     }
 
-    /// Returns the unfinished services, the stalled schedules and the failed jobs. Unlike
-    /// [`Jobs::list`], it does not explain a long queue.
-    pub fn services_and_failures(&self) -> Vec<Summary> {
-        let jobs = self.jobs.values().filter(|job| may_be_troubled(job));
-        summaries(jobs, &Explainer::new(self))
+    /// Returns the unfinished services, the stalled schedules and the jobs that have failed since
+    /// this time. Unlike [`Jobs::list`], it does not explain a long queue.
+    pub fn services_and_failures(&self, since: Millis) -> Vec<Summary> {
+        summaries(self.jobs.suspects(since), &Explainer::new(self))
     }
 
     pub(crate) fn census_for(
@@ -185,7 +185,7 @@ impl Jobs {
     }
 }
 
-fn may_be_troubled(job: &Job) -> bool {
+pub(super) fn may_be_troubled(job: &Job) -> bool {
     (job.phase == Phase::Failed && job.expired.is_none())
         || (job.is_service() && !job.phase.is_finished())
         || job.skipped_runs().is_some()

@@ -34,7 +34,7 @@ pub(super) fn replace(
         let text = "the last authority, and no other, has to be the one that signs".to_owned();
         return Err(Rejection::Malformed(text));
     }
-    let pki = Arc::make_mut(&mut registry.pki);
+    let pki = registry.pki_mut();
     pki.generation += 1;
     pki.authorities = replace.authorities.clone().into();
     Ok(Outcome::Applied)
@@ -51,7 +51,7 @@ pub(super) fn create_token(
     if !complete || token.role() == IdentityRole::UnknownRole {
         return Err(Rejection::Malformed("incomplete join token".to_owned()));
     }
-    let pki = Arc::make_mut(&mut registry.pki);
+    let pki = registry.pki_mut();
     pki.forget_ended(now - REMEMBERED);
     pki.put_token(token);
     Ok(Outcome::Applied)
@@ -107,7 +107,7 @@ pub(super) fn claim_token(
         token.claimant = claimant;
         token.member_id = member_id;
     }
-    Arc::make_mut(&mut registry.pki).put_token(token);
+    registry.pki_mut().put_token(token);
     Ok(Outcome::Applied)
 }
 
@@ -116,7 +116,7 @@ pub(super) fn revoke_token(
     registry: &mut Registry,
     revoke: &RevokeJoinToken,
 ) -> Result<Outcome, Rejection> {
-    let pki = Arc::make_mut(&mut registry.pki);
+    let pki = registry.pki_mut();
     match pki.tokens.remove_mut(revoke.id.as_str()) {
         true => Ok(Outcome::Applied),
         false => Err(Rejection::UnknownToken),
@@ -141,7 +141,7 @@ pub(super) fn issue(
         true => check_not_revoked(registry, &record).map(|()| None)?,
         false => use_token(registry, now, &record)?,
     };
-    let pki = Arc::make_mut(&mut registry.pki);
+    let pki = registry.pki_mut();
     if let Some(token) = token {
         pki.put_token(token);
     }

@@ -23,7 +23,7 @@ pub(super) fn put(
 }
 
 pub(super) fn delete(registry: &mut Registry, delete: &DeleteSecret) -> Result<Outcome, Rejection> {
-    match registry.secrets.remove_mut(delete.name.as_str()) {
+    match registry.remove_secret(&delete.name) {
         true => Ok(Outcome::Applied),
         false => Err(Rejection::UnknownSecret(delete.name.clone())),
     }
@@ -48,6 +48,7 @@ pub(super) fn reseal(registry: &mut Registry, moment: Moment, reseal: &ResealSec
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use caprock_proto::caprock::registry::entry::Command;
 
     use super::*;
@@ -65,6 +66,48 @@ mod tests {
     fn delete(name: &str) -> Command {
         let name = name.to_owned();
         Command::DeleteSecret(DeleteSecret { name })
+    }
+
+    #[test]
+    fn index_of_the_keys_follows_every_change() {
+        let record = |name: &str, key: &'static str| SecretRecord {
+            name: name.to_owned(),
+            key_id: key.into(),
+            ..SecretRecord::default()
+        };
+        let put = |name, key| {
+            let secret = Some(record(name, key));
+            Command::PutSecret(PutSecret { secret })
+        };
+        let mut cluster = Cluster::new();
+        let expect = |cluster: &Cluster, counts: &[(&str, usize)], latest: Option<&str>| {
+            let restored = Registry::restore(cluster.registry.chunks()).unwrap();
+            for registry in [&cluster.registry, &restored] {
+                let text = |id: &Bytes| String::from_utf8(id.to_vec()).unwrap();
+                let count = |id: &Bytes| (text(id), registry.count_secrets_with_key(id));
+                let found = Vec::from_iter(registry.secret_key_ids().iter().map(count));
+                let found = Vec::from_iter(found.iter().map(|(id, count)| (id.as_str(), *count)));
+                assert_eq!(found, counts);
+                assert_eq!(registry.latest_secret_key_id().map(text).as_deref(), latest);
+            }
+        };
+        expect(&cluster, &[], None);
+        for (name, key) in [("x/b", "k1"), ("y", "k1"), ("a", "k2")] {
+            cluster.done(put(name, key));
+        }
+        expect(&cluster, &[("k1", 2), ("k2", 1)], Some("k2"));
+        assert_eq!(cluster.registry.secrets_under("x/").count(), 1);
+        cluster.done(put("a", "k1"));
+        expect(&cluster, &[("k1", 3)], Some("k1"));
+        let index = cluster.registry.secret("x/b").unwrap().index;
+        let secrets = vec![SecretRecord {
+            index,
+            ..record("x/b", "k3")
+        }];
+        cluster.done(Command::ResealSecrets(ResealSecrets { secrets }));
+        expect(&cluster, &[("k1", 2), ("k3", 1)], Some("k3"));
+        cluster.done(delete("x/b"));
+        expect(&cluster, &[("k1", 2)], Some("k1"));
     }
 
     #[test]

@@ -150,7 +150,7 @@ impl Restorer {
             Chunk::EndedTokens(record) => self.registry.put_ended_tokens(record.clone()),
             Chunk::Job(record) => self.registry.put_job_record(record),
             Chunk::Authorities(_) | Chunk::JoinToken(_) | Chunk::Certificate(_) => {
-                Arc::make_mut(&mut self.registry.pki).add_record(chunk);
+                self.registry.pki_mut().add_record(chunk);
             }
         }
         Ok(())

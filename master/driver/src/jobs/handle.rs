@@ -249,9 +249,10 @@ impl JobsHandle {
         self.read(Jobs::environments).await
     }
 
-    /// Returns the services and the failed jobs of all teams, for the cluster's own verdict.
-    pub async fn services_and_failures(&self) -> Option<Vec<Summary>> {
-        self.read(Jobs::services_and_failures).await
+    /// Returns the services and the recent failures of all teams, for the cluster's own verdict.
+    pub async fn services_and_failures(&self, since: Millis) -> Option<Vec<Summary>> {
+        self.read(move |jobs| jobs.services_and_failures(since))
+            .await
     }
 
     /// Records an upload whose chunks are durable, or renews it. Like the other requests of the

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use caprock_master_state::published::Published;
 use caprock_pki::UnlockKey;
 use caprock_process::clock;
-use caprock_proto::caprock::registry::IdentityRole;
 use caprock_raft_store::{HeldKeys, Key, KeyId, KeySource, Purpose};
 use caprock_tls::{Mode, Tls};
 
@@ -60,13 +59,8 @@ impl Needs {
 
     /// Masters create a CA by default, and use it among themselves if they can.
     fn is_ca_used(&self) -> bool {
-        let (registry, now) = (self.published.registry(), clock::wall().0);
-        let (mut tokens, mut issued) = (registry.pki().tokens(), registry.pki().certificates());
         (self.manages_certificates && self.tls.mode() == Mode::Require)
-            || tokens.any(|it| it.ends_ms > now)
-            || issued.any(|it| {
-                it.role() != IdentityRole::Master && it.revoked_ms.is_none() && it.ends_ms > now
-            })
+            || self.published.registry().pki().is_used_at(clock::wall())
     }
 }
 

@@ -99,9 +99,7 @@ pub(super) async fn new_key(secrets: &SecretStore) -> Result<UnlockKey, SecretEr
 
 /// Returns the ID of the key that was used last.
 pub(super) fn latest_key_id(secrets: &SecretStore) -> Option<Bytes> {
-    let registry = secrets.published.registry();
-    let latest = registry.secrets().max_by_key(|secret| secret.index);
-    Some(latest?.key_id.clone())
+    secrets.published.registry().latest_secret_key_id().cloned()
 }
 
 /// Returns the key for new ciphertext, which a majority has: the one that was used last, until all

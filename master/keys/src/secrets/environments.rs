@@ -11,10 +11,10 @@ use caprock_job_runner::access::owns_environment;
 use caprock_jobs::Spec;
 use caprock_jobs::spec::slurm::{ENVIRONMENT_PREFIX, check_environment, environment_file};
 use caprock_master_state::machine::Leading;
-use caprock_master_state::secret_names::is_environment;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{DeleteSecret, PutSecret};
+use caprock_registry::LogIndex;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use tokio::sync::RwLockReadGuard;
@@ -110,32 +110,44 @@ async fn put(
     Ok(name)
 }
 
-/// Returns some of the environments that no job needs.
-async fn unused(secrets: &SecretStore, in_use: &InUse) -> Vec<String> {
+/// Returns some of the environments that no job needs, or `None` if that is not known.
+async fn unused(secrets: &SecretStore, in_use: &InUse) -> Option<Vec<String>> {
     let registry = secrets.published.registry_to_keep();
-    let names = registry.secrets().map(|it| &it.name);
-    let names: Vec<_> = names.filter(|it| is_environment(it)).collect();
+    let names = Vec::from_iter(
+        registry
+            .secrets_under(ENVIRONMENT_PREFIX)
+            .map(|it| &it.name),
+    );
     if names.is_empty() {
-        return Vec::new();
+        return Some(Vec::new());
     }
-    let Some(used) = in_use().await else {
-        return Vec::new();
-    };
+    let used = in_use().await?;
     let unused = names.into_iter().filter(|name| !used.contains(*name));
-    unused.take(DELETIONS_MAX).cloned().collect()
+    Some(unused.take(DELETIONS_MAX).cloned().collect())
 }
 
-/// Deletes unused environments, if this master is the leader.
+/// Deletes unused environments, if this master is the leader. The search visits every job, so it is
+/// skipped while the log stays at `clean_at`, where the last one has found nothing.
 pub(super) async fn delete_unused(
     secrets: &SecretStore,
     in_use: &InUse,
+    clean_at: &mut Option<LogIndex>,
 ) -> Result<(), SecretError> {
-    if !secrets.store.leads() || unused(secrets, in_use).await.is_empty() {
+    let applied = Some(secrets.published.registry().applied());
+    if !secrets.store.leads() || *clean_at == applied {
+        return Ok(());
+    }
+    let Some(found) = unused(secrets, in_use).await else {
+        return Ok(());
+    };
+    if found.is_empty() {
+        *clean_at = applied;
         return Ok(());
     }
     let _submitting = secrets.submitting.write().await;
     let _writing = secrets.keys.keyring.writing.lock().await;
-    let deletions = unused(secrets, in_use).await.into_iter().map(|name| {
+    let names = unused(secrets, in_use).await.unwrap_or_default();
+    let deletions = names.into_iter().map(|name| {
         let command = Command::DeleteSecret(DeleteSecret { name });
         propose(secrets, caprock_registry::entry(clock::now(), command))
     });

@@ -25,7 +25,7 @@ use caprock_master_access::Access;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::machine::RegistryStore;
 use caprock_master_state::published::Published;
-use caprock_master_state::secret_names::of_users;
+use caprock_master_state::secret_names::{ALGORITHMS, of_users, secret_name};
 use caprock_model::account::Work;
 use caprock_pki::IdentityError;
 use caprock_proto::caprock::registry::Entry;
@@ -81,10 +81,15 @@ pub fn count_unreadable(secrets: &SecretStore) -> u64 {
     let registry = secrets.published.registry_to_keep();
     let mut missing = registry.secret_key_ids();
     missing.retain(|id| cipher::find(secrets, id).is_none());
-    let settings = registry.encrypted_settings().map(|(_, secret)| secret);
-    let all = of_users(&registry).chain(settings);
-    let unreadable = all.filter(|it| missing.contains(&it.key_id));
-    unreadable.count() as u64
+    let all: usize = missing
+        .iter()
+        .map(|id| registry.count_secrets_with_key(id))
+        .sum();
+    // The leader replaces lost signing keys by itself.
+    let signing = ALGORITHMS
+        .into_iter()
+        .filter_map(|it| registry.secret(secret_name(it)));
+    (all - signing.filter(|it| missing.contains(&it.key_id)).count()) as u64
 }
 
 /// Returns whether a fingerprint is that of this value. A new leader may have to fetch its key.

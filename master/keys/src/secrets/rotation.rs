@@ -21,13 +21,14 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// Runs until the task is aborted.
 pub(crate) async fn keep(secrets: Arc<SecretStore>, in_use: InUse) {
     let mut warned_at: Option<Instant> = None;
+    let mut clean_at = None;
     let mut signing_keys = identity::Upkeep::default();
     loop {
         let is_ready = secrets.store.readiness().is_ok();
         // A member that is still replaying its log would act on keys that were replaced long ago.
         let maintained = async {
             let reconciled = reconcile(&secrets).await;
-            let reconciled = reconciled.and(delete_unused(&secrets, &in_use).await);
+            let reconciled = reconciled.and(delete_unused(&secrets, &in_use, &mut clean_at).await);
             reconciled.and(signing_keys.run(&secrets).await)
         };
         if is_ready

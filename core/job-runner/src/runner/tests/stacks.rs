@@ -4,6 +4,7 @@ use caprock_jobs::JobId;
 use caprock_jobs::deployment::DeploymentState::*;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::view::State;
+use caprock_model::Millis;
 
 use super::deployments::states;
 use super::rollouts::{deploy, web};
@@ -177,7 +178,13 @@ fn schedule_is_stalled_while_a_hung_run_makes_it_skip_others() {
         let mut world = World::new(&[8]);
         let id = world.submit("dump", "ok 90000", |it| it.schedule = Some(times.into()));
         let run = world.act(id, Action::Run).unwrap();
-        let stalled = |world: &World| world.jobs.services_and_failures().pop()?.skipped_runs;
+        let stalled = |world: &World| {
+            world
+                .jobs
+                .services_and_failures(Millis(0))
+                .pop()?
+                .skipped_runs
+        };
         world.run(1);
         for _ in 0..skips {
             assert_eq!(stalled(&world), None);

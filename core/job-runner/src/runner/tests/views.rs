@@ -4,7 +4,7 @@ use caprock_access::{Common, Rights};
 use caprock_jobs::spec::{Service, Span, Spec};
 use caprock_jobs::view::{Filter, State, Summary};
 use caprock_jobs::{Index, JobId};
-use caprock_model::{DurationMs, Resources};
+use caprock_model::{DurationMs, Millis, Resources};
 use caprock_registry::{Limits, Registry};
 
 use super::world::{World, spec};
@@ -139,6 +139,33 @@ fn list_examines_the_agents_once_for_all_roles_without_reservations() {
     assert!(reasons[1].starts_with("no agent has room"), "{reasons:?}");
     assert_eq!(reasons[2], reasons[0]);
     assert_eq!(explainer.samples.requests.get(), 2);
+}
+
+#[test]
+fn periodic_checks_visit_the_jobs_only_after_a_change() {
+    let mut world = World::new(&[2]);
+    let troubled = |world: &World, since| {
+        let jobs = world.jobs.services_and_failures(since);
+        Vec::from_iter(jobs.iter().map(|job| job.id))
+    };
+    let old = world.submit("old", "fail 1", |_| {});
+    world.submit("nightly", "ok 1", |it| {
+        it.schedule = Some("0 3 29 2 *".into());
+    });
+    world.run(5);
+    assert_eq!(troubled(&world, Millis(0)), [old]);
+    assert!(!world.jobs.is_busy());
+    world.run(5);
+    assert!(world.jobs.jobs.has_surveys());
+
+    let since = world.now;
+    let web = world.submit("web", "ok 900", |it| it.service = Some(Service::default()));
+    let new = world.submit("new", "fail 1", |_| {});
+    assert!(!world.jobs.jobs.has_only_idle_schedules());
+    assert_eq!(troubled(&world, since), [web]);
+    world.run(5);
+    assert_eq!(troubled(&world, since), [web, new]);
+    assert_eq!(troubled(&world, Millis(0)), [old, web, new]);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 use caprock_jobs::JobId;
 use caprock_jobs::spec::{Span, Spec};
 use caprock_jobs::view::State;
+use caprock_model::Millis;
 
 use super::rollouts::{deploy, web};
 use super::world::{World, host, spec};
@@ -66,7 +67,7 @@ fn single_writer_waits_until_its_agent_returns_or_is_gone() {
         wait_in_vain(&mut world);
         let reason = world.reason(id);
         assert!(reason.contains("'caprock agent gone a1'"), "{reason}");
-        let troubled = world.jobs.services_and_failures();
+        let troubled = world.jobs.services_and_failures(Millis(0));
         assert_eq!(troubled[0].awaited_agent.as_deref(), Some("a1"));
 
         let mut repaired = world.clone();
