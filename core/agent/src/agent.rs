@@ -229,6 +229,7 @@ impl Agent {
             } => self.invited(&cluster_id, &address),
             Input::FeaturesChecked(missing) => self.features_checked(missing),
             Input::AclsRead { is_undecided } => self.acls_read(is_undecided),
+            Input::GpusFound(offer) => self.gpus_found(offer),
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
             Input::VolumeTended(work, outcome) => self.volume_tended(&work, outcome),
             Input::LaunchSuspect(subject) => self.launch_suspect(subject),

@@ -117,6 +117,25 @@ impl Agent {
         }
     }
 
+    /// Sends a full report, because the agent's description has changed. A digest would not do: the
+    /// answer to an earlier request can arrive first, and the leader's request for the report would
+    /// then be ignored.
+    pub(crate) fn report_description(&mut self) {
+        let pause = self.config.registration_backoff_factor;
+        let (again_at, is_ready) = (self.after(pause), self.phase == Phase::Ready);
+        let Some(found) = self.attachment.as_mut().filter(|_| is_ready) else {
+            return;
+        };
+        found.state = State::Asked {
+            fully: true,
+            pause,
+            again_at,
+            exits: Vec::new(),
+        };
+        self.wake(again_at, TimerKey::Attach);
+        self.send_attach();
+    }
+
     /// Reports an executor's exit. If an attachment is in progress, the exit is sent once it
     /// completes.
     pub(crate) fn report_executor_exit(&mut self, exited: ExecutorExited) {
@@ -377,6 +396,10 @@ impl Agent {
         let listed = self.config.listed_host_paths.iter();
         let listed = listed.filter_map(|path| caprock_model::attribute::of_host_path(path));
         info.attributes.extend(listed);
+        let configured = &self.config.info.attributes;
+        let detected = self.config.detected_attributes.iter();
+        let detected = detected.filter(|it| configured.iter().all(|own| own.name != it.name));
+        info.attributes.extend(detected.cloned());
         info
     }
 

@@ -3,7 +3,7 @@
 use caprock_model::lending::Lending;
 use caprock_model::sizes::SizeLimits;
 use caprock_model::{AgentCapabilities, DurationMs, Name, Resources};
-use caprock_proto::mesos::v1::AgentInfo;
+use caprock_proto::mesos::v1::{AgentInfo, Attribute};
 
 /// The settings of the state machine. The I/O shell has additional ones.
 #[derive(Debug, Clone)]
@@ -13,6 +13,9 @@ pub struct Config {
     /// The directories that the members of teams may mount. They are reported as attributes, but
     /// are no part of `info`, so that a change is not a reconfiguration.
     pub listed_host_paths: Vec<String>,
+    /// The attributes that describe the machine's GPUs. They are no part of `info` either, and
+    /// yield to a configured attribute with the same name.
+    pub detected_attributes: Vec<Attribute>,
     /// The version reported to the masters.
     pub version: String,
     /// The `host:port` address of the agent's HTTP endpoint.
@@ -98,6 +101,7 @@ impl Config {
         Self {
             info,
             listed_host_paths: Vec::new(),
+            detected_attributes: Vec::new(),
             version: version.into(),
             address: address.into(),
             ip: "127.0.0.1".to_string(),

@@ -184,6 +184,8 @@ pub enum Input {
         /// Whether the file has neither `role_bindings` nor `permissive`.
         is_undecided: bool,
     },
+    /// The machine's GPUs have changed, for example because their driver has been loaded.
+    GpusFound(crate::gpus::Offer),
     /// The shell has listed the directories of persistent volumes in the work directory.
     VolumesFound(Vec<crate::Volume>),
     /// The shell has performed a step for a persistent volume.

@@ -23,7 +23,8 @@
 //! restarts, and [`view`] exposes it to readers. [`conditions`], `health` and `launch_probes` take
 //! an unhealthy agent out of service, [`collection`] chooses the sandboxes to delete, and
 //! [`shortage`] the task to stop. `results` holds a terminal status back until the task's results
-//! are stored, and `lists` runs the short tasks of a job one after another.
+//! are stored, and `lists` runs the short tasks of a job one after another. [`gpus`] decides
+//! which GPUs are offered, and how a task addresses them.
 
 pub mod checkpoint;
 pub mod collection;
@@ -31,6 +32,7 @@ pub mod conditions;
 pub mod config;
 pub mod effect;
 mod faults;
+pub mod gpus;
 pub mod input;
 pub mod job_check;
 pub mod recovery;

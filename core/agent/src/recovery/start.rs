@@ -190,14 +190,18 @@ impl Agent {
         self.recovered();
     }
 
-    /// The spelling of numbers is not stored, so that every release finds its attributes unchanged.
+    /// The spelling of numbers is not stored, and neither are GPUs that no flag asks for, so that
+    /// every release finds its description unchanged.
     fn info_to_store(&self) -> AgentInfo {
         let mut info = self.config.info.clone();
         info.attributes = attribute::as_in_mesos(&info.attributes);
+        if attribute::has_detected_gpus(&self.config.detected_attributes) {
+            info.resources.retain(|it| it.name != "gpus");
+        }
         info
     }
 
-    fn keep_info(&mut self) {
+    pub(crate) fn keep_info(&mut self) {
         let info = Some(self.info_to_store());
         if self.identity.info != info {
             self.identity.info = info;

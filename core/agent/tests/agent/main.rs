@@ -10,6 +10,7 @@ mod custom;
 mod drain;
 mod eviction;
 mod fence;
+mod gpus;
 mod health;
 mod in_sync;
 mod launch;
