@@ -345,6 +345,10 @@ async fn password_gives_the_same_rights_as_a_certificate() -> Result<()> {
         let script = "caprock login --data-dir master-1 --name ann --identity ann";
         let login = cluster.output(script).await?;
         ensure!(login.contains("has no rights") != is_admin, "{login}");
+        ensure!(
+            login.contains("ACLs do not make 'ann'") != is_admin,
+            "{login}"
+        );
         for login in ["$ANN", "--identity ann"] {
             let script = format!("caprock quorum status {login}");
             cluster.prints(&script, "leader").await?;
@@ -362,6 +366,12 @@ async fn password_gives_the_same_rights_as_a_certificate() -> Result<()> {
                 }
             }
         }
+        // A member of a team has some rights, but not those that a data directory promises.
+        let script = "caprock team create shop --users $ME && caprock team add shop eve && \
+                      caprock login --data-dir master-1 --name eve --identity eve";
+        let login = cluster.output(script).await?;
+        ensure!(login.contains("ACLs do not make 'eve'"), "{login}");
+        ensure!(!login.contains("has no rights"), "{login}");
         let script = "echo wrong > ann.secret; caprock quorum status $ANN";
         cluster
             .fails(script, "authentication as 'ann' failed")

@@ -11,7 +11,7 @@ use caprock_pki::client::{Proof, describe};
 use caprock_pki::{
     AnyToken, Applicant, CertificateDir, IdentityError, LocalCertificate, Masters, Request,
 };
-use caprock_proto::caprock::identity::RenewRequest;
+use caprock_proto::caprock::identity::{ListTokensRequest, RenewRequest};
 use caprock_tls::{Mode, Role, Tls};
 
 use crate::cli::LoginFlags;
@@ -106,11 +106,40 @@ fn with_certificate(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
         }
     }
     // The certificate is stored at this point, so a failed query must not fail the command.
-    let name = own.identity.id().to_owned();
-    if let Err(error) = operator::share_own(Some(own)).and_then(|()| report_rights(flags, &name)) {
+    if let Err(error) = report_certificate(flags, own) {
         eprintln!("warning: cannot check your rights: {error:#}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn report_certificate(flags: &LoginFlags, own: LocalCertificate) -> anyhow::Result<()> {
+    let name = own.identity.id().to_owned();
+    operator::share_own(Some(own))?;
+    let has_token = flags.join.join_token.is_some() || flags.join.join_token_file.is_some();
+    if flags.principal.is_none() && !has_token {
+        warn_unless_administrator(flags, &name)?;
+    }
+    report_rights(flags, &name)
+}
+
+/// A login from a master's data directory is meant for an administrator, but the masters appoint
+/// one only if they have no ACL file.
+fn warn_unless_administrator(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
+    let request = ListTokensRequest {};
+    let listed = operator::ask(&flags.target, &request, |mut client, request| async move {
+        client.list_tokens(request).await
+    });
+    match listed {
+        Err(error) if matches!(error.downcast_ref(), Some(IdentityError::Refused(_))) => {
+            eprintln!(
+                "warning: the cluster's ACLs do not make '{name}' an administrator, so this login \
+                 cannot create tokens. Give that name the role 'admin' in the setting 'acls', or \
+                 log in with the --name of an administrator"
+            );
+            Ok(())
+        }
+        listed => listed.map(drop),
+    }
 }
 
 /// Names the user's team, and warns if neither the ACLs nor a team give the user any rights.
