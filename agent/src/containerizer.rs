@@ -46,7 +46,7 @@ pub mod exec_session;
 mod exits;
 mod features;
 mod fetch;
-mod gpus;
+pub mod gpus;
 mod home;
 mod identity;
 mod image_collector;

@@ -17,6 +17,7 @@ mod command;
 mod error;
 mod fetch;
 mod fork_server;
+mod gpus;
 mod group;
 mod holder;
 mod inside;
@@ -63,6 +64,12 @@ pub const SESSION: &str = "--session";
 /// stdin, so that checks also work while the disk is full.
 pub const CHECK: &str = "--check";
 
+/// The first argument of a process that asks NVIDIA's driver: see [`crate::nvidia`].
+pub(crate) const GPUS: &str = "--gpus";
+
+/// Lets that process create the device nodes that CUDA needs.
+pub(crate) const CREATE_NODES: &str = "--create-nodes";
+
 /// The first argument of a process that creates a network namespace and mounts it on a file.
 pub(crate) const NETWORK_NAMESPACE: &str = "--network-namespace";
 
@@ -105,6 +112,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let outcome = match arguments.as_slice() {
         [word] if word == FETCH => fetch::run(),
+        [word] if word == GPUS => gpus::run(false),
+        [word, option] if word == GPUS && option == CREATE_NODES => gpus::run(true),
         [word] if word == TREES => return trees::run(),
         [word] if word == CHECK => return command::begin_check().report_to_session(),
         [word] if word == FORK_SERVER => fork_server::run(None),

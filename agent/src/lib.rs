@@ -14,7 +14,7 @@
 //! `master_link` and `http` are the network interfaces, guarded by `auth`, `passwords`, `acl`,
 //! `cluster_rules` and `access_link`;
 //! `containerizer` with [`launcher`], `container`, `fetcher`, `store`, `secrets` and `checks` runs
-//! the tasks; `monitor` measures the machine.
+//! the tasks; `monitor` measures the machine, and `nvidia` asks the driver of its GPUs.
 //!
 //! [`master_link`], [`inbox`], [`links`] and [`timers`] are also used by the simulated agents of
 //! `caprock-bench`, which are another shell around the same state machine.
@@ -52,6 +52,7 @@ mod mesos_work_dir;
 mod monitor;
 mod mounts;
 pub mod node;
+mod nvidia;
 mod passwords;
 mod processes;
 mod scheduling;

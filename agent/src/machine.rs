@@ -113,6 +113,11 @@ fn left_for_tasks(total: u64, for_host: u64) -> u64 {
     }
 }
 
+/// Returns whether no agent has run in a work directory, which need not exist.
+pub fn is_new_work_dir(work_dir: &Path) -> bool {
+    !work_dir.join("containers").exists() && !crate::mesos_work_dir::is_taken_over(work_dir)
+}
+
 /// Returns the name of this machine.
 pub fn hostname() -> String {
     let system = rustix::system::uname();

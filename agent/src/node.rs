@@ -2,6 +2,8 @@
 
 mod container_files;
 mod firewall;
+mod gpu_check;
+mod gpus;
 mod masters;
 mod settings;
 mod shutdown;
@@ -46,6 +48,7 @@ use crate::secrets::Resolver;
 use crate::signals::{Signal, Signals};
 use crate::{address, disk_reserve, libmesos, machine, mesos_work_dir};
 
+pub use gpu_check::{GpuCheck, check_gpus};
 pub use shutdown::stop_tasks;
 
 const CANNOT_PARTICIPATE: &str = "this agent cannot participate in the cluster";
@@ -80,7 +83,9 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         advertised = address::advertised(&config, &store) => advertised?,
         () = signals.stop_requested() => return Ok(()),
     };
+    gpus::mark_work_dir(&config, &store)?;
     let tools = find_tools(&mut config).await?;
+    let gpus = Box::pin(gpus::Watcher::start(&config, &tools.gpus)).await;
     let core = settings::core(&config, &advertised, &tools, &store)?;
     let resources = core.info.resources.clone();
 
@@ -145,6 +150,8 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let thread = driver.spawn(restored).context("cannot start the driver")?;
     containerizer.attach(survivors).await;
     start_monitor(&http, &resources, &mut tasks).await?;
+    let gpus = gpus.run(containerizer.clone(), inbox.clone());
+    tasks.spawn(supervise::essential("GPUs", gpus));
     report_acls(&http).await;
     http.recovered.store(true, Ordering::Release);
     libmesos::reconnect_all(&http)

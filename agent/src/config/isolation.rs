@@ -5,7 +5,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::{fmt, fs, io};
 
-use crate::mesos_work_dir;
+use crate::machine;
 
 /// The name that leaves CPU and memory limits to [`Isolation::resolve`].
 const AUTO: &str = "auto";
@@ -132,7 +132,7 @@ impl Isolation {
         can_limit: impl FnOnce() -> bool,
     ) -> io::Result<()> {
         let marker = work_dir.join(MARKER);
-        if !work_dir.join("containers").exists() && !mesos_work_dir::is_taken_over(work_dir) {
+        if machine::is_new_work_dir(work_dir) {
             fs::write(&marker, "")?;
         }
         if !self.names.split(',').any(|name| name == AUTO) {

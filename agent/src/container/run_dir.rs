@@ -12,6 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use caprock_agent_core::gpus::Meter;
 use caprock_model::exit::Consumption;
 use caprock_model::job_task::slurm::TMPDIR_PREFIX;
 use caprock_model::{Confinement, ContainerId, Millis};
@@ -78,6 +79,8 @@ pub const EARLIER_CPU: &str = "earlier-cpu.json";
 const AGE: &str = "age";
 /// The GPUs that are assigned to the container.
 pub const GPUS: &str = "gpus.json";
+/// What it has used of them. The agent measures that, not the launcher.
+pub const GPU_USE: &str = "gpu-use.json";
 /// The PID and IPC namespaces of a pod.
 pub const NAMESPACES: &str = "namespaces.json";
 /// The thread that holds the namespaces of a confined plain container.
@@ -329,10 +332,11 @@ impl RunDir {
 
     /// Returns what an exited container has used. Without a launcher, only its age is known.
     pub fn consumption(&self) -> Consumption {
-        Consumption {
+        let gpus: Meter = self.read_record(GPU_USE).unwrap_or_default();
+        gpus.complete(Consumption {
             ran_ms: self.read_record(AGE),
             ..self.read_record(CONSUMPTION).unwrap_or_default()
-        }
+        })
     }
 
     /// Removes a record, if it exists.

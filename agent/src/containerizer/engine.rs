@@ -154,9 +154,13 @@ impl Containerizer {
         added.push(options::option("cidfile", id_file.display().to_string()));
         if !options::selects_gpus(&docker.parameters) {
             let (devices, gpus) = (&description.gpus.devices, &self.settings().tools.gpus);
-            added.extend(options::gpus(devices, gpus.cdi_kind(), engine.is_podman()));
+            added.extend(options::gpus(
+                devices,
+                gpus.cdi_kind().as_deref(),
+                engine.is_podman(),
+            ));
             // CUDA images ask for all GPUs, and get them if NVIDIA's runtime is the default one.
-            if devices.is_empty() && gpus.are_offered() && config.confinement.has(Protection::Files)
+            if devices.is_empty() && gpus.are_guarded() && config.confinement.has(Protection::Files)
             {
                 added.push(options::option("env", "NVIDIA_VISIBLE_DEVICES=void".into()));
             }

@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 impl Containerizer {
     /// Passes the missing features to the state machine.
-    pub(super) async fn check_features(&self) {
+    pub async fn check_features(&self) {
         let this = self.clone();
         let check = move || missing(&this.settings().tools);
         // Awaiting the task fails only during shutdown.
@@ -52,7 +52,9 @@ fn missing(tools: &Tools) -> Vec<MissingFeature> {
     };
     let networks = tools.networks.as_ref().map(Networks::available);
     let unconfigured = Some("it does not have the job's network".to_owned());
+    let gpus = tools.gpus.survey().inventory.obstacle.clone();
     let all = [
+        (Kind::Gpus, gpus, Vec::new()),
         (Kind::Runtime, runtime, Vec::new()),
         (Kind::Docker, docker, Vec::new()),
         (Kind::Bridge, without_engine(bridge), Vec::new()),

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_images::{Images, Settings as ImageSettings};
-use caprock_model::Resources;
 use caprock_networks::{Networks, Settings as NetworkSettings};
 use caprock_runtime::{Defaults, Runtime};
 
 use super::cgroups::Groups;
 use super::error::SetupError;
-use super::gpus::Gpus;
+use super::gpus::{Gpus, policy as gpu_policy};
 use super::limits::Policy;
 use super::protections::{Gap, Protections};
 use crate::config::{AgentConfig, Containers, Launcher};
@@ -23,9 +22,6 @@ use crate::helpers::Helpers;
 use crate::launcher::NETWORK_NAMESPACE;
 use crate::logs::Rotation;
 use crate::volumes::host_paths::HostPaths;
-
-/// Bounds the list of device indexes that is derived from `--resources`.
-const GPUS_MAX: usize = 65_536;
 
 /// A feature, or the reason why it is unavailable.
 pub type Tool<T> = Result<T, Arc<SetupError>>;
@@ -176,24 +172,10 @@ fn fetcher_cache(config: &AgentConfig) -> Result<Option<Cache>, SetupError> {
 }
 
 fn gpus(config: &AgentConfig) -> Result<Gpus, SetupError> {
-    let given = config.resources.as_deref().unwrap_or_default();
-    let given = Resources::parse(given, &config.default_role);
-    let given = given.map_err(SetupError::Resources)?;
-    let given = given
-        .to_protos()
-        .into_iter()
-        .filter(|one| one.name == "gpus");
-    let count: f64 = given
-        .filter_map(|one| one.scalar)
-        .map(|one| one.value)
-        .sum();
+    let policy = gpu_policy::of(config).map_err(SetupError::Resources)?;
     let spec_dirs = config.containers.cdi_spec_dirs.clone();
     let containers_dir = config.work_dir.join("containers");
-    let (count, offers_all) = (
-        (count as usize).min(GPUS_MAX),
-        config.containers.isolation.gpu,
-    );
-    Gpus::open(spec_dirs, count, offers_all, containers_dir).map_err(SetupError::Gpus)
+    Gpus::open(policy, spec_dirs, containers_dir).map_err(SetupError::Gpus)
 }
 
 fn disk_policy(settings: &Containers) -> Result<DiskPolicy, SetupError> {

@@ -1,5 +1,6 @@
 //! Per-container usage metrics for Prometheus.
 
+use caprock_agent_core::gpus;
 use caprock_agent_core::view::AgentView;
 use caprock_auth::acl::Action::ViewContainers;
 use caprock_cgroups::Usage;
@@ -8,7 +9,7 @@ use caprock_process::metrics::{Family, Values};
 use super::{Context, containers};
 
 /// A metric of containers. It is omitted if the host does not measure it.
-type Metric = (Family, fn(&Usage) -> Option<f64>);
+type Metric<T = Usage> = (Family, fn(&T) -> Option<f64>);
 
 static COUNTERS: [Metric; 4] = [
     (
@@ -96,6 +97,30 @@ static GAUGES: [Metric; 7] = [
     ),
 ];
 
+static GPU_GAUGES: [Metric<gpus::Usage>; 3] = [
+    (
+        Family {
+            name: "container_gpus_used",
+            help: "Utilization of a container's GPUs, each from 0 to 1, added up",
+        },
+        gpus::Usage::busy,
+    ),
+    (
+        Family {
+            name: "container_gpu_memory_bytes",
+            help: "Memory in use on a container's GPUs",
+        },
+        |usage| usage.used_bytes.map(|bytes| bytes as f64),
+    ),
+    (
+        Family {
+            name: "container_gpu_memory_limit_bytes",
+            help: "Total memory of a container's GPUs",
+        },
+        |usage| usage.total_bytes.map(|bytes| bytes as f64),
+    ),
+];
+
 /// Returns the counters and gauges of the running containers that the caller may see.
 pub async fn of(context: &Context, view: &AgentView) -> (Values, Values) {
     let (mut counters, mut gauges) = (Values::default(), Values::default());
@@ -119,6 +144,12 @@ pub async fn of(context: &Context, view: &AgentView) -> (Values, Values) {
                 if let Some(value) = of(&usage) {
                     values.set_labelled(family, &labels, value);
                 }
+            }
+        }
+        let of_gpus = containers::measure_gpus(context, executor).unwrap_or_default();
+        for (family, of) in &GPU_GAUGES {
+            if let Some(value) = of(&of_gpus) {
+                gauges.set_labelled(family, &labels, value);
             }
         }
     }

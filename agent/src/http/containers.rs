@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_agent_core::gpus;
 use caprock_agent_core::view::{AgentView, ExecutorState, ExecutorView};
 use caprock_auth::acl::Action::ViewContainers;
 use caprock_cgroups::Usage;
@@ -41,6 +42,13 @@ pub async fn containers(
         let mut row = row(context, executor).await;
         row["container_id"] = json!(executor.container.as_str());
         row["status"] = status(executor);
+        if let Some(usage) = measure_gpus(context, executor) {
+            row["gpus"] = json!({
+                "used": usage.busy(),
+                "mem_used_bytes": usage.used_bytes,
+                "mem_total_bytes": usage.total_bytes,
+            });
+        }
         rows.push(row);
     }
     Ok(write(headers, query, &Value::Array(rows)))
@@ -146,6 +154,18 @@ pub async fn measure(context: &Context, executor: &ExecutorView) -> Option<Usage
     let mut usage = measure_parts(context, &executor.container, executor.parts()).await?;
     add_limits(&mut usage.statistics, executor);
     Some(usage)
+}
+
+/// Returns the latest measurement of the GPUs of an executor and its tasks, if they have any.
+pub fn measure_gpus(context: &Context, executor: &ExecutorView) -> Option<gpus::Usage> {
+    let mut containers = executor.parts();
+    containers.push(executor.container.clone());
+    context
+        .containerizer
+        .settings()
+        .tools
+        .gpus
+        .usage_of(&containers)
 }
 
 /// Adds the requests and the effective limits. An unlimited resource is reported as the whole

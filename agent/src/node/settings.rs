@@ -1,6 +1,7 @@
 //! Derives the settings of the agent's parts from its flags.
 
 use caprock_agent_core::config::Config as CoreConfig;
+use caprock_agent_core::gpus::Origin;
 use caprock_agent_core::recovery;
 use caprock_auth::token::Key;
 use caprock_model::{Resources, attribute};
@@ -25,16 +26,13 @@ pub fn core(
     store: &CheckpointStore,
 ) -> anyhow::Result<CoreConfig> {
     let given = config.resources.as_deref();
-    let gpus = if config.containers.isolation.gpu {
-        tools.gpus.count()
-    } else {
-        0
-    };
+    let survey = tools.gpus.survey();
+    let gpus = survey.inventory.offered;
+    let detects_gpus = config.containers.isolation.gpu || tools.gpus.policy.origin == Origin::New;
     let before = match store.has_rebooted(&machine::boot_id())? {
         true => None,
-        false => recovery::info_in(&store.records()?),
+        false => resources_before(store)?,
     };
-    let before = before.and_then(|info| Resources::from_protos(&info.resources).ok());
     let before = before.as_ref();
     let resources = machine::resources(given, &config.default_role, &config.work_dir, gpus, before)
         .map_err(ConfigError::Resources)?;
@@ -72,11 +70,18 @@ pub fn core(
         max_eviction_grace_period: config.revocable.max_eviction_grace_period,
         sizes: config.sizes.limits(),
         reconfiguration_policy: config.reconfiguration_policy,
-        detected: machine::detected(given, &config.default_role, config.containers.isolation.gpu)?,
+        detected: machine::detected(given, &config.default_role, detects_gpus)?,
+        detected_attributes: survey.inventory.attributes.clone(),
         registration_backoff_factor: config.registration_backoff_factor,
         max_completed_executors_per_framework: config.max_completed_executors_per_framework,
         ..CoreConfig::new(info, advertised, version::MESOS_VERSION)
     })
+}
+
+/// Returns the resources that the agent had at its last start.
+pub fn resources_before(store: &CheckpointStore) -> anyhow::Result<Option<Resources>> {
+    let info = recovery::info_in(&store.records()?);
+    Ok(info.and_then(|info| Resources::from_protos(&info.resources).ok()))
 }
 
 pub fn containerizer(

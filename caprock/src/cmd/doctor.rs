@@ -1,6 +1,7 @@
 //! `caprock doctor`: checks whether this machine is fit for production, and says what to change.
 
 mod agent_settings;
+mod gpus;
 mod launches;
 mod limits;
 mod machine;
@@ -79,6 +80,12 @@ pub fn run(flags: &DoctorFlags) -> anyhow::Result<ExitCode> {
         checks.push(machine::cgroups());
         checks.extend(agent.as_ref().ok().and_then(machine::swap));
         checks.extend(machine::programs(&work_dir));
+        checks.extend(
+            agent
+                .as_ref()
+                .ok()
+                .and_then(|it| gpus::check(&work_dir, it)),
+        );
         checks.extend(launches::check(&work_dir, agent));
     }
     if !flags.offline {

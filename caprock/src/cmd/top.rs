@@ -1,4 +1,4 @@
-//! `caprock task top`: the CPU and memory that containers use, measured by their agents.
+//! `caprock task top`: the CPU, memory and GPUs that containers use, measured by their agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -28,6 +28,16 @@ struct Container {
     framework_id: String,
     executor_id: String,
     statistics: Option<Statistics>,
+    #[serde(default)]
+    gpus: Gpus,
+}
+
+/// The use of a container's GPUs. Agents measure only NVIDIA's, and under MIG only their memory.
+#[derive(Default, Deserialize)]
+struct Gpus {
+    used: Option<f64>,
+    mem_used_bytes: Option<f64>,
+    mem_total_bytes: Option<f64>,
 }
 
 #[derive(Default, Deserialize)]
@@ -57,6 +67,10 @@ struct UsageRow {
     mem_used_mb: f64,
     mem_limit_mb: f64,
     gpus_allocated: f64,
+    /// The utilization of each GPU, from 0 to 1, added up.
+    gpus_used: Option<f64>,
+    gpu_mem_used_mb: Option<f64>,
+    gpu_mem_total_mb: Option<f64>,
 }
 
 impl Row for UsageRow {
@@ -69,8 +83,10 @@ impl Row for UsageRow {
         "MEMORY (MB)",
         "LIMIT (MB)",
         "GPUS",
+        "GPU USE",
+        "GPU MEMORY (MB)",
     ];
-    const OPTIONAL_COLUMNS: usize = 1;
+    const OPTIONAL_COLUMNS: usize = 3;
 
     fn team(&self) -> Option<&str> {
         self.team.as_deref()
@@ -78,7 +94,19 @@ impl Row for UsageRow {
 
     fn cells(&self) -> Vec<String> {
         let cpus = self.cpus_used.map(|cpus| format!("{cpus:.2}"));
-        let gpus = (self.gpus_allocated > 0.0).then(|| number(self.gpus_allocated));
+        let gpus = self.gpus_allocated;
+        let of_gpus = |text: Option<String>| {
+            if gpus > 0.0 {
+                text.unwrap_or_else(|| "-".to_owned())
+            } else {
+                String::new()
+            }
+        };
+        let busy = self
+            .gpus_used
+            .map(|used| format!("{:.0}%", 100.0 * used / gpus));
+        let memory = self.gpu_mem_used_mb.zip(self.gpu_mem_total_mb);
+        let memory = memory.map(|(used, total)| format!("{used:.0} of {total:.0}"));
         vec![
             self.id.clone(),
             self.framework_name.clone(),
@@ -87,7 +115,9 @@ impl Row for UsageRow {
             number(self.cpus_allocated),
             format!("{:.1}", self.mem_used_mb),
             number(self.mem_limit_mb),
-            gpus.unwrap_or_default(),
+            of_gpus(Some(number(gpus))),
+            of_gpus(busy),
+            of_gpus(memory),
         ]
     }
 }
@@ -230,5 +260,8 @@ fn row(
         mem_used_mb: used.mem_rss_bytes / BYTES_PER_MB,
         mem_limit_mb: used.mem_limit_bytes / BYTES_PER_MB,
         gpus_allocated: 0.0,
+        gpus_used: now.gpus.used,
+        gpu_mem_used_mb: now.gpus.mem_used_bytes.map(|it| it / BYTES_PER_MB),
+        gpu_mem_total_mb: now.gpus.mem_total_bytes.map(|it| it / BYTES_PER_MB),
     })
 }

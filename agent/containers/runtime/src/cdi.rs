@@ -158,6 +158,23 @@ impl Spec {
         nodes.into_iter().flatten().map(|it| it.1.into()).collect()
     }
 
+    /// Returns the other names of a device, which are those with the same device nodes.
+    pub fn aliases_of(&self, name: &str) -> Vec<String> {
+        let all = self.devices();
+        let nodes = all.get(name).map(|(_, device)| device.nodes());
+        let Some(nodes) = nodes.filter(|nodes| !nodes.is_empty()) else {
+            return Vec::new();
+        };
+        let others = all.values().map(|(_, device)| device);
+        let others = others.filter(|it| it.name != name && it.nodes() == nodes);
+        others.map(|it| it.name.clone()).collect()
+    }
+
+    /// Returns whether the devices are NVIDIA's.
+    pub fn is_nvidia(&self) -> bool {
+        self.kind() == Some(NVIDIA)
+    }
+
     /// Returns one name for each GPU or partition. Vendors list a GPU under several names, such as
     /// its index and its UUID, so names with the same device nodes are one GPU.
     pub fn names(&self) -> Vec<String> {
