@@ -38,6 +38,7 @@ mod follower_reads;
 mod forwarding;
 mod full_disk;
 mod gateway;
+mod gpus;
 mod guestbook;
 mod handover;
 mod harness;
