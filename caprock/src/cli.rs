@@ -134,7 +134,7 @@ pub enum Command {
     /// Report the CPU, memory and GPU hours of jobs by team, user and day
     ///
     /// Shows what was allocated, and how much of it was used. The use of a task is known when it
-    /// has exited, and that of GPUs is not measured. The tasks of Mesos frameworks do not count.
+    /// has exited. The tasks of Mesos frameworks do not count.
     Usage(usage::UsageFlags),
     /// Find the healthy instances of a service by name
     Service(ServiceFlags),

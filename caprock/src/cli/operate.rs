@@ -113,7 +113,7 @@ pub enum TaskCommand {
     Logs(TaskLogsFlags),
     /// Run a command inside the container of a running task
     Exec(ExecFlags),
-    /// Show the CPU and memory that running tasks actually use, and their GPUs
+    /// Show how much CPU, memory and GPU running tasks actually use
     ///
     /// `caprock agent disk` shows the disk space that they use.
     Top(TopFlags),

@@ -198,7 +198,7 @@ pub struct MasterConfig {
     /// Minimum resources in an offer, as alternatives separated by |
     #[arg(long, default_value = "cpus:0.01|mem:32", help_heading = "Tuning")]
     pub min_allocatable_resources: String,
-    /// Offer agents with GPUs only to frameworks with the GPU_RESOURCES capability
+    /// Offer agents with configured GPUs only to frameworks with the GPU_RESOURCES capability
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub filter_gpu_resources: bool,
     /// Order in which roles receive offers: lowest dominant share first (drf), or weighted random
