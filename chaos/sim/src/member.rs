@@ -276,6 +276,7 @@ impl World {
     }
 
     fn send_to_agent(&mut self, member: usize, pipe: PipeId, message: from_master::Message) {
+        self.observe_sent(member, pipe, &message);
         let state = &self.members[member];
         let term = state.term_in_office().unwrap_or(state.known_term);
         let message = FromMaster {

@@ -48,7 +48,7 @@ const LIST_FAULTS: [(&str, &str); 9] = [
 
 /// The faults that need a leader that resumes in the same term.
 const RESUMPTION_FAULTS: [(&str, &[&str], &str); 3] = [
-    ("ResumeEarly", &[property::LAUNCHES], "was never started"),
+    ("ResumeEarly", &[property::LAUNCHES], "was never sent"),
     (
         "IgnoreResumptions",
         &[property::LEADERSHIPS],
@@ -224,7 +224,8 @@ fn may_expose(fault: &str, case: &Case) -> bool {
 /// search continues with the next ones. `caprock-sim mutants` prints the current values.
 fn likely_seed(mutant: Mutant) -> u64 {
     match (mutant.fault, mutant.text) {
-        ("GiveUpUpdates" | "ForgetOperations", _) => 5,
+        ("GiveUpUpdates" | "ForgetOperations" | "TrustEarlierReports", _) => 5,
+        ("ResumeEarly", _) => 11,
         ("ObeyTheDeposed", _) => 24,
         ("EvictAllBorrowers", _) => 38,
         ("ForgetVolumeBindings" | "SubmitAgain", _) => 45,

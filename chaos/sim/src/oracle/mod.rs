@@ -86,6 +86,7 @@ pub struct Oracles {
     evictions: evictions::Evictions,
     pub harm: harm::Harm,
     pub jobs: jobs::JobHistory,
+    launches: launches::Launches,
     pub leaderships: leaderships::Leaderships,
     once: once::Once,
     pub store: store::Stored,
@@ -168,6 +169,7 @@ impl World {
     /// Observes the start of a leadership.
     pub fn observe_office(&mut self, _member: usize) {
         self.stats.elections += 1;
+        self.oracles.launches.inherited = self.quorum.log.len() as LogIndex;
         self.note_failover_during_lists();
     }
 
