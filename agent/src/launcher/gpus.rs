@@ -24,7 +24,7 @@ pub(super) fn run(creates_nodes: bool) -> Result<(), Error> {
     let library = Nvml::init();
     let root = Path::new("/");
     if creates_nodes && (library.is_ok() || nodes::has_control(root)) && !nodes::has_uvm(root) {
-        create_uvm_node();
+        create_uvm_node(root);
     }
     match serve(&library) {
         // The agent has stopped, and no longer needs the answer.
@@ -48,8 +48,8 @@ fn serve(library: &Result<Nvml, NvmlError>) -> io::Result<()> {
 }
 
 /// CUDA creates this node when it is first used, through a set-user-ID program that a confined task
-/// cannot run.
-fn create_uvm_node() {
+/// cannot run. That program also loads the kernel module, but not every installation has it.
+fn create_uvm_node(root: &Path) {
     let mut command = Command::new("nvidia-modprobe");
     command.args(["-u", "-c", "0"]);
     command
@@ -58,6 +58,9 @@ fn create_uvm_node() {
         .stderr(Stdio::null());
     // The agent looks for the node afterwards, and reports if it is missing.
     let _ = command.status();
+    if !nodes::has_uvm(root) {
+        let _ = nodes::make_uvm(root);
+    }
 }
 
 /// Leaves out the cards that have failed, unless all have.

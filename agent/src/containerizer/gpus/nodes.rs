@@ -2,12 +2,15 @@
 //! be the order of their nodes.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
 /// The driver lists its GPUs here, by PCI address.
 const DRIVER_DIR: &str = "proc/driver/nvidia/gpus";
+const UVM: &str = "dev/nvidia-uvm";
 /// The major number of `/dev/null` and its relatives, which every task needs.
 const MEMORY_DEVICES: u32 = 1;
 
@@ -23,7 +26,22 @@ pub fn has_control(root: &Path) -> bool {
 
 /// Returns whether it has the node for unified memory, without which CUDA does not start.
 pub fn has_uvm(root: &Path) -> bool {
-    root.join("dev/nvidia-uvm").exists()
+    root.join(UVM).exists()
+}
+
+/// Creates that node, if its kernel module is loaded. Every user may open it, as NVIDIA intends.
+pub fn make_uvm(root: &Path) -> io::Result<()> {
+    let devices = fs::read_to_string(root.join("proc/devices"))?;
+    let major = uvm_major(&devices).ok_or(io::ErrorKind::NotFound)?;
+    let (node, number) = (root.join(UVM), makedev(major, 0));
+    mknodat(CWD, &node, FileType::CharacterDevice, Mode::empty(), number)?;
+    fs::set_permissions(&node, fs::Permissions::from_mode(0o666))
+}
+
+fn uvm_major(devices: &str) -> Option<u32> {
+    let mut lines = devices.lines();
+    let number = lines.find_map(|it| it.strip_suffix(" nvidia-uvm"))?;
+    number.trim().parse().ok()
 }
 
 /// Returns whether a container that cannot create nodes would find the driver, but not that node.
@@ -85,6 +103,13 @@ mod tests {
         assert!(is_uvm_needed(root.path()));
         fs::create_dir_all(root.path().join("dev/nvidia-uvm")).unwrap();
         assert!(!is_uvm_needed(root.path()));
+    }
+
+    #[test]
+    fn number_of_that_node_comes_from_the_kernel() {
+        let devices = "Character devices:\n195 nvidia\n 99 nvidia-uvm\n242 nvidia-caps\n";
+        assert_eq!(uvm_major(devices), Some(99));
+        assert_eq!(uvm_major("195 nvidia\n"), None);
     }
 
     #[test]
