@@ -199,14 +199,17 @@ impl Caller {
             Some(Change::PutMember(it)) => !self.rules().is_in_other_team(Some(&it.principal)),
             other => matches!(other, Some(Change::RemoveMember(_))),
         };
+        // Nor does that file let a login into a team, which would also cost it the cluster.
+        let joins = matches!(&call.change, Some(Change::PutMember(it))
+            if principal.is_some_and(|own| caprock_auth::names::same(own, &it.principal)));
         if changes_reach
             && self.rules().is_undecided()
             && team::stored(name).is_some()
-            && !self.allows(Action::ManageTeams, None)
+            && (joins || !self.allows(Action::ManageTeams, None))
         {
             let text = "The ACL file has neither 'role_bindings' nor 'permissive', so it gives \
-                        its rights to every login that is in no team: ask an administrator to add \
-                        one of them, or to change this member";
+                        its rights to every login that is in no team: an administrator must add \
+                        one of them before you can change this member";
             return Err(forbidden(text.to_owned()));
         }
         Ok(self.approved(call))

@@ -102,10 +102,14 @@ async fn acl_file_without_a_default_keeps_teams_and_their_members_apart() -> Res
         );
         assert_eq!(cluster.output(&script).await?.trim(), format!("of-{name}"));
     }
-    // Outside her team, the file would make her an administrator.
-    let leaves = "export XDG_CONFIG_HOME=$PWD/cara CAPROCK_MASTERS=$MASTERS; \
-                  ! caprock team remove shop cara 2>&1";
-    cluster.prints(leaves, "login that is in no team").await?;
+    // Outside her team, the file would make Cara an administrator.
+    for (name, verb) in [("cara", "remove"), ("dave", "add")] {
+        let script = format!(
+            "export XDG_CONFIG_HOME=$PWD/{name} CAPROCK_MASTERS=$MASTERS; \
+             ! caprock team {verb} shop {name} 2>&1"
+        );
+        cluster.prints(&script, "login that is in no team").await?;
+    }
     for warning in ["the ACL file has neither", "such as node-a, has neither"] {
         cluster.until("caprock status; true", warning).await;
     }
