@@ -4,13 +4,13 @@ mod crypto;
 #[cfg(test)]
 mod tests;
 
+use aws_lc_rs::rsa::PublicKeyComponents;
+use aws_lc_rs::signature::{KeyPair, RsaKeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
-use ring::rsa::PublicKeyComponents;
-use ring::signature::{KeyPair, RsaKeyPair};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -176,14 +176,14 @@ impl SigningKey {
 
     /// Creates a random key for RS256. This can compute for seconds.
     pub fn generate_rsa() -> Result<Self, BadKey> {
-        Self::from_pkcs8(crypto::generate_rsa()?.as_bytes())
+        Self::from_pkcs8(crypto::generate_rsa()?.as_ref())
     }
 
     /// Reads a P-256 or an RSA key in PKCS #8 DER. Its ID is its thumbprint (RFC 7638).
     pub fn from_pkcs8(der: &[u8]) -> Result<Self, BadKey> {
         let (algorithm, private, canonical) = match RsaKeyPair::from_pkcs8(der) {
             Ok(pair) => {
-                let PublicKeyComponents::<Vec<u8>> { n, e } = pair.public().into();
+                let PublicKeyComponents::<Vec<u8>> { n, e } = pair.public_key().into();
                 let [n, e] = [n, e].map(|number| URL_SAFE_NO_PAD.encode(number));
                 let canonical = format!(r#"{{"e":"{e}","kty":"RSA","n":"{n}"}}"#);
                 (Algorithm::RS256, EncodingKey::from_rsa_der(der), canonical)

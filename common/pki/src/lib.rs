@@ -36,7 +36,7 @@ pub use request::Request;
 pub use token::{AnyToken, JoinToken};
 pub use unlock::UnlockKey;
 
-use ring::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, digest};
 
 /// Computes a SHA-256 hash.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
@@ -51,7 +51,7 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 /// Fails if the system provides no random numbers.
 pub fn random<const N: usize>() -> Result<[u8; N], IdentityError> {
     let mut bytes = [0; N];
-    ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut bytes)
+    aws_lc_rs::rand::SecureRandom::fill(&aws_lc_rs::rand::SystemRandom::new(), &mut bytes)
         .map_err(|_| IdentityError::NoRandomness)?;
     Ok(bytes)
 }

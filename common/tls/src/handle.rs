@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use rustls::client::Resumption;
-use rustls::crypto::ring;
+use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, ServerConfig};
@@ -470,7 +470,7 @@ impl Settings {
             .with_cert_resolver(shown);
         server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
         // Clients keep their sessions as encrypted tickets, and each connection needs only one.
-        server.ticketer = ring::Ticketer::new()?;
+        server.ticketer = aws_lc_rs::Ticketer::new()?;
         server.send_tls13_tickets = 1;
         Ok(Self {
             server: Arc::new(server),

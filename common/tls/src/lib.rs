@@ -50,7 +50,6 @@ pub use trust::VerifiedChain;
 pub use validity::Validity;
 
 /// Returns the cryptography of every TLS connection.
-#[expect(deprecated, reason = "certificates and tokens use ring too")]
 pub fn provider() -> rustls::crypto::CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }

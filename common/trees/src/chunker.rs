@@ -16,7 +16,7 @@ const NORMAL_BYTES: usize = 512 << 10;
 /// Returns the SHA-256 digest of `bytes`.
 pub fn digest(bytes: &[u8]) -> Digest {
     let mut digest = [0; 32];
-    digest.copy_from_slice(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref());
+    digest.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes).as_ref());
     Digest(digest)
 }
 

@@ -1,18 +1,19 @@
-//! Gives `jsonwebtoken` the cryptography of `ring`, which TLS uses too. There is no HMAC, so a
+//! Gives `jsonwebtoken` the cryptography of AWS-LC, which TLS uses too. There is no HMAC, so a
 //! public key can never serve as a shared secret.
 
+use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der};
+use aws_lc_rs::pkcs8::Document;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::rsa::KeySize;
+use aws_lc_rs::signature::{
+    self, EcdsaKeyPair, RsaKeyPair, RsaPublicKeyComponents, UnparsedPublicKey,
+};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};
 use jsonwebtoken::signature::{Error, Signer, Verifier};
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, EncodingKey};
-use ring::rand::{SecureRandom, SystemRandom};
-use ring::signature::{self, EcdsaKeyPair, RsaKeyPair, RsaPublicKeyComponents, UnparsedPublicKey};
-use rsa::pkcs8::{EncodePrivateKey, SecretDocument};
-use rsa::rand_core::{TryCryptoRng, TryRng};
 
 use super::BadKey;
-
-const RSA_BITS: usize = 2048;
 
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: signer,
@@ -25,7 +26,7 @@ pub(super) fn install() {
     PROVIDER.install_default().ok();
 }
 
-pub(super) fn generate() -> std::result::Result<ring::pkcs8::Document, BadKey> {
+pub(super) fn generate() -> std::result::Result<Document, BadKey> {
     let algorithm = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
     EcdsaKeyPair::generate_pkcs8(algorithm, &SystemRandom::new()).map_err(|_| no_randomness())
 }
@@ -34,40 +35,14 @@ fn no_randomness() -> BadKey {
     BadKey("the system provides no random numbers".to_owned())
 }
 
-/// `ring` cannot generate RSA keys. The crate `rsa` does only that, and never signs.
-pub(super) fn generate_rsa() -> std::result::Result<SecretDocument, BadKey> {
-    let key = rsa::PrivateKey::new(&mut Random(SystemRandom::new()), RSA_BITS);
-    let key = key.map_err(|error| BadKey(error.to_string()))?;
-    key.to_pkcs8_der()
-        .map_err(|error| BadKey(error.to_string()))
+pub(super) fn generate_rsa() -> std::result::Result<Pkcs8V1Der<'static>, BadKey> {
+    let key = RsaKeyPair::generate(KeySize::Rsa2048).map_err(|_| no_randomness())?;
+    key.as_der().map_err(|error| BadKey(error.to_string()))
 }
-
-struct Random(SystemRandom);
-
-impl TryRng for Random {
-    type Error = BadKey;
-
-    fn try_next_u32(&mut self) -> std::result::Result<u32, BadKey> {
-        Ok(self.try_next_u64()? as u32)
-    }
-
-    fn try_next_u64(&mut self) -> std::result::Result<u64, BadKey> {
-        let mut bytes = [0; 8];
-        self.try_fill_bytes(&mut bytes)?;
-        Ok(u64::from_le_bytes(bytes))
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> std::result::Result<(), BadKey> {
-        self.0.fill(bytes).map_err(|_| no_randomness())
-    }
-}
-
-impl TryCryptoRng for Random {}
 
 pub(super) fn key_pair(pkcs8: &[u8]) -> std::result::Result<EcdsaKeyPair, BadKey> {
     let algorithm = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
-    EcdsaKeyPair::from_pkcs8(algorithm, pkcs8, &SystemRandom::new())
-        .map_err(|error| BadKey(error.to_string()))
+    EcdsaKeyPair::from_pkcs8(algorithm, pkcs8).map_err(|error| BadKey(error.to_string()))
 }
 
 struct Es256(EcdsaKeyPair);
@@ -92,7 +67,7 @@ fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>
 impl Signer<Vec<u8>> for Rs256 {
     fn try_sign(&self, message: &[u8]) -> std::result::Result<Vec<u8>, Error> {
         let (padding, random) = (&signature::RSA_PKCS1_SHA256, SystemRandom::new());
-        let mut signed = vec![0; self.0.public().modulus_len()];
+        let mut signed = vec![0; self.0.public_modulus_len()];
         let result = self.0.sign(padding, &random, message, &mut signed);
         result.map(|()| signed).map_err(|_| Error::new())
     }
@@ -139,7 +114,7 @@ impl Verifier<Vec<u8>> for PublicKey {
                     Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
                     _ => return Err(Error::new()),
                 };
-                // Some providers publish the modulus with a sign byte, which `ring` rejects.
+                // Some providers publish the modulus with a sign byte, which AWS-LC rejects.
                 let n = n.strip_prefix(&[0]).unwrap_or(n.as_slice());
                 let e = e.as_slice();
                 RsaPublicKeyComponents { n, e }.verify(parameters, message, given)
