@@ -123,7 +123,10 @@ async fn old_release_refuses(world: &World) -> Result<()> {
     let dir = format!("--data-dir={}", slot.data_dir().display());
     // The member's own address may be in another network namespace.
     let listen = format!("--listen=127.0.0.1:{}", slot.real.port());
-    let started = Box::pin(tool(world, old, &["master", &id, &dir, &listen])).await;
+    // Like the cluster's masters, it is open. Otherwise it would first read the log to see who has
+    // access, and fail there instead of at the directory's revision.
+    let arguments = ["master", &id, &dir, &listen, "--open=127.0.0.0/8"];
+    let started = Box::pin(tool(world, old, &arguments)).await;
     world.nodes.start(&slot.name)?;
     tokio::time::sleep(WORK).await;
     world.end(fault, KIND);
