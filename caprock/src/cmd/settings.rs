@@ -27,7 +27,7 @@ impl Row for ClusterSetting {
     const OPTIONAL_COLUMNS: usize = 1;
 
     fn cells(&self) -> Vec<String> {
-        let is_file = settings::find(&self.name).is_some_and(Setting::is_file);
+        let is_file = settings::find(&self.name).is_some_and(|it| it.is_file);
         let value = match &self.value {
             Some(text) if is_file => format!("({} bytes)", text.len()),
             Some(text) => text.clone(),

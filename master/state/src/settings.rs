@@ -28,8 +28,11 @@ use tokio::sync::watch;
 use crate::config::MasterConfig;
 pub use overlay::{check, default_of, given, overlaid};
 pub use stored::{Decrypt, read};
-use table::LOGINS;
-pub use table::{ADMITTING, BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE, find};
+pub use table::{BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE, find};
+
+fn holds_logins(name: &str) -> bool {
+    find(name).is_some_and(|it| it.holds_logins)
+}
 
 /// Receives each configuration. It returns `false` once its part is gone.
 type Follower = Box<dyn Fn(&MasterConfig) -> bool + Send>;
@@ -116,7 +119,7 @@ impl Effective {
     /// Returns whether this master lacks the key of the passwords or of the login providers.
     pub fn lacks_logins(&self) -> bool {
         let locked = self.locked.borrow();
-        locked.iter().any(|name| LOGINS.contains(&name.as_str()))
+        locked.iter().any(|name| holds_logins(name))
     }
 
     /// Watches this master's own configuration.
@@ -135,11 +138,12 @@ impl Effective {
         let mut settings = read(registry, self.keys.as_deref());
         // This master applies its changed flags before the leader has committed them. Only the
         // leader knows whether a default would cut anything off.
+        let admitting = TABLE.iter().filter(|it| it.admits);
         settings.submit(Submission {
             member: own.id,
             flags: &own.given,
             members: None,
-            in_use: &ADMITTING,
+            in_use: &Vec::from_iter(admitting.map(|it| it.name)),
         });
         let records = settings.records.into_iter();
         let mut values: Flags = records
@@ -147,10 +151,7 @@ impl Effective {
             .collect();
         // New requests wait for a missing key. Those in progress finish with the previous logins.
         if std::mem::replace(&mut inner.has_derived, true) {
-            let logins = settings
-                .locked
-                .iter()
-                .filter(|it| LOGINS.contains(&it.as_str()));
+            let logins = settings.locked.iter().filter(|name| holds_logins(name));
             let previous = logins.filter_map(|name| inner.values.get_key_value(name));
             values.extend(previous.map(|(name, value)| (name.clone(), value.clone())));
         }

@@ -140,7 +140,7 @@ fn describe(setting: &Setting, text: Option<&str>) -> String {
     let name = setting.name;
     match text {
         None => format!("unset {name}"),
-        Some(_) if setting.is_encrypted() || setting.is_file() => format!("set {name}"),
+        Some(_) if setting.is_encrypted || setting.is_file => format!("set {name}"),
         Some(text) => format!("set {name} to {text}"),
     }
 }
@@ -180,7 +180,7 @@ async fn commit(
     for (name, record) in after.records {
         // The digest of a flag would let a reader of the log guess its passwords.
         let has_content = record.value.is_some() || !record.given.is_empty();
-        if !has_content || !settings::find(&name).is_some_and(Setting::is_encrypted) {
+        if !has_content || !settings::find(&name).is_some_and(|it| it.is_encrypted) {
             next.plain.push(record);
             continue;
         }

@@ -8,7 +8,7 @@ use caprock_master_state::audit::{Kind, Requester};
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events::Notice;
 use caprock_master_state::machine::Leading;
-use caprock_master_state::settings::{self, BACKUP_COMMAND, EXTRA_NAMES, Setting};
+use caprock_master_state::settings::{self, BACKUP_COMMAND, EXTRA_NAMES};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::AuditRecord;
 use caprock_proto::caprock::registry::event_details::Severity;
@@ -93,7 +93,7 @@ async fn submit(secrets: &SecretStore, flags: &Flags) -> Result<(), Status> {
     }
     let has_passwords = flags
         .keys()
-        .any(|name| settings::find(name).is_some_and(Setting::is_encrypted));
+        .any(|name| settings::find(name).is_some_and(|it| it.is_encrypted));
     let awaits_certificate =
         secrets.tls.mode() != Mode::Off && secrets.tls.material().own.is_none();
     if has_passwords && awaits_certificate {

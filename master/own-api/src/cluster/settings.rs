@@ -106,9 +106,9 @@ fn view(secrets: &SecretStore) -> ClusterSettings {
         let value = value.or_else(|| settings::default_of(setting));
         ClusterSetting {
             name: name.to_owned(),
-            value: value.filter(|_| !setting.is_encrypted()),
+            value: value.filter(|_| !setting.is_encrypted),
             source,
-            encrypted: setting.is_encrypted(),
+            encrypted: setting.is_encrypted,
             overridden_members,
         }
     };

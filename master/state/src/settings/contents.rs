@@ -43,7 +43,7 @@ pub fn of_local_text(setting: &Setting, text: &str) -> anyhow::Result<Contents> 
 
 /// Checks a value as its flag takes it, and reads the files that it names.
 pub fn of_flag(setting: &Setting, value: &str) -> anyhow::Result<Contents> {
-    if !setting.is_file() {
+    if !setting.is_file {
         return convert(setting, value, true);
     }
     let text = match setting.name {
@@ -97,7 +97,7 @@ impl MasterConfig {
     /// each. A later call reads the files again.
     pub fn read_files(&mut self) -> anyhow::Result<Vec<(String, Vec<String>)>> {
         let mut mistakes = Vec::new();
-        for setting in TABLE.iter().filter(|it| it.is_file()) {
+        for setting in TABLE.iter().filter(|it| it.is_file) {
             let value = match self.files.get(setting.name) {
                 Some(path) => Some(path).filter(|path| source::can_read_again(path)),
                 None => self.given.get(setting.name),

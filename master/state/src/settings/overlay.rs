@@ -83,8 +83,8 @@ pub fn overlaid(own: &MasterConfig, values: &Flags) -> anyhow::Result<MasterConf
     for setting in differing {
         (setting.copy)(&mut config, &parsed);
         let shown = match values.get(setting.name) {
-            Some(text) if setting.is_file() => Some(source::shown(text)),
-            Some(_) if setting.is_encrypted() => Some("<secret>".to_owned()),
+            Some(text) if setting.is_file => Some(source::shown(text)),
+            Some(_) if setting.is_encrypted => Some("<secret>".to_owned()),
             Some(text) => Some(text.clone()),
             None => default_of(setting),
         };

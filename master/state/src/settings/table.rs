@@ -8,53 +8,32 @@ pub const BACKUP_COMMAND: &str = caprock_registry::quarantine::BACKUP_COMMAND;
 /// Each master adds the names of its own flag to those of this setting.
 pub const EXTRA_NAMES: &str = "tls-extra-names";
 
-/// The settings that hold passwords or may hold some.
-const ENCRYPTED: [&str; 4] = ["credentials", "oidc", BACKUP_COMMAND, "store-credentials"];
-
-/// The encrypted settings without which no caller can be authenticated.
-pub(super) const LOGINS: [&str; 2] = ["credentials", "oidc"];
-
-/// The settings whose flag may name a file. The setting holds its content.
-const FILES: [&str; 5] = [
-    "acls",
-    "credentials",
-    "oidc",
-    "rate-limits",
-    "store-credentials",
-];
-
-/// The settings through which agents or frameworks are admitted, so that their defaults could cut
-/// them off.
-pub const ADMITTING: [&str; 7] = [
-    "acls",
-    "authenticate-agents",
-    "credentials",
-    "oidc",
-    "open",
-    "plaintext-mesos-agents",
-    EXTRA_NAMES,
-];
-
-/// A setting of the cluster.
+/// A setting of the cluster. Each field is a column of the [`TABLE`].
 #[derive(Debug)]
 pub struct Setting {
     /// The name of its flag, without the dashes in front.
     pub name: &'static str,
     /// Copies its field from the second configuration to the first.
     pub(super) copy: fn(&mut MasterConfig, &MasterConfig),
+    /// Its flag may name a file, whose content is the value.
+    pub is_file: bool,
+    /// It may hold passwords, so it is stored encrypted and never shown.
+    pub is_encrypted: bool,
+    /// No caller can be authenticated while its key is missing.
+    pub(super) holds_logins: bool,
+    /// Agents or frameworks are admitted through it, so its default could cut them off.
+    pub(super) admits: bool,
 }
 
-impl Setting {
-    /// Returns whether the value is stored encrypted, and never shown.
-    pub fn is_encrypted(&self) -> bool {
-        ENCRYPTED.contains(&self.name)
-    }
-
-    /// Returns whether the value is the content of a file.
-    pub fn is_file(&self) -> bool {
-        FILES.contains(&self.name)
-    }
-}
+/// The columns that a row omits.
+const ORDINARY: Setting = Setting {
+    name: "",
+    copy: |_, _| {},
+    is_file: false,
+    is_encrypted: false,
+    holds_logins: false,
+    admits: false,
+};
 
 /// Returns the setting with this name, which may have underscores.
 pub fn find(name: &str) -> Option<&'static Setting> {
@@ -63,17 +42,19 @@ pub fn find(name: &str) -> Option<&'static Setting> {
 }
 
 macro_rules! table {
-    ($($name:literal => $($field:ident).+,)+) => {
+    ($($name:literal => $($field:ident).+ $({ $($column:ident: $value:expr),+ $(,)? })?,)+) => {
         /// All settings of the cluster, ordered by name.
         pub static TABLE: &[Setting] = &[$(Setting {
             name: $name,
             copy: |to, from| to.$($field).+.clone_from(&from.$($field).+),
+            $($($column: $value,)+)?
+            ..ORDINARY
         }),+];
     };
 }
 
 table! {
-    "acls" => acls,
+    "acls" => acls { is_file: true, admits: true },
     "administrators" => administrators,
     "agent-mass-loss-minimum" => agent_mass_loss_minimum,
     "agent-mass-loss-percent" => agent_mass_loss_percent,
@@ -81,14 +62,19 @@ table! {
     "agent-removal-rate-limit" => agent_removal_rate_limit,
     "agent-reregister-timeout" => agent_reregister_timeout_ms,
     "allocation-interval" => allocation_interval_ms,
-    "authenticate-agents" => authenticate_agents,
+    "authenticate-agents" => authenticate_agents { admits: true },
     "authenticate-frameworks" => authenticate_frameworks,
     "authenticate-http-frameworks" => authenticate_http_frameworks,
     "authenticate-http-readonly" => authenticate_http_readonly,
     "authenticate-http-readwrite" => authenticate_http_readwrite,
     "certificate-lifetime" => certificate_lifetime_ms,
     "cluster" => cluster,
-    "credentials" => credentials,
+    "credentials" => credentials {
+        is_file: true,
+        is_encrypted: true,
+        holds_logins: true,
+        admits: true,
+    },
     "dns-domains" => dns.domains,
     "dns-forward" => dns.forward,
     "dns-listen" => dns.listen,
@@ -111,24 +97,24 @@ table! {
     "max-workspace-size" => store.max_workspace_size,
     "min-allocatable-resources" => min_allocatable_resources,
     "offer-timeout" => offer_timeout_ms,
-    "oidc" => oidc,
-    "open" => tls.open,
+    "oidc" => oidc { is_file: true, is_encrypted: true, holds_logins: true, admits: true },
+    "open" => tls.open { admits: true },
     "operators" => operators,
     "orphan-task-grace" => orphan_task_grace_ms,
     "placement" => placement,
-    "plaintext-mesos-agents" => plaintext_mesos_agents,
-    "rate-limits" => admission.rate_limits,
+    "plaintext-mesos-agents" => plaintext_mesos_agents { admits: true },
+    "rate-limits" => admission.rate_limits { is_file: true },
     "reattach-rate" => reattach_rate,
     "recovery-agent-removal-limit" => recovery_agent_removal_limit_percent,
     "role-sorter" => role_sorter,
     "roles" => roles,
     "root-submissions" => root_submissions,
-    "snapshot-command" => backups.snapshot_command,
+    "snapshot-command" => backups.snapshot_command { is_encrypted: true },
     "snapshot-interval" => backups.snapshot_interval_ms,
     "snapshot-retain" => backups.snapshot_retain,
     "store" => store.bucket,
-    "store-credentials" => store.store_credentials,
+    "store-credentials" => store.store_credentials { is_file: true, is_encrypted: true },
     "store-retention" => store.store_retention_ms,
-    "tls-extra-names" => tls_extra_names,
+    "tls-extra-names" => tls_extra_names { admits: true },
     "token-issuer" => token_issuer,
 }
