@@ -12,7 +12,7 @@ pub enum SettingsCommand {
     Show {
         /// Name of a setting, such as acls
         name: Option<String>,
-        /// Also list the settings that have their default
+        /// Also list the settings that have their default, to see their ranges
         #[arg(long, conflicts_with = "name")]
         all: bool,
         #[command(flatten)]
@@ -20,7 +20,8 @@ pub enum SettingsCommand {
     },
     /// Change a setting on all masters, without a restart
     ///
-    /// For example: caprock settings set acls acls.json
+    /// For example: caprock settings set acls acls.json. A number must be in the range that
+    /// `caprock settings show --all` lists.
     Set {
         /// Name of the setting, which is that of the master's flag
         name: String,

@@ -23,8 +23,9 @@ const PATH: &str = "/settings";
 type Values = BTreeMap<String, Option<String>>;
 
 impl Row for ClusterSetting {
-    const TITLES: &'static [&'static str] = &["NAME", "VALUE", "SOURCE", "OVERRIDDEN FLAGS"];
-    const OPTIONAL_COLUMNS: usize = 1;
+    const TITLES: &'static [&'static str] =
+        &["NAME", "VALUE", "SOURCE", "RANGE", "OVERRIDDEN FLAGS"];
+    const OPTIONAL_COLUMNS: usize = 2;
 
     fn cells(&self) -> Vec<String> {
         let is_file = settings::find(&self.name).is_some_and(|it| it.is_file);
@@ -37,7 +38,8 @@ impl Row for ClusterSetting {
         let members = self.overridden_members.iter();
         let members = Vec::from_iter(members.map(|id| format!("member {id}")));
         let source = format!("{:?}", self.source).to_lowercase();
-        vec![self.name.clone(), value, source, members.join(", ")]
+        let range = self.range.clone().unwrap_or_default();
+        vec![self.name.clone(), value, source, range, members.join(", ")]
     }
 }
 
@@ -141,6 +143,12 @@ fn parse(answer: &[u8]) -> anyhow::Result<Vec<ClusterSetting>> {
     Ok(answer.settings)
 }
 
+fn warn(rows: &[ClusterSetting]) {
+    for warning in rows.iter().filter_map(|it| it.warning.as_ref()) {
+        eprintln!("warning: {}", output::visible(warning));
+    }
+}
+
 fn show(name: Option<&str>, all: bool, query: &QueryFlags) -> anyhow::Result<()> {
     let wanted = name.map(find).transpose()?;
     let operator = lookup::operator(&query.target);
@@ -151,11 +159,13 @@ fn show(name: Option<&str>, all: bool, query: &QueryFlags) -> anyhow::Result<()>
         };
         rows.retain(|it| all || is_given(it));
         let what = "settings have been given; --all lists the defaults";
+        warn(&rows);
         return output::print(query.output, &rows, what);
     };
     let name = wanted.name;
     let row = rows.iter().find(|it| it.name == name);
     let row = row.with_context(|| format!("the masters do not know {name}: upgrade them"))?;
+    warn(std::slice::from_ref(row));
     match (query.output, &row.value) {
         (Format::Json, _) => output::print_one(row),
         (Format::Table, Some(text)) => {
@@ -182,6 +192,8 @@ fn change(settings: Values, force: bool, query: &QueryFlags) -> anyhow::Result<(
         serde_json::to_string(&changes)?,
     );
     let mut rows = parse(&block_on(operator.send_json(Method::POST, PATH, body))??)?;
+    // A change may also leave another setting without effect.
+    warn(&rows);
     rows.retain(|it| changes.settings.contains_key(&it.name));
     output::print(query.output, &rows, "settings")
 }

@@ -45,5 +45,7 @@ features! {
     13 => {
         /// The usage totals have the memory that tasks have used on their GPUs.
         GpuMemory,
+        /// `spare-delay` is a setting of the cluster.
+        SpareDelaySetting,
     }
 }

@@ -3,6 +3,8 @@
 //! their rotation and their backups.
 
 mod in_use;
+mod needs;
+mod range;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -14,6 +16,8 @@ use caprock_proto::caprock::registry::{ChangeSettings, SecretRecord, SettingsRec
 use crate::outcome::{Outcome, Rejection};
 use crate::{LogIndex, Registry};
 
+pub use needs::Need;
+pub use range::{Range, Unit};
 pub use rules::{Effect, Flags, Settings, Submission};
 
 /// No secret of a user has a colon in its name.

@@ -353,7 +353,7 @@ mod tests {
 
     #[test]
     fn mesos_agents_must_authenticate_outside_the_opening() {
-        let mut config = MasterConfig::default();
+        let config = MasterConfig::default();
         for is_open in [true, false] {
             let authenticator = Authenticator::new(&config).unwrap();
             assert_eq!(
@@ -361,10 +361,6 @@ mod tests {
                 is_open
             );
         }
-        config.plaintext_mesos_agents = vec!["10.0.0.0/8".parse().unwrap()];
-        assert!(config.validate().is_err());
-        config.authenticate_agents = true;
-        config.validate().unwrap();
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use caprock_master_access::admission::Admission;
 use caprock_master_access::{Acls, Authenticator};
 use caprock_master_keys::pki::Pki;
+use caprock_master_keys::secrets::SecretStore;
 
 use super::parts::Master;
 
@@ -23,6 +24,9 @@ pub(super) fn follow_settings(master: &Master) {
     });
     settings.follow(&master.admin.admission, |admission: &Admission, config| {
         report("rate limits", admission.follow(config));
+    });
+    settings.follow(&master.secrets, |secrets: &SecretStore, config| {
+        secrets.store.set_spare_delay(config.spare_delay_ms);
     });
 }
 

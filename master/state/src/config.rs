@@ -453,8 +453,9 @@ impl MasterConfig {
         if !self.quorum.is_empty() && !self.quorum.contains_key(&self.id) {
             bail!("--quorum does not name this member: --id is {}", self.id);
         }
-        if !self.plaintext_mesos_agents.is_empty() && !self.authenticate_agents {
-            bail!("--plaintext-mesos-agents needs --authenticate-agents");
+        let mut needs = crate::settings::needs().into_iter();
+        if let Some(need) = needs.find(|it| it.is_unmet_by_flags(&self.given)) {
+            bail!("{need}");
         }
         let timers = self.raft_timers();
         let timers = [timers.heartbeat_ms, timers.min_ms, timers.max_ms];

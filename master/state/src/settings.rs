@@ -10,6 +10,7 @@
 //! registry. Code that needs a setting of the [`TABLE`] reads it here, and not from the flags.
 
 pub mod contents;
+mod obstacles;
 mod overlay;
 mod stored;
 mod table;
@@ -28,7 +29,7 @@ use tokio::sync::watch;
 use crate::config::MasterConfig;
 pub use overlay::{check, default_of, given, overlaid};
 pub use stored::{Decrypt, read};
-pub use table::{BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE, find};
+pub use table::{BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE, find, needs};
 
 fn holds_logins(name: &str) -> bool {
     find(name).is_some_and(|it| it.holds_logins)
@@ -53,7 +54,20 @@ struct Inner {
     /// The values of the last derivation.
     values: Flags,
     has_derived: bool,
+    /// The warnings about those values, each of which is logged once.
+    warnings: Vec<String>,
     followers: Vec<Follower>,
+}
+
+impl Inner {
+    fn warn(&mut self, config: &MasterConfig) {
+        let warning = |(name, text): (&String, &String)| find(name)?.warning(text, config);
+        let warnings = Vec::from_iter(self.values.iter().filter_map(warning));
+        for reason in warnings.iter().filter(|it| !self.warnings.contains(it)) {
+            tracing::warn!(%reason, "a setting of the cluster may be a mistake");
+        }
+        self.warnings = warnings;
+    }
 }
 
 impl std::fmt::Debug for Effective {
@@ -78,6 +92,7 @@ impl Effective {
             inner: Mutex::new(Inner {
                 values: own.given.clone(),
                 has_derived: false,
+                warnings: Vec::new(),
                 followers: Vec::new(),
             }),
             own: watch::Sender::new(own),
@@ -144,6 +159,7 @@ impl Effective {
             flags: &own.given,
             members: None,
             in_use: &Vec::from_iter(admitting.map(|it| it.name)),
+            needs: &needs(),
         });
         let records = settings.records.into_iter();
         let mut values: Flags = records
@@ -170,6 +186,7 @@ impl Effective {
                 ),
             }
         }
+        inner.warn(&self.current());
         self.locked.send_if_modified(|locked| {
             let has_changed = *locked != settings.locked;
             *locked = settings.locked;

@@ -26,6 +26,12 @@ pub struct ClusterSetting {
     /// The members whose flag has another value, and so has no effect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overridden_members: Vec<u64>,
+    /// The numbers that a change may give it, such as `1s to 15m`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub range: Option<String>,
+    /// What is doubtful about the value: it is outside its range, has a conflict, or has no effect.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// Where the value of a setting comes from.
@@ -48,7 +54,8 @@ pub struct SettingChanges {
     /// The new values by name: the text of the flag, or the content of its file. `null` restores
     /// the default.
     pub settings: BTreeMap<String, Option<String>>,
-    /// Remove a setting even if that could cut off agents or frameworks that have tasks.
+    /// Continue even if that could cut off agents or frameworks that have tasks, or delete stored
+    /// results.
     #[serde(default)]
     pub force: bool,
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use caprock_proto::caprock::registry::{GivenFlag, SettingRecord};
 use serde_json::Value;
 
+use super::Need;
 use crate::request_digest;
 
 /// No master has this ID. As the only one that gives a flag, it marks a value that is
@@ -39,6 +40,8 @@ pub struct Submission<'a> {
     pub members: Option<&'a BTreeSet<u64>>,
     /// The settings whose default could cut off an agent or a framework with tasks.
     pub in_use: &'a [&'a str],
+    /// The conflicts that the flags must not create.
+    pub needs: &'a [Need],
 }
 
 /// What a submission has done to a setting.
@@ -54,6 +57,8 @@ pub enum Effect {
     Released,
     /// The flag differs from the value, and has no effect.
     Ignored,
+    /// The value stays, because the flag or its removal would create this conflict.
+    Refused(Need),
 }
 
 impl Settings {
@@ -94,10 +99,11 @@ impl Settings {
                 .members
                 .map_or_else(|| vec![member], |all| all.iter().copied().collect());
         }
+        let before = self.clone();
         let names = self.records.keys().chain(submission.flags.keys());
         let names = names.filter(|name| !self.locked.contains(*name));
         let names: BTreeSet<String> = names.cloned().collect();
-        let mut effects = Vec::new();
+        let mut effects = BTreeMap::new();
         for name in names {
             let effect = match submission.flags.get(&name) {
                 Some(text) => self.give(&name, text, member),
@@ -107,12 +113,25 @@ impl Settings {
             };
             effects.extend(effect.map(|effect| (name, effect)));
         }
+        // The other flags still apply, and the refused one counts as submitted. It therefore cannot
+        // block later commits, or take effect unexpectedly when the conflict ends.
+        while let Some(need) = self.new_conflict(&before, submission.needs) {
+            let name = need.cause(&before);
+            self.take_back(name, &before);
+            effects.insert(name.to_owned(), Effect::Refused(need));
+        }
         self.records
             .retain(|_, it| it.value.is_some() || it.by_command || !it.given.is_empty());
         if !self.submitters.contains(&member) {
             self.submitters.push(member);
         }
-        effects
+        effects.into_iter().collect()
+    }
+
+    fn take_back(&mut self, name: &str, before: &Self) {
+        let (earlier, record) = (before.records.get(name), self.record(name));
+        record.value = earlier.and_then(|it| it.value.clone());
+        record.by_command = earlier.is_some_and(|it| it.by_command);
     }
 
     fn give(&mut self, name: &str, text: &str, member: u64) -> Option<Effect> {

@@ -38,6 +38,7 @@ impl Masters {
             flags: &flags,
             members: Some(&self.members),
             in_use: &self.in_use,
+            needs: &[],
         };
         let mut effects = self.settings.submit(submission);
         let after = self.settings.clone();
@@ -223,4 +224,96 @@ fn settings_survive_a_snapshot_and_refuse_a_concurrent_change() {
     restored.begin_quarantine(Restart::Restore, &[]);
     assert!(restored.settings().submitters.is_empty());
     assert_eq!(restored.encrypted_settings().count(), 1);
+}
+
+const NEEDS: [Need; 2] = [
+    Need {
+        setting: "switch",
+        any_of: &["passwords", "provider"],
+    },
+    Need {
+        setting: "networks",
+        any_of: &["switch"],
+    },
+];
+
+/// Submits flags such as `switch=true passwords=a` for one of two masters.
+fn submit(settings: &mut Settings, member: u64, line: &str) -> Vec<(String, Effect)> {
+    let pairs = line.split_whitespace().filter_map(|it| it.split_once('='));
+    let flags = Flags::from_iter(pairs.map(|(name, text)| (name.to_owned(), text.to_owned())));
+    settings.submit(Submission {
+        member,
+        flags: &flags,
+        members: Some(&[1, 2].into()),
+        in_use: &[],
+        needs: &NEEDS,
+    })
+}
+
+#[test]
+fn flag_that_conflicts_with_another_master_is_refused_alone() {
+    let mut settings = Settings::default();
+    submit(&mut settings, 1, "switch=true passwords=a");
+    submit(&mut settings, 2, "switch=true passwords=a networks=n");
+    let effects = submit(&mut settings, 1, "switch=false passwords=b");
+    let expected = [
+        ("passwords".to_owned(), Effect::Set),
+        ("switch".to_owned(), Effect::Refused(NEEDS[1])),
+    ];
+    assert_eq!(effects, expected);
+    assert_eq!(settings.value("switch"), Some("true"));
+    assert_eq!(settings.overridden("switch"), [1]);
+
+    submit(&mut settings, 2, "switch=false passwords=b");
+    let values = ["switch", "networks"].map(|name| settings.value(name));
+    assert_eq!(values, [Some("false"), None]);
+}
+
+#[test]
+fn no_order_of_flags_and_commands_creates_a_conflict() {
+    const LINES: [&str; 5] = [
+        "",
+        "switch=false",
+        "switch=true passwords=a",
+        "switch=true provider=b",
+        "switch=true passwords=a networks=n",
+    ];
+    fn explore(settings: &Settings, depth: u32) {
+        assert!(
+            !NEEDS.iter().any(|it| it.is_unmet_by(settings)),
+            "{settings:?}"
+        );
+        if depth == 0 {
+            return;
+        }
+        for (member, line) in LINES.iter().flat_map(|line| [(1, line), (2, line)]) {
+            let mut next = settings.clone();
+            submit(&mut next, member, line);
+            let after = next.clone();
+            assert!(submit(&mut next, member, line).is_empty() && next == after);
+            explore(&next, depth - 1);
+        }
+        for (name, value) in [("networks", Some("m")), ("passwords", None)] {
+            let mut next = settings.clone();
+            next.set(name, value);
+            if next.new_conflict(settings, &NEEDS).is_none() {
+                explore(&next, depth - 1);
+            }
+        }
+    }
+    explore(&Settings::default(), 3);
+}
+
+#[test]
+fn stored_conflict_and_missing_key_block_no_change() {
+    let mut before = Settings::default();
+    before.set("networks", Some("n"));
+    before.locked.insert("passwords".to_owned());
+    let mut after = before.clone();
+    after.set(NAME, Some("a"));
+    assert_eq!(after.new_conflict(&before, &NEEDS), None);
+    after.set("switch", Some("true"));
+    assert_eq!(after.new_conflict(&before, &NEEDS), None);
+    after.set("passwords", Some(r#"{"credentials":[]}"#));
+    assert_eq!(after.new_conflict(&before, &NEEDS), Some(NEEDS[0]));
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_master_state::audit::{Kind, Requester};
-use caprock_master_state::settings::{self, Decrypt, Setting};
+use caprock_master_state::settings::{self, Decrypt, EXTRA_NAMES, Setting};
 use caprock_process::clock;
 use caprock_proto::Protobuf;
 use caprock_proto::caprock::registry::entry::Command;
@@ -91,17 +91,30 @@ pub fn change<'a>(
         let checked = values.iter().map(|(name, text)| checked(name, *text));
         let checked = checked.collect::<Result<Vec<_>, _>>()?;
         let requester = Requester::current();
-        let edit = |settings: &mut Settings, _: &Registry| {
-            let mut records = Vec::new();
+        let edit = |settings: &mut Settings, registry: &Registry| {
+            let (before, mut records) = (settings.clone(), Vec::new());
             for (setting, text) in &checked {
                 let (name, text) = (setting.name, text.as_deref());
+                if !setting.is_in(registry.revision()) {
+                    return Err(ChangeError::Invalid(format!(
+                        "--{name} belongs to each master until the upgrade is complete: see \
+                         `caprock quorum status`"
+                    )));
+                }
                 if settings.value(name) != text || settings.locked.contains(name) {
                     let change = describe(setting, text);
                     records.push(requester.record(principal, Kind::Setting, &change));
                 }
                 settings.set(name, text);
             }
-            check_together(secrets, settings)?;
+            if let Some(need) = settings.new_conflict(&before, &settings::needs()) {
+                return Err(ChangeError::Invalid(format!(
+                    "{need}: change the other setting first, or both with `caprock settings apply`"
+                )));
+            }
+            if settings.value(EXTRA_NAMES) != before.value(EXTRA_NAMES) {
+                check_names(secrets, settings)?;
+            }
             Ok(records)
         };
         commit(secrets, principal, edit).await
@@ -122,16 +135,13 @@ fn checked(
     Ok((setting, contents.transpose().map_err(invalid)?))
 }
 
-/// Checks the constraints that involve several settings.
-fn check_together(secrets: &SecretStore, settings: &Settings) -> Result<(), ChangeError> {
+/// A master cannot renew its certificate with an invalid name.
+fn check_names(secrets: &SecretStore, settings: &Settings) -> Result<(), ChangeError> {
     let records = settings.records.iter();
     let values = records.filter_map(|(name, it)| Some((name.clone(), it.value.clone()?)));
     let own = Arc::clone(&secrets.published.settings.own().borrow());
-    let checked = settings::overlaid(&own, &values.collect()).and_then(|config| {
-        // A master cannot renew its certificate with an invalid name.
-        crate::pki::names::of_master(&config, config.listen.ip())?;
-        config.validate()
-    });
+    let checked = settings::overlaid(&own, &values.collect())
+        .and_then(|config| crate::pki::names::of_master(&config, config.listen.ip()).map(drop));
     checked.map_err(|error| ChangeError::Invalid(format!("{error:#}")))
 }
 

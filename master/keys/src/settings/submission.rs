@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_master_state::audit::{Kind, Requester};
-use caprock_master_state::config::MasterConfig;
 use caprock_master_state::events::Notice;
 use caprock_master_state::machine::Leading;
 use caprock_master_state::settings::{self, BACKUP_COMMAND, EXTRA_NAMES};
@@ -38,7 +37,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) async fn keep(secrets: Arc<SecretStore>) {
     let (published, store) = (&secrets.published, &secrets.store);
     let (mut own, mut leadership) = (published.settings.own(), store.leadership());
-    let (mut settled, mut warn_at) = (None::<Arc<MasterConfig>>, None::<Instant>);
+    let (mut settled, mut warn_at) = (None::<Flags>, None::<Instant>);
     let mut release_at = Instant::now();
     loop {
         if store.leads() && release_at <= Instant::now() {
@@ -54,11 +53,12 @@ pub(crate) async fn keep(secrets: Arc<SecretStore>) {
             settled = None;
         }
         let config = Arc::clone(&own.borrow_and_update());
+        let flags = shared(&config.given, &published.registry());
         let may_submit =
             leadership.borrow_and_update().leader().is_some() && store.readiness().is_ok();
-        if may_submit && settled.as_ref().is_none_or(|it| !Arc::ptr_eq(it, &config)) {
-            match Box::pin(submit(&secrets, &config.given)).await {
-                Ok(()) => (settled, warn_at) = (Some(config), None),
+        if may_submit && settled.as_ref() != Some(&flags) {
+            match Box::pin(submit(&secrets, &flags)).await {
+                Ok(()) => (settled, warn_at) = (Some(flags), None),
                 Err(status) => {
                     let now = Instant::now();
                     if *warn_at.get_or_insert(now + WARN_AFTER) <= now {
@@ -81,6 +81,14 @@ pub(crate) async fn keep(secrets: Arc<SecretStore>) {
             () = tokio::time::sleep(pause) => {}
         }
     }
+}
+
+/// Returns the flags without those that are not yet settings of this cluster. A leader of the
+/// previous release would refuse a submission that has one.
+fn shared(flags: &Flags, registry: &Registry) -> Flags {
+    let mut flags = flags.clone();
+    flags.retain(|name, _| settings::find(name).is_some_and(|it| it.is_in(registry.revision())));
+    flags
 }
 
 /// Sends the flags to the leader, which may be this master.
@@ -182,9 +190,10 @@ pub(super) fn apply(
 ) -> Vec<AuditRecord> {
     let effects = settings.submit(Submission {
         member,
-        flags,
+        flags: &shared(flags, registry),
         members: Some(&members(secrets)),
         in_use: &in_use(secrets, registry),
+        needs: &settings::needs(),
     });
     let record = |(name, effect): (String, Effect)| {
         let warn = |action: &str, text: String| {
@@ -208,6 +217,13 @@ pub(super) fn apply(
                 format!(
                     "--{name} of member {member} differs from the cluster's setting, and has no \
                      effect: remove the flag, or run `caprock settings set {name}`"
+                ),
+            ),
+            Effect::Refused(need) => warn(
+                "refused",
+                format!(
+                    "the change of --{name} on member {member} has no effect, because {need}: \
+                     change both with `caprock settings apply`"
                 ),
             ),
             Effect::Kept => warn(

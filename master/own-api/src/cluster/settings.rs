@@ -36,12 +36,13 @@ pub(crate) async fn change(
     let values = changes.settings.iter();
     let values = Vec::from_iter(values.map(|(name, it)| (name.as_str(), it.as_deref())));
     let refuse = |status, text: String| Box::new(reply::text(status, text));
-    let current = store::current(&secrets);
+    let (current, config) = (store::current(&secrets), secrets.published.config());
     let in_use = store::in_use(&secrets, &secrets.published.registry());
     for (name, value) in &values {
-        let Some(name) = settings::find(name).map(|it| it.name) else {
+        let Some(setting) = settings::find(name) else {
             continue;
         };
+        let name = setting.name;
         if name == BACKUP_COMMAND && !is_administrator_without_opening(&secrets, &head) {
             let text = "An opening cannot change snapshot-command, which runs on the masters: log \
                         in as an administrator";
@@ -54,6 +55,16 @@ pub(crate) async fn change(
                 _ => "use --force if they do not need it",
             };
             let text = format!("Agents or frameworks that have tasks may need {name}: {remedy}");
+            return Err(refuse(StatusCode::CONFLICT, text));
+        }
+        if let Some(reason) = setting.why_cancelled(&config)
+            && value.is_some()
+            && !is_removal
+            && !changes.force
+        {
+            let text = format!(
+                "The setting {reason}, such as the leader: remove that flag first, or use --force"
+            );
             return Err(refuse(StatusCode::CONFLICT, text));
         }
     }
@@ -90,7 +101,9 @@ fn is_administrator_without_opening(secrets: &SecretStore, parts: &Parts) -> boo
 
 fn view(secrets: &SecretStore) -> ClusterSettings {
     let current = store::current(secrets);
-    let members = secrets.store.status().members;
+    let (members, config) = (secrets.store.status().members, secrets.published.config());
+    let mut conflicts = settings::needs();
+    conflicts.retain(|it| it.is_unmet_by(&current));
     let row = |setting: &Setting| {
         let (name, value) = (setting.name, current.value(setting.name));
         let source = match current.records.get(name) {
@@ -102,6 +115,9 @@ fn view(secrets: &SecretStore) -> ClusterSettings {
         let mut overridden_members = current.overridden(name);
         overridden_members
             .retain(|id| name != EXTRA_NAMES && members.iter().any(|it| it.id == *id));
+        let conflict = conflicts.iter().find(|it| it.setting == name);
+        let warning = conflict.map(ToString::to_string);
+        let warning = warning.or_else(|| setting.warning(value?, &config));
         let value = value.map(str::to_owned);
         let value = value.or_else(|| settings::default_of(setting));
         ClusterSetting {
@@ -110,6 +126,8 @@ fn view(secrets: &SecretStore) -> ClusterSettings {
             source,
             encrypted: setting.is_encrypted,
             overridden_members,
+            range: setting.range.map(|it| it.to_string()),
+            warning,
         }
     };
     ClusterSettings {

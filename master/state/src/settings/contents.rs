@@ -1,10 +1,11 @@
 //! Replaces the names of files with their checked contents, which need no other file.
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use caprock_admission::rate::RateLimits;
 use caprock_auth::acl::{self, BadAcls, Common};
 use caprock_auth::credentials::{BadCredentials, Credentials};
 use caprock_process::{doubtful_files, hangup, invalid_setting, source};
+use caprock_registry::settings::Range;
 use serde_json::{Value, json};
 
 use super::{Setting, TABLE};
@@ -18,6 +19,8 @@ pub struct Contents {
     pub mistakes: Vec<String>,
     /// Whether it is an [undecided](Common::is_undecided) ACL file.
     is_undecided: bool,
+    /// The range of the setting, if the value is outside it.
+    exceeded: Option<Range>,
 }
 
 impl Contents {
@@ -26,6 +29,9 @@ impl Contents {
         doubtful_files::refuse(&self.mistakes)?;
         if self.is_undecided {
             return Err(BadAcls::Undecided.into());
+        }
+        if let Some(range) = self.exceeded {
+            bail!("{} is outside the range of {range}", self.text);
         }
         Ok(self.text)
     }
@@ -86,6 +92,7 @@ fn convert(setting: &Setting, text: &str, may_read_files: bool) -> anyhow::Resul
         }
     };
     Ok(Contents {
+        exceeded: setting.range.filter(|range| range.excludes(&text)),
         text,
         mistakes,
         is_undecided,

@@ -1,6 +1,13 @@
 //! The flags that are settings of the cluster, because a failover must not change them. Addresses,
 //! directories, key files, Raft timers and memory limits stay with each master.
 
+use caprock_registry::Feature;
+use caprock_registry::settings::{Need, Range, Unit};
+
+use super::obstacles::{
+    NO_AUTHORITY, NO_BUCKET, NO_DNS, NO_MASS_LOSS, NO_PASSWORDS, NO_SNAPSHOTS, OWN_DNS, Obstacle,
+    SMALL_STORE, TLS_REQUIRED,
+};
 use crate::config::MasterConfig;
 
 /// The setting that runs a command on every master.
@@ -23,6 +30,17 @@ pub struct Setting {
     pub(super) holds_logins: bool,
     /// Agents or frameworks are admitted through it, so its default could cut them off.
     pub(super) admits: bool,
+    /// The numbers that a command may give it.
+    pub range: Option<Range>,
+    /// It may be on only while one of these settings is.
+    pub(super) needs: &'static [&'static str],
+    /// What leaves its value without effect for now. A command accepts it with a warning, so that
+    /// settings can be given in any order.
+    pub(super) waits: Option<Obstacle>,
+    /// The flag of a master that overrides every value. A command refuses it.
+    pub(super) cancelled: Option<Obstacle>,
+    /// Until the cluster has this feature, the flag belongs to each master.
+    pub(super) since: Option<Feature>,
 }
 
 /// The columns that a row omits.
@@ -33,7 +51,45 @@ const ORDINARY: Setting = Setting {
     is_encrypted: false,
     holds_logins: false,
     admits: false,
+    range: None,
+    needs: &[],
+    waits: None,
+    cancelled: None,
+    since: None,
 };
+
+impl Setting {
+    /// Returns whether a cluster at this log revision stores the setting.
+    pub fn is_in(&self, revision: u32) -> bool {
+        self.since.is_none_or(|feature| feature.is_in(revision))
+    }
+}
+
+const fn range(unit: Unit, min: &'static str, max: &'static str) -> Option<Range> {
+    Some(Range { unit, min, max })
+}
+
+const fn duration(min: &'static str, max: &'static str) -> Option<Range> {
+    range(Unit::Duration, min, max)
+}
+
+const fn number(min: &'static str, max: &'static str) -> Option<Range> {
+    range(Unit::Number, min, max)
+}
+
+const fn size(min: &'static str, max: &'static str) -> Option<Range> {
+    range(Unit::Size, min, max)
+}
+
+/// Returns the conflicts of all settings.
+pub fn needs() -> Vec<Need> {
+    let need = |it: &Setting| Need {
+        setting: it.name,
+        any_of: it.needs,
+    };
+    let needy = TABLE.iter().filter(|it| !it.needs.is_empty());
+    needy.map(need).collect()
+}
 
 /// Returns the setting with this name, which may have underscores.
 pub fn find(name: &str) -> Option<&'static Setting> {
@@ -56,18 +112,28 @@ macro_rules! table {
 table! {
     "acls" => acls { is_file: true, admits: true },
     "administrators" => administrators,
-    "agent-mass-loss-minimum" => agent_mass_loss_minimum,
-    "agent-mass-loss-percent" => agent_mass_loss_percent,
-    "agent-ping-timeout" => agent_ping_timeout_ms,
+    "agent-mass-loss-minimum" => agent_mass_loss_minimum {
+        range: number("0", "1000000"),
+        waits: NO_MASS_LOSS,
+    },
+    "agent-mass-loss-percent" => agent_mass_loss_percent { range: number("0", "100") },
+    "agent-ping-timeout" => agent_ping_timeout_ms { range: duration("1s", "15m") },
     "agent-removal-rate-limit" => agent_removal_rate_limit,
-    "agent-reregister-timeout" => agent_reregister_timeout_ms,
-    "allocation-interval" => allocation_interval_ms,
-    "authenticate-agents" => authenticate_agents { admits: true },
-    "authenticate-frameworks" => authenticate_frameworks,
-    "authenticate-http-frameworks" => authenticate_http_frameworks,
-    "authenticate-http-readonly" => authenticate_http_readonly,
-    "authenticate-http-readwrite" => authenticate_http_readwrite,
-    "certificate-lifetime" => certificate_lifetime_ms,
+    "agent-reregister-timeout" => agent_reregister_timeout_ms { range: duration("10s", "30d") },
+    "allocation-interval" => allocation_interval_ms { range: duration("10ms", "10m") },
+    "authenticate-agents" => authenticate_agents { admits: true, needs: &["credentials"] },
+    "authenticate-frameworks" => authenticate_frameworks { needs: &["credentials"] },
+    "authenticate-http-frameworks" => authenticate_http_frameworks {
+        needs: &["credentials", "oidc"],
+    },
+    "authenticate-http-readonly" => authenticate_http_readonly { needs: &["credentials", "oidc"] },
+    "authenticate-http-readwrite" => authenticate_http_readwrite {
+        needs: &["credentials", "oidc"],
+    },
+    "certificate-lifetime" => certificate_lifetime_ms {
+        range: duration("1h", "3650d"),
+        waits: NO_AUTHORITY,
+    },
     "cluster" => cluster,
     "credentials" => credentials {
         is_file: true,
@@ -76,45 +142,69 @@ table! {
         admits: true,
     },
     "dns-domains" => dns.domains,
-    "dns-forward" => dns.forward,
-    "dns-listen" => dns.listen,
-    "dns-ttl" => dns.ttl_seconds,
+    "dns-forward" => dns.forward { waits: NO_DNS },
+    "dns-listen" => dns.listen { waits: OWN_DNS },
+    "dns-ttl" => dns.ttl_seconds { range: duration("0s", "1d"), waits: NO_DNS },
     "fair-sharing-excluded-resource-names" => fair_sharing_excluded_resource_names,
     "filter-gpu-resources" => filter_gpu_resources,
-    "framework-reconnect-grace" => framework_reconnect_grace_ms,
+    "framework-reconnect-grace" => framework_reconnect_grace_ms { range: duration("10s", "365d") },
     "framework-sorter" => framework_sorter,
     "job-runner" => job_runner,
-    "max-agent-ping-timeouts" => max_agent_ping_timeouts,
-    "max-completed-frameworks" => max_completed_frameworks,
-    "max-completed-tasks-per-framework" => max_completed_tasks_per_framework,
-    "max-history-size" => sizes.max_history_size,
-    "max-info-size" => sizes.max_info_size,
-    "max-queued-jobs" => admission.max_queued_jobs,
-    "max-queued-tasks" => admission.max_queued_tasks,
-    "max-state-size" => sizes.max_state_size,
-    "max-store-size" => store.max_store_size,
-    "max-task-size" => sizes.max_task_size,
-    "max-workspace-size" => store.max_workspace_size,
+    "max-agent-ping-timeouts" => max_agent_ping_timeouts { range: number("1", "1000") },
+    "max-completed-frameworks" => max_completed_frameworks { range: number("0", "100000") },
+    "max-completed-tasks-per-framework" => max_completed_tasks_per_framework {
+        range: number("0", "10000000"),
+    },
+    "max-history-size" => sizes.max_history_size { range: size("1MB", "1TB") },
+    "max-info-size" => sizes.max_info_size { range: size("4KB", "32MB") },
+    "max-queued-jobs" => admission.max_queued_jobs { range: number("1", "1000000000") },
+    "max-queued-tasks" => admission.max_queued_tasks { range: number("1", "1000000000") },
+    "max-state-size" => sizes.max_state_size { range: size("1MB", "1TB") },
+    "max-store-size" => store.max_store_size { range: size("1MB", "100PB") },
+    "max-task-size" => sizes.max_task_size { range: size("4KB", "32MB") },
+    "max-workspace-size" => store.max_workspace_size {
+        range: size("64KB", "32GB"),
+        waits: SMALL_STORE,
+    },
     "min-allocatable-resources" => min_allocatable_resources,
-    "offer-timeout" => offer_timeout_ms,
+    "offer-timeout" => offer_timeout_ms { range: duration("1s", "30d") },
     "oidc" => oidc { is_file: true, is_encrypted: true, holds_logins: true, admits: true },
-    "open" => tls.open { admits: true },
-    "operators" => operators,
-    "orphan-task-grace" => orphan_task_grace_ms,
+    "open" => tls.open { admits: true, cancelled: TLS_REQUIRED },
+    "operators" => operators { waits: NO_PASSWORDS },
+    "orphan-task-grace" => orphan_task_grace_ms { range: duration("10s", "365d") },
     "placement" => placement,
-    "plaintext-mesos-agents" => plaintext_mesos_agents { admits: true },
+    "plaintext-mesos-agents" => plaintext_mesos_agents {
+        admits: true,
+        needs: &["authenticate-agents"],
+    },
     "rate-limits" => admission.rate_limits { is_file: true },
-    "reattach-rate" => reattach_rate,
-    "recovery-agent-removal-limit" => recovery_agent_removal_limit_percent,
+    "reattach-rate" => reattach_rate { range: number("0", "1000000") },
+    "recovery-agent-removal-limit" => recovery_agent_removal_limit_percent {
+        range: number("0", "100"),
+    },
     "role-sorter" => role_sorter,
     "roles" => roles,
     "root-submissions" => root_submissions,
     "snapshot-command" => backups.snapshot_command { is_encrypted: true },
-    "snapshot-interval" => backups.snapshot_interval_ms,
-    "snapshot-retain" => backups.snapshot_retain,
+    "snapshot-interval" => backups.snapshot_interval_ms {
+        range: duration("1s", "30d"),
+        waits: NO_SNAPSHOTS,
+    },
+    "snapshot-retain" => backups.snapshot_retain {
+        range: number("1", "100000"),
+        waits: NO_SNAPSHOTS,
+    },
+    "spare-delay" => spare_delay_ms {
+        range: duration("1s", "30d"),
+        since: Some(Feature::SpareDelaySetting),
+    },
     "store" => store.bucket,
-    "store-credentials" => store.store_credentials { is_file: true, is_encrypted: true },
-    "store-retention" => store.store_retention_ms,
-    "tls-extra-names" => tls_extra_names { admits: true },
+    "store-credentials" => store.store_credentials {
+        is_file: true,
+        is_encrypted: true,
+        waits: NO_BUCKET,
+    },
+    "store-retention" => store.store_retention_ms { range: duration("1s", "3650d") },
+    "tls-extra-names" => tls_extra_names { admits: true, cancelled: NO_AUTHORITY },
     "token-issuer" => token_issuer,
 }

@@ -172,3 +172,89 @@ fn undecided_acls_come_from_a_flag_but_from_no_command_and_replace_no_decided_on
         assert_eq!(config.acls.as_deref(), Some(in_effect));
     }
 }
+
+fn by_command(name: &str, text: &str) -> anyhow::Result<String> {
+    contents::of_text(find(name).unwrap(), text)?.for_command()
+}
+
+#[test]
+fn every_number_has_a_range_that_holds_its_default_and_that_its_flag_accepts() {
+    for setting in TABLE {
+        let name = setting.name;
+        let Some(range) = setting.range else {
+            // A name may look like a number, but only a number refuses a word.
+            let accepts = |text| by_command(name, text).is_ok();
+            let is_number = ["7", "7s", "7MB"].into_iter().any(accepts) && !accepts("word");
+            assert!(!is_number, "{name} has no range");
+            continue;
+        };
+        let bounds = [range.min, range.max].map(str::to_owned);
+        for text in bounds.into_iter().chain(default_of(setting)) {
+            assert!(by_command(name, &text).is_ok(), "{name} {text}");
+        }
+        let mut larger = ["99999d", "9999999999", "999PB"].into_iter();
+        assert!(larger.any(|text| range.excludes(text)), "{name}");
+    }
+}
+
+#[test]
+fn value_outside_its_range_is_refused_from_a_command_and_applies_from_a_flag() {
+    for (name, text) in [
+        ("agent-ping-timeout", "1ms"),
+        ("certificate-lifetime", "0s"),
+        ("agent-mass-loss-percent", "500"),
+        ("max-task-size", "1KB"),
+        ("spare-delay", "0s"),
+    ] {
+        let (setting, refusal) = (find(name).unwrap(), by_command(name, text).unwrap_err());
+        let range = setting.range.unwrap().to_string();
+        assert!(refusal.to_string().contains(&range), "{refusal}");
+        master(&format!("--{name} {text}")).validate().unwrap();
+        let effective = effective("", &[(name, text)]);
+        assert_eq!(
+            effective.current().shown_flags[&name.replace('-', "_")],
+            text
+        );
+        let warnings = effective.inner.lock().warnings.clone();
+        assert!(warnings.len() == 1 && warnings[0].contains(&range));
+    }
+}
+
+#[test]
+fn flags_of_one_master_are_bound_by_the_conflicts() {
+    let passwords = r#"--credentials [{"principal":"a","secret":"b"}]"#;
+    for need in needs() {
+        assert!(need.any_of.iter().all(|name| find(name).is_some()));
+    }
+    let mut line = String::new();
+    for flag in [
+        "--plaintext-mesos-agents 10.0.0.0/8 ",
+        "--authenticate-agents ",
+    ] {
+        line += flag;
+        assert!(master(&line).validate().is_err(), "{line}");
+    }
+    master(&(line + passwords)).validate().unwrap();
+}
+
+#[test]
+fn value_without_effect_is_reported_until_it_has_one() {
+    let warnings = |line, values: &[(&str, &str)]| {
+        let effective = effective(line, values);
+        effective.inner.lock().warnings.len()
+    };
+    for (idle, remedy) in [
+        (("dns-ttl", "5s"), ("dns-listen", "0.0.0.0:53")),
+        (("snapshot-retain", "5"), ("snapshot-command", "true")),
+    ] {
+        assert_eq!(
+            [warnings("", &[idle]), warnings("", &[idle, remedy])],
+            [1, 0]
+        );
+    }
+    let open = [("open", "10.0.0.0/8")];
+    assert_eq!(
+        [warnings("--tls require", &open), warnings("", &open)],
+        [1, 0]
+    );
+}
