@@ -58,7 +58,7 @@ pub use restore::{ResolveFlags, RestoreCommand};
 pub use run::{ExecFlags, RunFlags};
 pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
-pub use settings::SettingsCommand;
+pub use settings::{SettingChangeFlags, SettingsCommand};
 pub use snapshot::{
     KeyFlags, RehearseFlags, RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags,
 };

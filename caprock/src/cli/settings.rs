@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use super::QueryFlags;
 
@@ -28,22 +28,16 @@ pub enum SettingsCommand {
         /// Value as the flag takes it, or - to read it from standard input. Files are read on this
         /// machine
         value: String,
-        /// Continue even if that could cut off running tasks, or lose the files in a bucket
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
-        query: QueryFlags,
+        flags: SettingChangeFlags,
     },
     /// Restore the defaults of settings
     Unset {
         /// Names of the settings
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Continue even if that could cut off running tasks, or lose the files in a bucket
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
-        query: QueryFlags,
+        flags: SettingChangeFlags,
     },
     /// Change all settings that a TOML file names, or none if one is invalid
     ///
@@ -52,10 +46,19 @@ pub enum SettingsCommand {
     Apply {
         /// TOML file, or - for standard input
         file: PathBuf,
-        /// Continue even if that could cut off running tasks, or lose the files in a bucket
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
-        query: QueryFlags,
+        flags: SettingChangeFlags,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct SettingChangeFlags {
+    /// Continue even if that could cut off running tasks, or lose stored files
+    #[arg(long)]
+    pub force: bool,
+    /// Do not ask before a shorter store-retention deletes results
+    #[arg(short, long)]
+    pub yes: bool,
+    #[command(flatten)]
+    pub query: QueryFlags,
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
+use caprock_client::{ClientError, ErrorCode};
 use caprock_master::settings::{self, Setting, contents};
 use caprock_master_api::responses::settings::{
     ClusterSetting, ClusterSettings, SettingChanges, SettingSource,
@@ -12,9 +13,9 @@ use caprock_master_api::responses::settings::{
 use caprock_process::source;
 use http::Method;
 
-use super::lookup;
+use super::{interaction, lookup};
 use crate::block_on;
-use crate::cli::{self, QueryFlags, SettingsCommand};
+use crate::cli::{self, QueryFlags, SettingChangeFlags, SettingsCommand};
 use crate::output::{self, Format, Row};
 
 const PATH: &str = "/settings";
@@ -46,28 +47,19 @@ impl Row for ClusterSetting {
 pub fn run(command: &SettingsCommand) -> anyhow::Result<ExitCode> {
     match command {
         SettingsCommand::Show { name, all, query } => show(name.as_deref(), *all, query)?,
-        SettingsCommand::Set {
-            name,
-            value,
-            force,
-            query,
-        } => {
+        SettingsCommand::Set { name, value, flags } => {
             let setting = find(name)?;
             let value = Some(read(setting, value)?);
-            change([(setting.name.to_owned(), value)].into(), *force, query)?;
+            change([(setting.name.to_owned(), value)].into(), flags)?;
         }
-        SettingsCommand::Unset {
-            names,
-            force,
-            query,
-        } => {
+        SettingsCommand::Unset { names, flags } => {
             let unset = |name: &String| anyhow::Ok((find(name)?.name.to_owned(), None));
             let values = names.iter().map(unset).collect::<anyhow::Result<_>>()?;
-            change(values, *force, query)?;
+            change(values, flags)?;
         }
-        SettingsCommand::Apply { file, force, query } => {
+        SettingsCommand::Apply { file, flags } => {
             let (name, text) = source::read_argument(file)?;
-            change(of_file(&text).context(name)?, *force, query)?;
+            change(of_file(&text).context(name)?, flags)?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -185,16 +177,30 @@ fn show(name: Option<&str>, all: bool, query: &QueryFlags) -> anyhow::Result<()>
     }
 }
 
-fn change(settings: Values, force: bool, query: &QueryFlags) -> anyhow::Result<()> {
-    let changes = SettingChanges { settings, force };
-    let (operator, body) = (
-        lookup::operator(&query.target),
-        serde_json::to_string(&changes)?,
-    );
-    let mut rows = parse(&block_on(operator.send_json(Method::POST, PATH, body))??)?;
-    // A change may also leave another setting without effect.
-    warn(&rows);
+fn change(settings: Values, flags: &SettingChangeFlags) -> anyhow::Result<()> {
+    let (query, force) = (&flags.query, flags.force);
+    let mut changes = SettingChanges { settings, force };
+    let send = |changes: &SettingChanges| {
+        let operator = lookup::operator(&query.target);
+        let body = serde_json::to_string(changes)?;
+        block_on(operator.send_json(Method::POST, PATH, body))
+    };
+    let answer = match send(&changes)? {
+        Err(ClientError::Status {
+            code: ErrorCode::DeletesResults,
+            text,
+            ..
+        }) => {
+            eprintln!("{}", output::visible(text.trim_end()));
+            interaction::confirm(flags.yes, "delete these results early")?;
+            changes.force = true;
+            send(&changes)??
+        }
+        answer => answer?,
+    };
+    let mut rows = parse(&answer)?;
     rows.retain(|it| changes.settings.contains_key(&it.name));
+    warn(&rows);
     output::print(query.output, &rows, "settings")
 }
 

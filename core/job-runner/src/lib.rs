@@ -44,7 +44,7 @@ pub use caprock_model::template::{DNS_DOMAIN_VARIABLE, DNS_NAME_VARIABLE};
 
 pub use job::Phase;
 pub use runner::{
-    Action, Availability, Booking, Displaced, Effects, Fate, Jobs, KnownTask, NotStored, Obstacle,
-    Outlook, Refusal, RestoreError, SUBMISSION_BYTES_MAX, Standby, Submission, View, Write, access,
-    split_write,
+    Action, Availability, Booking, Displaced, EarlyExpiry, Effects, Fate, Jobs, KnownTask,
+    NotStored, Obstacle, Outlook, Refusal, RestoreError, SUBMISSION_BYTES_MAX, Standby, Submission,
+    View, Write, access, split_write,
 };

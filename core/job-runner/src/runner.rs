@@ -77,7 +77,7 @@ pub use requests::actions::Action;
 pub(crate) use requests::names::OwnJobs;
 pub use requests::submit::{Refusal, Submission};
 pub(crate) use services::{FormerVolumes, VolumeBinding};
-pub use store::NotStored;
+pub use store::{EarlyExpiry, NotStored};
 pub(crate) use table::JobTable;
 pub(crate) use view::explain::Explainer;
 pub use view::published::View;

@@ -28,6 +28,7 @@ pub enum ErrorCode {
     TlsRequired,
     ServiceNotFound,
     StoreFull,
+    DeletesResults,
 }
 
 impl ErrorCode {

@@ -206,7 +206,9 @@ fn restored_cluster_reads_the_bucket_and_deletes_only_its_own_chunks() -> Result
         cluster.start_agent(&[])?;
         succeeds(&cluster, "restore resolve --all --yes").await;
         shows(&cluster, "job status train", "succeeded").await;
-        succeeds(&cluster, "settings set store-retention 1secs").await;
+        let refused = refusal(&cluster, "settings set store-retention 1secs").await?;
+        ensure!(refused.contains("results of 1 finished job"), "{refused}");
+        succeeds(&cluster, "settings set store-retention 1secs --yes").await;
         server.holds("shared", 2).await;
         eventually("an empty store", async || {
             let master = cluster.masters[0].address();

@@ -15,6 +15,7 @@
 mod cleaning;
 mod inputs;
 mod requests;
+mod shortening;
 mod sources;
 mod uses;
 mod view;
@@ -31,6 +32,7 @@ use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 
 use super::Changed;
 pub use requests::NotStored;
+pub use shortening::EarlyExpiry;
 use uses::Uses;
 
 /// How long an upload stays that no job has used.

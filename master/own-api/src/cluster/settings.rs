@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use caprock_auth::acl::Action;
+use caprock_http::problem::{self, ErrorCode};
 use caprock_http::reply;
 use caprock_master_access::Caller;
 use caprock_master_api::headers;
@@ -13,10 +14,13 @@ use caprock_master_keys::secrets::SecretStore;
 use caprock_master_keys::settings as store;
 use caprock_master_state::settings::{self, BACKUP_COMMAND, EXTRA_NAMES, Setting, TABLE};
 use caprock_master_store::Store;
+use caprock_model::{format_duration, parse_duration};
 use http::StatusCode;
 use http::request::Parts;
 
 use crate::api::{Answer, Body, Head, Json, NoQuery, Query, State};
+use crate::jobs::JobContext;
+use crate::jobs::http::not_ready;
 
 pub(crate) async fn show(
     State(secrets): State<Arc<SecretStore>>,
@@ -28,6 +32,7 @@ pub(crate) async fn show(
 pub(crate) async fn change(
     State(secrets): State<Arc<SecretStore>>,
     State(trees): State<Arc<Store>>,
+    State(master): State<Arc<JobContext>>,
     caller: Caller,
     head: Head,
     body: Body<SettingChanges>,
@@ -73,12 +78,48 @@ pub(crate) async fn change(
         let text = format!("Cannot change the settings: {error}");
         refuse(StatusCode::CONFLICT, text)
     })?;
+    // This is the last check that `force` skips, so a client may ask its user and then set it.
+    if !changes.force {
+        check_retention(&master, &values).await?;
+    }
     let changed = store::change(&secrets, caller.principal(), &values).await;
     changed.map_err(|error| {
         let text = format!("Cannot change the settings: {error}");
         refuse(error.status(), text)
     })?;
     Ok(Json::of(&view(&secrets)))
+}
+
+/// Refuses a retention under which results would expire before the date that `job status` shows.
+async fn check_retention(master: &JobContext, values: &[(&str, Option<&str>)]) -> Answer<()> {
+    let current_ms = master.published.config().store.store_retention_ms;
+    for (name, value) in values {
+        let Some(setting) = settings::find(name).filter(|it| it.name == "store-retention") else {
+            continue;
+        };
+        let text = value.map(str::to_owned);
+        let text = text.or_else(|| settings::default_of(setting));
+        // The change itself refuses an invalid value.
+        let text = text.filter(|text| setting.range.is_some_and(|it| !it.excludes(text)));
+        let retention = text.and_then(|text| parse_duration(&text).ok());
+        let Some(retention) = retention.filter(|it| it.0.unsigned_abs() < current_ms) else {
+            continue;
+        };
+        let early = master.jobs.early_expiry(retention).await;
+        if let Some(early) = early.ok_or_else(not_ready)? {
+            let noun = if early.jobs == 1 { "job" } else { "jobs" };
+            let text = format!(
+                "A store-retention of {} deletes the results of {} finished {noun} earlier than \
+                 announced, {} of them immediately, so it needs a confirmation",
+                format_duration(retention),
+                early.jobs,
+                early.jobs_now
+            );
+            let refusal = reply::text(StatusCode::CONFLICT, text);
+            return Err(Box::new(problem::mark(ErrorCode::DeletesResults, refusal)));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a change removes a setting, or one of the networks of the wide opening.

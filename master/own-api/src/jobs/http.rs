@@ -219,7 +219,7 @@ fn parse<T: DeserializeOwned, const IS_REQUIRED: bool>(
     Ok(body.or_empty().parse().map_err(invalid)?)
 }
 
-pub(super) fn not_ready() -> Box<Reply> {
+pub(crate) fn not_ready() -> Box<Reply> {
     Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, NOT_READY))
 }
 
