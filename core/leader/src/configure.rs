@@ -40,6 +40,20 @@ impl LeaderState {
         if cx.config.agent_removal_rate_limit != before.agent_removal_rate_limit {
             self.removal_limit.follow_rate(cx);
         }
+        if cx.config.offer_timeout != before.offer_timeout {
+            self.expire_outstanding_offers(cx);
+        }
+    }
+
+    /// Applies a new timeout to the outstanding offers, because it is usually set to take them from
+    /// a framework that does not answer. An offer that has an earlier deadline keeps it.
+    fn expire_outstanding_offers(&self, cx: &mut StepContext<'_>) {
+        let Some(timeout) = cx.config.offer_timeout else {
+            return;
+        };
+        for id in self.offers.view().keys().chain(self.inverse.view().keys()) {
+            cx.wake(cx.now + timeout, TimerKey::OfferExpiry(id.to_string()));
+        }
     }
 
     /// Proposes the limits of the history if they have changed. Every entry carries them, but an

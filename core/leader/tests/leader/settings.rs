@@ -106,3 +106,24 @@ fn longer_ping_timeout_keeps_the_interval_that_agents_expect() {
     harness.pass(MINUTE);
     assert_eq!(harness.unreachable_agents(), 1);
 }
+
+#[test]
+fn new_offer_timeout_applies_to_outstanding_offers() {
+    let mut harness = Harness::new();
+    harness.agent(AGENT);
+    let scheduler = harness.subscribe(framework_info(&[]));
+    harness.pass(2_000);
+    let is_rescinded = |harness: &Harness| {
+        let events = harness.events(scheduler.session);
+        events.iter().any(|event| event.rescind.is_some())
+    };
+    let config = Config {
+        offer_timeout: Some(DurationMs(5_000)),
+        ..Config::default()
+    };
+    configure(&mut harness, config);
+    harness.pass(4_000);
+    assert!(!is_rescinded(&harness));
+    harness.pass(2_000);
+    assert!(is_rescinded(&harness));
+}
