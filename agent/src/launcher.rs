@@ -20,6 +20,7 @@ mod fork_server;
 mod gpus;
 mod group;
 mod holder;
+mod input_links;
 mod inside;
 mod meter;
 mod namespaces;

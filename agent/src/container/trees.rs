@@ -8,6 +8,7 @@ use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
 use caprock_model::ContainerId;
+use caprock_model::job_task::InputLinks;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +53,12 @@ pub struct Work {
 /// What it does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    Unpack,
+    /// Unpacks trees, and then adds these links.
+    Unpack {
+        links: InputLinks,
+        /// The path at which the task finds its sandbox.
+        seen_at: PathBuf,
+    },
     /// Packs these paths.
     PackResults(Vec<String>),
     /// Packs the end of `stdout` and `stderr`. Beside each of them, a file with the extension
@@ -76,8 +82,8 @@ pub struct Packed {
     pub missing: Vec<String>,
     /// Whether none of them exists.
     pub is_empty: bool,
-    /// Whether the tree has anything but directories.
-    pub has_files: bool,
+    /// The number of entries other than directories.
+    pub files: u64,
 }
 
 pub fn line_of(message: &impl Serialize) -> io::Result<Vec<u8>> {

@@ -80,6 +80,8 @@ pub(super) struct Trees {
     pub transfers: Transfers,
     /// The task's user is part of this, because a Docker engine's client runs as the agent's.
     pub place: Place,
+    /// The path at which the task finds its sandbox.
+    pub seen_at: PathBuf,
 }
 
 impl ContainerConfig {
@@ -119,7 +121,8 @@ impl Containerizer {
             let mounts = spec.pod_volumes.iter().chain(&spec.volumes);
             volumes::hand_over(work_dir, mounts, account.as_ref())?;
         }
-        let trees = trees_of(&spec, &sandbox.path, account.as_ref());
+        let mounted = &settings.tools.allowed.defaults.sandbox_directory;
+        let trees = trees_of(&spec, (&sandbox.path, mounted), account.as_ref());
         if spec.transfers.iter().any(|it| !it.results.is_empty()) {
             run.mark_results().map_err(Error::Sandbox)?;
         }
@@ -210,16 +213,27 @@ impl Containerizer {
     }
 }
 
-/// `sandbox` is that of the pod, if the task has one.
-fn trees_of(spec: &LaunchSpec, sandbox: &Path, account: Option<&Account>) -> Option<Box<Trees>> {
+/// `sandbox` is that of the pod, if the task has one. A task with an image has its own at `mounted`.
+fn trees_of(
+    spec: &LaunchSpec,
+    (sandbox, mounted): (&Path, &Path),
+    account: Option<&Account>,
+) -> Option<Box<Trees>> {
     let transfers = spec.transfers.as_deref()?;
     let member = spec.parent.as_ref().map(|_| &spec.container);
+    let place = Place::new(sandbox.to_owned(), member, account.cloned());
+    let seen_at = if spec.container_info.iter().any(supported::has_image) {
+        mounted.to_owned()
+    } else {
+        place.root.join(&place.inner)
+    };
     Some(Box::new(Trees {
         task: TaskName {
             agent_id: spec.agent_id.clone(),
             task_id: spec.task_id.clone().unwrap_or_default(),
         },
         transfers: transfers.clone(),
-        place: Place::new(sandbox.to_owned(), member, account.cloned()),
+        place,
+        seen_at,
     }))
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_agent_core::{Input, SaveOutcome, SaveSpec};
 use caprock_model::ContainerId;
+use caprock_model::job_task::Tally;
 use caprock_model::tree::{Chunk, Digest, MAX_CHUNKS, Manifest};
 use caprock_proto::caprock::store::TaskName;
 use tokio::sync::mpsc;
@@ -77,6 +78,7 @@ struct Tree {
 struct Plan {
     files: Option<Tree>,
     logs: Tree,
+    tally: Tally,
     outcome: SaveOutcome,
 }
 
@@ -210,7 +212,7 @@ impl Saver {
             return Err(Failure::Obstacle("they changed during the upload".into()));
         }
         masters
-            .commit(&self.task, files, &plan.logs.manifest)
+            .commit(&self.task, files, &plan.logs.manifest, plan.tally)
             .await?;
         Ok(plan.outcome.clone())
     }
@@ -222,9 +224,16 @@ impl Saver {
         let _slot = self.containerizer.shared.store.uploads.acquire().await;
         let (logs, _) = self.survey(&place, Action::PackLogs).await?;
         let action = Action::PackResults(self.spec.paths.clone());
+        let mut tally = Tally {
+            files: 0,
+            has_succeeded: self.spec.has_succeeded,
+        };
         let (files, outcome) = match self.survey(&place, action).await {
             Ok((tree, packed)) => {
-                let is_result = packed.has_files || (self.spec.has_succeeded && !packed.is_empty);
+                tally.files = packed.files;
+                // A command that has succeeded without one of its results fails its task.
+                tally.has_succeeded &= packed.missing.is_empty();
+                let is_result = packed.files > 0 || (self.spec.has_succeeded && !packed.is_empty);
                 let missing = packed.missing;
                 (is_result.then_some(tree), SaveOutcome::Stored { missing })
             }
@@ -235,6 +244,7 @@ impl Saver {
         Ok(Plan {
             files,
             logs,
+            tally,
             outcome,
         })
     }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::process::Stdio;
 
+use caprock_model::job_task::InputLinks;
 use tokio::io::AsyncWriteExt;
 use tokio::process::ChildStdin;
 
@@ -21,15 +22,21 @@ impl Containerizer {
         let downloads = &self.shared.store.downloads;
         let transfers = &trees.transfers;
         let mut all = Vec::from_iter(transfers.workspace.map(|tree| (String::new(), tree)));
+        let mut links = InputLinks::default();
         if transfers.has_inputs {
-            all.extend(downloads.inputs(&trees.task).await?);
+            let inputs = downloads.inputs(&trees.task).await?;
+            all.extend(inputs.trees);
+            links = inputs.links;
         }
         if all.is_empty() {
             return Ok(());
         }
         let work = Work {
             place: trees.place.clone(),
-            action: Action::Unpack,
+            action: Action::Unpack {
+                links,
+                seen_at: trees.seen_at.clone(),
+            },
         };
         let process = self.start_tree_process(&work, Stdio::null()).await;
         let mut process = process.map_err(cannot_unpack)?;

@@ -42,7 +42,11 @@ fn work() -> io::Result<()> {
     let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
     let root = enter(&place).map_err(|error| explained("cannot enter the sandbox", &error))?;
     match action {
-        Action::Unpack => unpack(&mut input, &root, &place.inner)?,
+        Action::Unpack { links, seen_at } => {
+            unpack(&mut input, &root, &place.inner)?;
+            super::input_links::add(&links, &root.join(&place.inner), &seen_at)
+                .map_err(|error| explained("cannot link the inputs", &error))?;
+        }
         Action::PackResults(paths) => {
             open_directory(&root, &place.inner)?;
             let sandbox = root.join(&place.inner);
@@ -52,7 +56,7 @@ fn work() -> io::Result<()> {
             let packed = Packed {
                 missing,
                 is_empty,
-                has_files: selection.files() > 0,
+                files: selection.files() as u64,
             };
             output.write_all(&line_of(&packed)?)?;
             caprock_trees::pack(&selection, &mut output)?;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use backon::BackoffBuilder;
 use bytes::Bytes;
+use caprock_model::job_task::Inputs;
 use caprock_model::tree::{Digest, Manifest, TreeId};
 use caprock_proto::caprock::store::TaskName;
 use parking_lot::Mutex;
@@ -92,7 +93,7 @@ impl Downloads {
     }
 
     /// Returns the inputs of a task, each with its directory in the sandbox.
-    pub async fn inputs(&self, task: &TaskName) -> Result<Vec<(String, TreeId)>, Error> {
+    pub async fn inputs(&self, task: &TaskName) -> Result<Inputs, Error> {
         let mut stall = self.stall();
         loop {
             match self.masters.list_inputs(task).await {

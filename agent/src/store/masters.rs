@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_model::job_task::{InputLinks, Inputs, Tally};
 use caprock_model::tree::{Chunk, Digest, Manifest, TreeId};
 use caprock_pki::MasterList;
 use caprock_process::pauses;
@@ -50,18 +51,23 @@ impl Masters {
     }
 
     /// Returns the task's inputs, each with its directory in the sandbox.
-    pub(super) async fn list_inputs(
-        &self,
-        task: &TaskName,
-    ) -> Result<Vec<(String, TreeId)>, Status> {
+    pub(super) async fn list_inputs(&self, task: &TaskName) -> Result<Inputs, Status> {
         let task = Some(task.clone());
         let request = proto::ListInputsRequest { task };
         let call = |mut client: Client, request: proto::ListInputsRequest| async move {
             client.list_inputs(request).await
         };
-        let inputs = self.ask(CALL_TIMEOUT, request, call).await?.inputs;
+        let response = self.ask(CALL_TIMEOUT, request, call).await?;
         let read = |it: proto::Input| Ok((it.path, TreeId(digest_of(&it.tree)?)));
-        inputs.into_iter().map(read).collect()
+        let trees: Result<_, Status> = response.inputs.into_iter().map(read).collect();
+        let aliases = response.aliases.into_iter();
+        Ok(Inputs {
+            trees: trees?,
+            links: InputLinks {
+                single_tasks: response.single_tasks,
+                aliases: aliases.map(|it| (it.name, it.directory)).collect(),
+            },
+        })
     }
 
     /// Returns a chunk, and verifies it.
@@ -131,11 +137,16 @@ impl Masters {
         task: &TaskName,
         files: Option<&Manifest>,
         logs: &Manifest,
+        tally: Tally,
     ) -> Result<(), Status> {
         let request = proto::CommitResultRequest {
             task: Some(task.clone()),
             files_manifest: files.map(|it| it.encode().into()),
             logs_manifest: logs.encode().into(),
+            tally: Some(proto::Tally {
+                files: tally.files,
+                has_succeeded: tally.has_succeeded,
+            }),
         };
         let call = |mut client: Client, request: proto::CommitResultRequest| async move {
             client.commit_result(request).await

@@ -71,6 +71,10 @@ caprock_model::declare_faults! {
     ExpireReadResults,
     /// A task gets the results of only the first task of each input.
     OmitInputs,
+    /// An interrupted attempt replaces its checkpoint with fewer files.
+    ReplaceCheckpoints,
+    /// The runs of a schedule read the first run of another one instead of the newest.
+    ReadFirstRun,
     /// A task that its agent has returned counts as an attempt.
     CountReturns,
 

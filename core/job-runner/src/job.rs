@@ -125,6 +125,8 @@ pub struct ScheduleLog {
     pub failed: u64,
     /// The ID and the reason of the last failed run.
     pub failure: String,
+    /// The newest run, if the schedule has results. The history may have deleted that job.
+    pub last_run: Option<JobId>,
 }
 
 /// The progress of a service towards having all instances healthy. Each new leader measures it from

@@ -348,6 +348,9 @@ pub struct ScheduleRecord {
     pub skipped_in_a_row: u64,
     pub failed: u64,
     pub failure: String,
+    /// Added in log revision 13.
+    #[serde(skip_serializing_if = "is_default")]
+    pub last_run: Option<JobId>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ pub mod drains;
 pub mod dry_run;
 pub mod files;
 mod filter;
+mod inputs;
 mod log;
 mod obstacle;
 pub mod quarantine;
@@ -23,6 +24,7 @@ use crate::ids::{Index, JobId};
 use crate::queue::Rules;
 use crate::spec::Spec;
 pub use filter::Filter;
+pub use inputs::ResolvedInput;
 pub use log::{
     LOG_OFFSET, LOG_SIZE, LogFile, LogName, LogPiece, LogSource, NoLog, SAVED_LOG, Stream,
 };
@@ -161,6 +163,9 @@ pub struct Detail {
     pub framework_id: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<JobId>,
+    /// The job that each entry of `inputs` has resolved to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<ResolvedInput>,
     /// The expected duration of one task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_ms: Option<DurationMs>,

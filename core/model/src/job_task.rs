@@ -19,6 +19,7 @@
 //! [`crate::exit`] is the other direction: what an agent reports when the task has exited.
 
 mod ids;
+mod inputs;
 mod labels;
 pub mod list;
 mod pseudo_secrets;
@@ -27,6 +28,7 @@ pub mod slurm;
 mod transfers;
 
 pub use ids::{JobTaskId, JobVolumeId};
+pub use inputs::{INDEX_LINKS, INPUTS_DIRECTORY, InputLinks, Inputs, Tally};
 pub use labels::{JobTask, StartOrder, is_confidential_label, stop_delay};
 pub use pseudo_secrets::{PseudoSecret, Setting, is_free_of_secrets};
 pub use signals::Signals;

@@ -45,6 +45,10 @@ features! {
     13 => {
         /// The usage totals have the memory that tasks have used on their GPUs.
         GpuMemory,
+        /// A result has its number of files, and the checkpoint that it has not replaced.
+        FileCounts,
+        /// The inputs of a schedule may be schedules, and one with results records its last run.
+        FollowedSchedules,
         /// `spare-delay` is a setting of the cluster.
         SpareDelaySetting,
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_job_runner::NotStored;
 use caprock_model::account::Work;
+use caprock_model::job_task::Tally;
 use caprock_model::tree::{Manifest, TreeId};
 use caprock_model::{DurationMs, Millis};
 use caprock_process::clock;
@@ -93,6 +94,7 @@ impl Store {
         (owner, task): (&str, TaskName),
         files: Option<Manifest>,
         logs: Manifest,
+        tally: Option<Tally>,
     ) -> Result<(), StoreError> {
         let _slot = self.commits.enter(owner).await;
         let logs = self.prepare(owner, logs, Work::Accepted).await?;
@@ -102,7 +104,7 @@ impl Store {
         };
         let trees = Vec::from_iter(files.iter().chain([&logs]));
         let (of_files, of_logs) = (files.as_ref().map(Held::summary), logs.summary());
-        let add = (self.jobs).add_result(task.agent_id, task.task_id, of_files, of_logs);
+        let add = (self.jobs).add_result(task.agent_id, task.task_id, of_files, of_logs, tally);
         Box::pin(self.record(&trees, Box::pin(add))).await?;
         files.into_iter().chain([logs]).for_each(Held::recorded);
         Ok(())

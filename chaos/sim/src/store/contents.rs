@@ -34,6 +34,11 @@ pub fn files(task: &str) -> Option<Arc<Manifest>> {
     has_files.then(|| tree(&["data", &format!("files of {task}")]))
 }
 
+/// Returns the number of files in the results of a task.
+pub fn file_count(task: &str) -> u64 {
+    1 + u64::from(Digest::of(task.as_bytes()).0[1] % 3)
+}
+
 pub fn logs(task: &str) -> Arc<Manifest> {
     tree(&[&format!("logs of {task}")])
 }

@@ -105,10 +105,16 @@ impl Simulation {
             ..Submission::default()
         };
         let own = OwnJobs::of(rights, &self.runner.jobs);
+        let last_id = self.runner.common.last_id;
         let ids = self.runner.submit_by(now, submission, &own, false)?;
         for ((id, dry_run), before) in ids.iter().zip(&mut dry_runs).zip(replaced) {
             let job = &self.runner.jobs[id];
             let after = job.pending.as_ref().unwrap_or(&job.spec);
+            dry_run.inputs = self.runner.jobs.resolved_inputs(*id, after);
+            for input in &mut dry_run.inputs {
+                // Another submission may take the IDs that this one would get now.
+                input.job.take_if(|id| *id > last_id);
+            }
             if let Some(change) = before.and_then(|it| change_of_inputs(&it, after)) {
                 dry_run.action = DryRunAction::Update;
                 dry_run.changes.push(change);
@@ -253,6 +259,7 @@ impl Simulation {
                 .jobs
                 .count_change(spec)
                 .map(|it| it.previous_count),
+            inputs: Vec::new(),
             starts: Vec::new(),
             stops: Vec::new(),
             evicts: Vec::new(),

@@ -1,7 +1,7 @@
 //! The requests that submit and change jobs. [`super::access`] has authorized them.
 
 pub(super) mod actions;
-mod after;
+pub(super) mod after;
 mod arrays;
 pub(super) mod assignments;
 pub(super) mod names;

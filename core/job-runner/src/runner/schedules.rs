@@ -9,9 +9,10 @@ use caprock_jobs::spec::cron::Timetable;
 use caprock_jobs::spec::zones::{Database, Zones, zone_of};
 use caprock_jobs::{JobId, Problem};
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::Feature;
 
 use super::{Changed, JobTable, Jobs, Refusal, linked};
-use crate::job::{Job, Outcome, Phase};
+use crate::job::{Dependency, Job, Outcome, Phase};
 use crate::runner::limits::time_limits::within_team_limits;
 
 /// A schedule is stalled once it has skipped this many runs in a row, or one if its runs are at
@@ -190,29 +191,98 @@ impl Jobs {
             && at <= wall
         {
             self.schedules.starts.pop_first();
-            let started = self.start_run(now, id);
-            let job = &mut self.jobs[&id];
-            let due = timetable(job).and_then(|times| times.last_until(wall));
-            job.scheduled_to = Some(due.unwrap_or(at).max(at));
-            job.note_start(&started);
-            self.changed.insert(Key::Job(id));
-            self.schedules.update_next_start(job);
+            self.start_due_inputs(now, id);
+            self.start_due(now, (at, id));
         }
     }
 
-    /// Replaces the runs of a changed schedule that have achieved nothing and only wait, with a run
-    /// of the new definition. If they could never start, they would block it permanently.
-    pub(crate) fn replace_waiting_runs(&mut self, now: Millis, id: JobId) {
+    /// Starts a schedule that is due, and that the caller has removed from the next starts.
+    fn start_due(&mut self, now: Millis, (at, id): (Millis, JobId)) {
+        let wall = self.clock.wall_time(now);
+        let started = self.add_run(now, id);
+        let job = &mut self.jobs[&id];
+        let due = timetable(job).and_then(|times| times.last_until(wall));
+        job.scheduled_to = Some(due.unwrap_or(at).max(at));
+        job.note_start(&started);
+        self.changed.insert(Key::Job(id));
+        self.schedules.update_next_start(job);
+    }
+
+    /// Starts the due schedules that one follows, each after those that it follows itself. If two
+    /// run at 03:00, or after an outage, the reader would otherwise get the data of the day before.
+    fn start_due_inputs(&mut self, now: Millis, id: JobId) {
+        let mut path = self.take_due_input(now, id).into_iter().collect::<Vec<_>>();
+        while let Some(last) = path.last().copied() {
+            if let Some(next) = self.take_due_input(now, last.1) {
+                path.push(next);
+                continue;
+            }
+            path.pop();
+            self.start_due(now, last);
+            if path.is_empty() {
+                path.extend(self.take_due_input(now, id));
+            }
+        }
+    }
+
+    /// Removes a due schedule that this one follows from the next starts.
+    fn take_due_input(&mut self, now: Millis, id: JobId) -> Option<(Millis, JobId)> {
+        let wall = self.clock.wall_time(now);
+        let followed = self.jobs.followed(id, &self.jobs.get(&id)?.spec);
+        let inputs = followed.iter();
+        let inputs = inputs.filter_map(|(_, key)| self.jobs.schedule_called(key));
+        let mut starts = inputs.filter_map(|it| Some((it.next_start?, it.id)));
+        starts.find(|start| start.0 <= wall && self.schedules.starts.remove(start))
+    }
+
+    /// Replaces the runs of changed schedules that have achieved nothing and only wait, with runs of
+    /// the new definitions. If they could never start, they would block a schedule permanently.
+    pub(crate) fn replace_waiting_runs(&mut self, now: Millis, ids: &[JobId]) {
+        let mut open = BTreeSet::from_iter(ids.iter().flat_map(|id| self.outdated_runs(*id)));
+        // A run that waits for a replaced one has to read its successor. It has the higher ID.
+        let mut replaced = Vec::new();
+        while let Some(run) = open.pop_first() {
+            let readers = self.dependents.of(run);
+            open.extend(readers.filter(|it| self.jobs[it].started_by.is_some()));
+            replaced.push(run);
+        }
+        let mut schedules = Vec::new();
+        for run in replaced.into_iter().rev() {
+            let schedule = self.jobs[&run].started_by;
+            schedules.extend(schedule.filter(|it| !schedules.contains(it)));
+            self.cancel_id(now, run, false);
+        }
+        for id in schedules.into_iter().rev() {
+            if self.jobs.get(&id).is_some_and(Job::is_updatable) {
+                self.make_up_for_run(now, id);
+            }
+        }
+    }
+
+    /// Returns the runs of a schedule that only wait, and have an earlier definition.
+    fn outdated_runs(&self, id: JobId) -> Vec<JobId> {
         // Before the runner knows its tasks, every run appears to wait.
         let parent = self.jobs.get(&id).filter(|_| self.hosts.are_known);
-        let Some(spec) = parent.filter(|it| it.is_scheduled()).map(Job::spec_of_runs) else {
-            return;
+        let Some(parent) = parent.filter(|it| it.is_scheduled()) else {
+            return Vec::new();
         };
-        let spec = within_team_limits(spec, &self.teams);
+        let spec = within_team_limits(parent.spec_of_runs(), &self.teams);
+        let followed = self.jobs.followed(id, &parent.spec);
+        let is_current = |run: &Job| {
+            let mut spec = spec.clone();
+            // Each run has looked up these inputs for itself.
+            for (position, _) in &followed {
+                let own = run.spec.input_jobs().nth(*position);
+                if let Some((sources, own)) = spec.sources.as_mut().zip(own) {
+                    sources.inputs[*position] = own;
+                }
+            }
+            *run.spec == spec
+        };
         let is_waiting = |run: &&Job| {
-            run.phase == Phase::Active
+            matches!(run.phase, Phase::Active | Phase::Blocked)
                 && !run.is_on_hold
-                && *run.spec != spec
+                && !is_current(run)
                 && run.live().next().is_none()
                 && run
                     .runs
@@ -220,14 +290,7 @@ impl Jobs {
                     .all(|it| it.outcome != Some(Outcome::Succeeded))
         };
         let runs = self.schedules.runs_of(id).map(|run| &self.jobs[&run]);
-        let waiting: Vec<JobId> = runs.filter(is_waiting).map(|run| run.id).collect();
-        if waiting.is_empty() {
-            return;
-        }
-        for run in waiting {
-            self.cancel_id(now, run, false);
-        }
-        self.make_up_for_run(now, id);
+        runs.filter(is_waiting).map(|run| run.id).collect()
     }
 
     /// Starts a run in the place of one that has not happened, or records why it is skipped.
@@ -241,14 +304,27 @@ impl Jobs {
 
     /// Starts one run of a schedule. Returns its ID, or the reason why it cannot start.
     pub(crate) fn start_run(&mut self, now: Millis, id: JobId) -> Result<JobId, NotStarted> {
+        self.start_due_inputs(now, id);
+        self.add_run(now, id)
+    }
+
+    /// A run that cannot get an input fails instead of being skipped, so that its owner notices.
+    fn add_run(&mut self, now: Millis, id: JobId) -> Result<JobId, NotStarted> {
         let parent = self.jobs.get(&id).ok_or(NotStarted::NoSchedule)?;
         if let Some(running) = self.schedules.runs_of(id).next()
             && parent.spec.overlap != Some(true)
         {
             return Err(NotStarted::Overlap(running));
         }
-        let spec = within_team_limits(parent.spec_of_runs(), &self.teams);
+        let mut spec = within_team_limits(parent.spec_of_runs(), &self.teams);
+        let inputs = self.follow_inputs(parent, &mut spec);
+        let is_open = |it: &Dependency| !self.jobs[&it.job].phase.is_finished();
+        let waits = inputs.failure.is_some() || inputs.after.iter().any(is_open);
+        let is_recorded =
+            !spec.results.is_empty() && Feature::FollowedSchedules.is_in(self.mode.revision());
         let child = Job {
+            phase: if waits { Phase::Blocked } else { Phase::Active },
+            after: inputs.after,
             principal: parent.principal.clone(),
             on_behalf_of: parent.on_behalf_of.clone(),
             started_by: Some(id),
@@ -266,7 +342,17 @@ impl Jobs {
         self.sizes
             .take_space(&self.jobs, &self.live, std::slice::from_ref(&child))?;
         self.add(now, child);
-        Ok(self.common.last_id)
+        let run = self.common.last_id;
+        let log = &mut self.jobs[&id].schedule;
+        // A run that a user starts makes up for a skipped one.
+        log.skip_reason.clear();
+        log.last_run = is_recorded.then_some(run);
+        self.changed.insert(Key::Job(id));
+        match inputs.failure {
+            Some(reason) => self.end_blocked(now, run, reason),
+            None => self.dependents.link(&mut self.jobs, run),
+        }
+        Ok(run)
     }
 }
 

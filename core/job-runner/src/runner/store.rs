@@ -6,13 +6,17 @@
 //! | tree | while a result or an unfinished job refers to it, or one of its timers runs |
 //! | result | while its job or a reader of it is unfinished, and then for the retention |
 //!
+//! A schedule that follows another one is a reader of that one's newest results.
+//!
 //! The timers of a tree are a day after an upload that no job has used, and the retention after a
 //! job has stopped using it as its workspace. A job with results keeps its outcome, and so its name
 //! and its owner, whatever the history holds.
 //!
 //! All indexes follow from the records. Their maps are persistent, because views clone them.
 
+mod checkpoints;
 mod cleaning;
+mod followed;
 mod inputs;
 mod requests;
 mod shortening;
@@ -31,6 +35,7 @@ use caprock_model::{DurationMs, Millis};
 use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 
 use super::Changed;
+pub(crate) use followed::NO_RUN;
 pub use requests::NotStored;
 pub use shortening::EarlyExpiry;
 use uses::Uses;
@@ -64,6 +69,8 @@ pub(crate) struct Store {
     uses: Map<JobId, Uses>,
     /// Pairs of a job and an unfinished job that reads its results.
     readers: Set<(JobId, JobId)>,
+    /// Pairs of the name or the ID of a schedule, and a schedule that follows it.
+    followers: Set<(String, JobId)>,
     /// Since when the results of each job are not needed, by job and by time.
     idle_since: Map<JobId, Millis>,
     idle: Set<(Millis, JobId)>,
@@ -250,6 +257,7 @@ impl fmt::Debug for Store {
             .field("final_files", &Vec::from_iter(&self.final_files))
             .field("uses", &Vec::from_iter(&self.uses))
             .field("readers", &Vec::from_iter(&self.readers))
+            .field("followers", &Vec::from_iter(&self.followers))
             .field("idle_since", &Vec::from_iter(&self.idle_since))
             .field("idle", &Vec::from_iter(&self.idle))
             .finish_non_exhaustive()

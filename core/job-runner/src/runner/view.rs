@@ -3,6 +3,7 @@
 pub(super) mod excerpt;
 pub(super) mod explain;
 mod filter;
+mod inputs;
 mod log;
 mod obstacle;
 pub(super) mod published;
@@ -115,10 +116,12 @@ impl Jobs {
                 timeline::timeline(job.attempts(), &explainer),
             )
         });
+        let checkpoint = self.store.note_on_checkpoint(job, &results);
         Ok(Detail {
             summary: summary(job, &explainer),
             framework_id: self.framework_id(),
             after: job.after.iter().map(|dependency| dependency.job).collect(),
+            inputs: self.jobs.resolved_inputs(id, &job.spec),
             expected_ms: self.queue.expected(job).filter(|_| !job.is_service()),
             version: job.version,
             revision: self.preconditions().revision(id),
@@ -149,7 +152,7 @@ impl Jobs {
                 None => {
                     let notes = self.secrets.notes(job, &self.clock).into_iter();
                     let notes = notes.chain(job.note_on_earlier_limits());
-                    let notes = notes.chain(self.store.note(job));
+                    let notes = notes.chain(self.store.note(job)).chain(checkpoint);
                     notes.chain(self.note_on_kept_room(job)).collect()
                 }
             },

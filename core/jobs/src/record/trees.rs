@@ -49,6 +49,13 @@ pub struct ResultRecord {
     /// The last `results` that an attempt has left, with the number of that attempt.
     #[serde(default, skip_serializing_if = "is_default")]
     pub files: Option<(TreeId, u32)>,
+    /// The number of entries in `files` other than directories. Added in log revision 13.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub file_count: Option<u64>,
+    /// What the next attempt gets instead of `files`, with its number of files. Added in log
+    /// revision 13.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub checkpoint: Option<(TreeId, u64)>,
 }
 
 impl ResultRecord {
@@ -65,7 +72,8 @@ impl ResultRecord {
     /// Returns the trees that it refers to.
     pub fn trees(&self) -> impl Iterator<Item = TreeId> + use<> {
         let files = self.files.map(|(id, _)| id);
-        files.into_iter().chain([self.logs])
+        let checkpoint = self.checkpoint.map(|(id, _)| id);
+        files.into_iter().chain(checkpoint).chain([self.logs])
     }
 }
 

@@ -1,12 +1,10 @@
 //! The fields of a job that refer to the store: `workspace`, `results` and `inputs`.
 
+pub use caprock_model::job_task::INPUTS_DIRECTORY;
 use caprock_model::tree::TreeId;
 
 use super::Spec;
 use crate::ids::JobId;
-
-/// The directory of a sandbox into which the results of jobs are unpacked.
-pub const INPUTS_DIRECTORY: &str = "inputs";
 
 /// Where the files of a definition are. It is part of the definition, so that newer inputs update a
 /// service, and a rollback restores the earlier ones.
@@ -15,7 +13,7 @@ pub struct Sources {
     /// The [owner](caprock_model::account::owner) of the workspace, the inputs and the results. A
     /// service keeps it when its own owner changes.
     pub owner: String,
-    /// The job of each entry in `inputs`.
+    /// The job of each entry in `inputs`. In a schedule, it can be another schedule.
     pub inputs: Vec<JobId>,
 }
 

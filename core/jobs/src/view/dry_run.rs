@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::JobKind;
+use super::{JobKind, ResolvedInput};
 use crate::ids::JobId;
 use crate::spec::Spec;
 
@@ -33,6 +33,9 @@ pub struct DryRun {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
     pub changes: Vec<Change>,
+    /// The job that each entry of `inputs` would resolve to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<ResolvedInput>,
     /// The current count of the service, if the submission would change it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_count: Option<u32>,

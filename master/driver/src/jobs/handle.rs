@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use caprock_job_runner::access::{Guarded, Judge, Rejection, Visible};
-use caprock_job_runner::{Jobs, NotStored, View};
+use caprock_job_runner::{EarlyExpiry, Jobs, NotStored, View};
 use caprock_jobs::JobId;
 use caprock_jobs::view::Summary;
 use caprock_master_access::{Approved, Caller, SecretName};
 use caprock_master_state::published::Published;
-use caprock_model::Millis;
+use caprock_model::job_task::{Inputs, Tally};
 use caprock_model::team::Teams;
 use caprock_model::tree::TreeId;
+use caprock_model::{DurationMs, Millis};
 use caprock_process::clock;
 use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::ChangeTeam;
@@ -244,6 +245,12 @@ impl JobsHandle {
         self.read(move |jobs| jobs.users_of_secret(&name)).await
     }
 
+    /// Returns how many jobs would lose their results early under another retention.
+    pub async fn early_expiry(&self, retention: DurationMs) -> Option<Option<EarlyExpiry>> {
+        self.ask(move |jobs, now| jobs.early_expiry(now, retention), |_| None)
+            .await
+    }
+
     /// Returns the stored environments that are in use, for their cleanup.
     pub async fn environments(&self) -> Option<Option<BTreeSet<String>>> {
         self.read(Jobs::environments).await
@@ -274,8 +281,10 @@ impl JobsHandle {
         task: String,
         files: Option<(TreeId, u64)>,
         logs: (TreeId, u64),
+        tally: Option<Tally>,
     ) -> Option<Result<(), NotStored>> {
-        let add = move |jobs: &mut Jobs, now| jobs.add_result(now, (&agent, &task), files, logs);
+        let add =
+            move |jobs: &mut Jobs, now| jobs.add_result(now, (&agent, &task), files, logs, tally);
         self.ask(add, |_| None).await
     }
 
@@ -284,7 +293,7 @@ impl JobsHandle {
         &self,
         agent: String,
         task: String,
-    ) -> Option<Result<Vec<(String, TreeId)>, NotStored>> {
+    ) -> Option<Result<Inputs, NotStored>> {
         self.read(move |jobs| jobs.inputs_of(&agent, &task)).await
     }
 

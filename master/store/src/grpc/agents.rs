@@ -12,14 +12,14 @@ use caprock_master_access::{check_agent, check_registration};
 use caprock_master_state::machine::Leading;
 use caprock_model::AgentId;
 use caprock_model::account::Work;
-use caprock_model::job_task::Transfers;
+use caprock_model::job_task::{Inputs, Tally, Transfers};
 use caprock_model::secrets::HasSecrets;
 use caprock_model::tree::{Chunk, Manifest, TreeId};
 use caprock_proto::caprock::store::store_client::StoreClient;
 use caprock_proto::caprock::store::{
     ChunkData, CommitResultRequest, CommitResultResponse, FindMissingRequest, FindMissingResponse,
-    Input, ListInputsRequest, ListInputsResponse, ReadChunkRequest, TaskName, WriteChunkRequest,
-    WriteChunkResponse, store_server,
+    Input, InputAlias, ListInputsRequest, ListInputsResponse, ReadChunkRequest, TaskName,
+    WriteChunkRequest, WriteChunkResponse, store_server,
 };
 use caprock_registry::Registry;
 use caprock_tls::{Identity, Peer, Role};
@@ -53,6 +53,19 @@ fn transfers_of(registry: &Registry, name: &TaskName) -> Option<Transfers> {
     let task = registry.task(framework, id).filter(|it| !it.has_ended())?;
     let references = task.info.without_resources().secret_names();
     references.iter().find_map(|it| Transfers::named(it))
+}
+
+fn response_of(Inputs { trees, links }: Inputs) -> ListInputsResponse {
+    let input = |(path, tree): (String, TreeId)| Input {
+        path,
+        tree: Bytes::copy_from_slice(tree.0.as_bytes()),
+    };
+    let alias = |(name, directory)| InputAlias { name, directory };
+    ListInputsResponse {
+        inputs: trees.into_iter().map(input).collect(),
+        single_tasks: links.single_tasks,
+        aliases: links.aliases.into_iter().map(alias).collect(),
+    }
 }
 
 fn passed_on<T>(message: T) -> Request<T> {
@@ -109,22 +122,21 @@ impl Service {
         &self,
         task: TaskName,
         leader: Option<StoreClient<Channel>>,
-    ) -> Result<Vec<Input>, Status> {
-        let inputs = if let Some(mut leader) = leader {
+    ) -> Result<ListInputsResponse, Status> {
+        let response = if let Some(mut leader) = leader {
             let request = passed_on(ListInputsRequest {
                 task: Some(task.clone()),
             });
-            (within(CHUNK_TIMEOUT, leader.list_inputs(request)).await?).inputs
+            within(CHUNK_TIMEOUT, leader.list_inputs(request)).await?
         } else {
             let listed = (self.store.jobs).inputs_of(task.agent_id.clone(), task.task_id.clone());
             let listed = Box::pin(listed).await.ok_or_else(StoreError::not_leader)?;
-            let input = |(path, tree): (String, TreeId)| Input {
-                path,
-                tree: Bytes::copy_from_slice(tree.0.as_bytes()),
-            };
-            Vec::from_iter(listed.map_err(StoreError::from)?.into_iter().map(input))
+            response_of(listed.map_err(StoreError::from)?)
         };
-        let trees = inputs.iter().map(|input| digest(&input.tree).map(TreeId));
+        let trees = response
+            .inputs
+            .iter()
+            .map(|input| digest(&input.tree).map(TreeId));
         let trees = trees.collect::<Result<BTreeSet<_>, _>>()?;
         let mut remembered = self.inputs.lock();
         // The tasks of a job usually have the same inputs, which a large array makes many.
@@ -134,7 +146,7 @@ impl Service {
             remembered.pop_first();
         }
         remembered.insert(task.task_id, trees);
-        Ok(inputs)
+        Ok(response)
     }
 
     fn is_known_input(&self, task: &TaskName, tree: TreeId) -> bool {
@@ -151,8 +163,8 @@ impl store_server::Store for Service {
     ) -> Result<Response<ListInputsResponse>, Status> {
         let task = self.admit(&request, request.get_ref().task.as_ref())?;
         self.transfers(&task).await?;
-        let inputs = self.inputs_of(task, self.leader(&request)?).await?;
-        Ok(Response::new(ListInputsResponse { inputs }))
+        let response = self.inputs_of(task, self.leader(&request)?).await?;
+        Ok(Response::new(response))
     }
 
     async fn read_chunk(
@@ -164,7 +176,7 @@ impl store_server::Store for Service {
         let transfers = self.transfers(&task).await?;
         let (tree, wanted) = (TreeId(digest(&message.tree)?), digest(&message.digest)?);
         if transfers.workspace != Some(tree) && !self.is_known_input(&task, tree) {
-            let inputs = self.inputs_of(task, self.leader(&request)?).await?;
+            let inputs = self.inputs_of(task, self.leader(&request)?).await?.inputs;
             if !inputs.iter().any(|input| input.tree == message.tree) {
                 let text = format!("the tree {tree} is not an input of the task");
                 return Err(Status::permission_denied(text));
@@ -236,7 +248,11 @@ impl store_server::Store for Service {
         let decode = |bytes: &[u8]| Manifest::decode(bytes).map_err(StoreError::from);
         let files = result.files_manifest.as_deref().map(decode).transpose()?;
         let logs = decode(&result.logs_manifest)?;
-        Box::pin((self.store).commit_result((&transfers.owner, task), files, logs)).await?;
+        let tally = result.tally.map(|it| Tally {
+            files: it.files,
+            has_succeeded: it.has_succeeded,
+        });
+        Box::pin((self.store).commit_result((&transfers.owner, task), files, logs, tally)).await?;
         Ok(Response::new(CommitResultResponse {}))
     }
 }

@@ -25,6 +25,11 @@ impl Dependents {
         self.pairs.iter().map(|(_, id)| *id)
     }
 
+    /// Returns the jobs that wait for this one.
+    pub fn of(&self, id: JobId) -> impl Iterator<Item = JobId> {
+        linked(&self.pairs, id)
+    }
+
     /// Indexes the unfinished dependencies of a blocked job or of a pending update.
     pub fn link(&mut self, jobs: &mut JobTable, id: JobId) {
         let job = &jobs[&id];
@@ -232,18 +237,7 @@ impl Jobs {
         let job = &mut self.jobs[&id];
         match job.phase {
             Phase::Blocked => {
-                job.reason = reason;
-                for (index, run) in Index::all().zip(&mut job.runs) {
-                    run.outcome = Some(Outcome::Cancelled);
-                    self.changed.insert(Key::Run(id, index));
-                }
-                let phase = match job.is_unneeded {
-                    true => Phase::Cancelled,
-                    false => Phase::Failed,
-                };
-                let is_on_hold = job.is_on_hold;
-                self.mark_finished(now, id, phase);
-                self.jobs[&id].is_on_hold = is_on_hold;
+                self.end_blocked(now, id, reason);
                 return true;
             }
             Phase::Active => {
@@ -258,6 +252,23 @@ impl Jobs {
             Phase::Cancelling | Phase::Succeeded | Phase::Failed | Phase::Cancelled => {}
         }
         false
+    }
+
+    /// Finishes a blocked job, without telling the jobs that wait for it.
+    pub(crate) fn end_blocked(&mut self, now: Millis, id: JobId, reason: String) {
+        let job = &mut self.jobs[&id];
+        job.reason = reason;
+        for (index, run) in Index::all().zip(&mut job.runs) {
+            run.outcome = Some(Outcome::Cancelled);
+            self.changed.insert(Key::Run(id, index));
+        }
+        let phase = match job.is_unneeded {
+            true => Phase::Cancelled,
+            false => Phase::Failed,
+        };
+        let is_on_hold = job.is_on_hold;
+        self.mark_finished(now, id, phase);
+        self.jobs[&id].is_on_hold = is_on_hold;
     }
 
     /// Starts a blocked job or a pending update that has no dependency left to wait for.
@@ -275,7 +286,7 @@ impl Jobs {
             job.spec = pending.unwrap_or_else(|| Arc::clone(&job.spec));
             job.scheduled_to = Some(self.clock.wall_time(now));
             self.schedules.update_next_start(job);
-            self.replace_waiting_runs(now, id);
+            self.replace_waiting_runs(now, &[id]);
         } else if let Some(spec) = pending {
             self.apply_submission(now, id, spec);
         } else {

@@ -70,6 +70,12 @@ impl Quarantine {
         self.records.insert((subject, id), quarantined);
     }
 
+    /// Returns whether a run that a schedule has missed waits for an administrator.
+    pub fn holds_run_of(&self, schedule: JobId) -> bool {
+        let record = self.records.get(&(Subject::Schedule, schedule));
+        record.is_some_and(|it| it.missed_at.is_some())
+    }
+
     fn decision(&self, subject: Subject, id: JobId) -> Option<Decision> {
         self.records
             .get(&(subject, id))

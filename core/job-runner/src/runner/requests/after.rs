@@ -8,7 +8,7 @@ use caprock_model::team;
 
 use super::overlap::predecessors;
 use super::submit::invalid;
-use crate::job::{Dependency, Phase, Readiness};
+use crate::job::{Dependency, Job, Phase, Readiness};
 use crate::runner::{JobTable, OwnJobs, Refusal};
 
 /// The jobs of a submission, which can wait for each other.
@@ -39,9 +39,20 @@ impl JobTable {
     ) -> Result<Vec<Vec<Dependency>>, Refusal> {
         let all = (0..siblings.specs.len()).map(|at| self.resolve(at, siblings));
         let all: Vec<Vec<Dependency>> = all.collect::<Result<_, _>>()?;
-        if let Some(at) = find_cycle(siblings.ids, &all) {
+        let positions: BTreeMap<JobId, usize> = siblings.ids.iter().copied().zip(0..).collect();
+        let edges = all.iter().map(|dependencies| {
+            let awaited = dependencies.iter().filter(|it| !it.is_followed());
+            Vec::from_iter(awaited.filter_map(|it| positions.get(&it.job).copied()))
+        });
+        if let Some(at) = find_cycle(&Vec::from_iter(edges)) {
+            let spec = &siblings.specs[at];
+            let field = if spec.after.is_empty() {
+                "inputs"
+            } else {
+                "after"
+            };
             let text = "the dependencies form a cycle, so it could never start; remove one of them";
-            return Err(invalid(&siblings.specs[at], "after", text.to_owned()));
+            return Err(invalid(spec, field, text.to_owned()));
         }
         Ok(all)
     }
@@ -67,7 +78,15 @@ impl JobTable {
             let any = matches!(awaited, Awaited::Any | Awaited::Failure);
             let unless_succeeded = awaited == Awaited::Failure;
             let existing = self.find_awaited(spec, name, siblings.own);
-            let (job, other, phase, readiness) = match (siblings.find(at, name), existing) {
+            let mut target = (siblings.find(at, name), existing);
+            if is_input && let Some(schedule) = self.schedule_meant(name, target, siblings) {
+                if spec.schedule.is_some() {
+                    found.push(self.follow(spec, name, schedule, ids)?);
+                    continue;
+                }
+                target = (None, Some(self.run_meant(spec, name, schedule)?));
+            }
+            let (job, other, phase, readiness) = match target {
                 (Some(sibling), _) => {
                     let readiness = Readiness::Deployment(self.next_deployment(ids[sibling]));
                     (ids[sibling], &specs[sibling], Phase::Active, readiness)
@@ -126,35 +145,98 @@ impl JobTable {
         }
         Ok(found)
     }
+
+    /// Returns the schedule that an input names. The name of a schedule finds its newest run.
+    fn schedule_meant(
+        &self,
+        name: &str,
+        target: (Option<usize>, Option<&Job>),
+        siblings: &Siblings<'_>,
+    ) -> Option<JobId> {
+        match target {
+            (Some(at), _) => siblings.specs[at]
+                .schedule
+                .as_ref()
+                .map(|_| siblings.ids[at]),
+            (None, Some(job)) if job.is_scheduled() => Some(job.id),
+            (None, job) => job?.started_by.filter(|_| name.parse::<JobId>().is_err()),
+        }
+    }
+
+    /// Returns the dependency of a schedule whose runs read those of another.
+    fn follow(
+        &self,
+        spec: &Spec,
+        name: &str,
+        schedule: JobId,
+        submitted: &[JobId],
+    ) -> Result<Dependency, Refusal> {
+        if !self.get(&schedule).is_some_and(Job::is_updatable) && !submitted.contains(&schedule) {
+            let text = format!(
+                "the schedule '{name}' starts no further run: submit it again, or write the ID of \
+                 one run"
+            );
+            return Err(invalid(spec, "inputs", text));
+        }
+        Ok(Dependency {
+            job: schedule,
+            any: true,
+            unless_succeeded: false,
+            readiness: Some(Readiness::Reached),
+        })
+    }
+
+    /// Returns the run that a batch job or a service reads if it names a schedule.
+    fn run_meant(&self, spec: &Spec, name: &str, schedule: JobId) -> Result<&Job, Refusal> {
+        let newest = match self.get(&schedule) {
+            Some(schedule) => self.newest_run(schedule).and_then(|id| self.get(&id)),
+            // Its runs can outlast a cancelled schedule.
+            None => (self.named(&team::resolve(name, spec.team())).rev())
+                .find(|run| run.started_by == Some(schedule)),
+        };
+        newest.ok_or_else(|| {
+            let text = format!(
+                "the schedule '{name}' has no run to read: start one with 'caprock job run {name}' \
+                 first, or give this job a schedule too"
+            );
+            invalid(spec, "inputs", text)
+        })
+    }
 }
 
-/// Returns the position of a job on a dependency cycle. The search keeps its own stack, because a
-/// chain of dependencies can be as long as the queue.
-fn find_cycle(ids: &[JobId], dependencies: &[Vec<Dependency>]) -> Option<usize> {
+impl Dependency {
+    /// Returns whether a submitted schedule follows another one, for which only its runs wait.
+    pub(crate) fn is_followed(&self) -> bool {
+        self.any && self.readiness == Some(Readiness::Reached)
+    }
+}
+
+/// Returns the position of a job on a cycle, given the positions of each job's dependencies. The
+/// search keeps its own stack, because a chain of dependencies can be as long as the queue.
+pub(crate) fn find_cycle(dependencies: &[Vec<usize>]) -> Option<usize> {
     #[derive(Clone, Copy, PartialEq)]
     enum Mark {
         New,
         OnPath,
         Done,
     }
-    let positions: BTreeMap<JobId, usize> = ids.iter().copied().zip(0..).collect();
-    let mut marks = vec![Mark::New; ids.len()];
-    for start in 0..ids.len() {
+    let mut marks = vec![Mark::New; dependencies.len()];
+    for start in 0..dependencies.len() {
         if marks[start] != Mark::New {
             continue;
         }
         let mut path = vec![(start, 0)];
         while let Some((at, next)) = path.pop() {
-            let Some(dependency) = dependencies[at].get(next) else {
+            let Some(to) = dependencies[at].get(next).copied() else {
                 marks[at] = Mark::Done;
                 continue;
             };
             marks[at] = Mark::OnPath;
             path.push((at, next + 1));
-            match positions.get(&dependency.job).map(|to| (*to, marks[*to])) {
-                Some((to, Mark::OnPath)) => return Some(to),
-                Some((to, Mark::New)) => path.push((to, 0)),
-                Some((_, Mark::Done)) | None => {}
+            match marks[to] {
+                Mark::OnPath => return Some(to),
+                Mark::New => path.push((to, 0)),
+                Mark::Done => {}
             }
         }
     }

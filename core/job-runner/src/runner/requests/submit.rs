@@ -13,7 +13,7 @@ use caprock_model::Millis;
 
 use super::after::Siblings;
 use crate::faults::{self, Fault};
-use crate::job::{Job, Phase, Runs};
+use crate::job::{Dependency, Job, Phase, Runs};
 use crate::runner::limits::time_limits::admit_time_limit;
 use crate::runner::services::successors::{Misfit, SuccessorCheck};
 use crate::runner::services::{Origin, Versions};
@@ -125,13 +125,14 @@ impl Jobs {
             principal: principal.as_deref(),
             own,
         })?;
+        let is_open = |it: &Dependency| !it.is_followed() && !self.jobs.has_finished(it.job);
         let mut jobs = Vec::new();
         for ((spec, id), after) in specs.into_iter().zip(&ids).zip(dependencies) {
             jobs.push(Job {
                 id: *id,
                 principal: principal.clone(),
                 key: key.clone(),
-                phase: match after.iter().any(|one| !self.jobs.has_finished(one.job)) {
+                phase: match after.iter().any(is_open) {
                     true if faults::is(Fault::IgnoreDependencies) => Phase::Active,
                     true => Phase::Blocked,
                     false => Phase::Active,
@@ -168,8 +169,8 @@ impl Jobs {
         for id in &ids {
             self.dependents.link(&mut self.jobs, *id);
             self.services.wake_awaited(&mut self.jobs, *id);
-            self.replace_waiting_runs(now, *id);
         }
+        self.replace_waiting_runs(now, &ids);
         self.take_uploads(now, &ids);
         Ok(ids)
     }

@@ -1,11 +1,14 @@
 //! What a task finds in its sandbox, and what keeps it from starting if that is not there.
 
+use std::collections::BTreeMap;
+
 use caprock_jobs::spec::{INPUTS_DIRECTORY, Spec};
 use caprock_jobs::{Index, JobId};
+use caprock_model::job_task::{InputLinks, Inputs};
 use caprock_model::tree::TreeId;
 
 use super::uses::workspace_of;
-use super::{NotStored, Store, indexes_of};
+use super::{NO_RUN, NotStored, Store, indexes_of};
 use crate::faults::{self, Fault};
 use crate::job::{Job, Phase};
 use crate::runner::{JobTable, Jobs, Refusal};
@@ -25,6 +28,8 @@ pub(crate) enum Lacking {
     Results(JobId),
     #[error("the results of job {0} are lost: retry that job with --index")]
     LostResults(JobId),
+    #[error("it has found no run of a schedule to read: start a new one with 'caprock job run'")]
+    NoRun,
 }
 
 impl Store {
@@ -44,6 +49,9 @@ impl Store {
     }
 
     pub(super) fn lacking_results(&self, id: JobId, jobs: &JobTable) -> Option<Lacking> {
+        if id == NO_RUN {
+            return Some(Lacking::NoRun);
+        }
         let Some(job) = jobs.get(&id) else {
             return Some(Lacking::Results(id));
         };
@@ -89,12 +97,11 @@ impl Store {
 }
 
 impl Jobs {
-    /// Returns the trees that the agent unpacks for a task besides its workspace, each with its
-    /// path in the sandbox.
+    /// Returns what the agent unpacks for a task besides its workspace.
     ///
     /// # Errors
     /// See [`NotStored`].
-    pub fn inputs_of(&self, agent: &str, task: &str) -> Result<Vec<(String, TreeId)>, NotStored> {
+    pub fn inputs_of(&self, agent: &str, task: &str) -> Result<Inputs, NotStored> {
         self.require_store()?;
         let (job, place) = self.job_of_task(task)?;
         let live = self.current_attempt(job, &place, (agent, task))?;
@@ -115,14 +122,38 @@ impl Jobs {
         }
         let own = (job.id, Index(spec.task_index(place.index)));
         let own = self.store.results.get(&own);
-        let own = own.filter(|it| !self.store.has_lost_files(it));
-        if let Some((id, _)) = own.and_then(|it| it.files) {
+        if let Some((id, _)) = own.and_then(|it| self.store.resumed_from(it)) {
             // A job that continues an earlier one of its name has got further than that one.
             let path = format!("{INPUTS_DIRECTORY}/{}", spec.name);
             inputs.retain(|(other, _)| *other != path);
             inputs.push((path, id));
         }
-        Ok(inputs)
+        Ok(Inputs {
+            trees: inputs,
+            links: self.links_of(spec),
+        })
+    }
+
+    /// A program finds its input whether that has one task or several, and whether its submitter
+    /// could write the name or had to write the ID.
+    fn links_of(&self, spec: &Spec) -> InputLinks {
+        let inputs = spec.input_jobs().map(|id| &self.jobs[&id].spec);
+        let inputs = Vec::from_iter(inputs.zip(spec.input_directories()));
+        let mut claims = BTreeMap::from([(spec.name.as_str(), 1_usize)]);
+        for (input, directory) in &inputs {
+            *claims.entry(directory).or_default() += 1;
+            *claims.entry(&input.name).or_default() += usize::from(input.name != *directory);
+        }
+        let mut links = InputLinks::default();
+        for (input, directory) in inputs {
+            if !input.has_task_directories() {
+                links.single_tasks.push(directory.to_owned());
+            }
+            if input.name != directory && claims[input.name.as_str()] == 1 {
+                (links.aliases).push((input.name.clone(), directory.to_owned()));
+            }
+        }
+        links
     }
 
     /// Returns why the next task of a run waits for its files. A dry run assumes that it gets them.
@@ -138,7 +169,16 @@ impl Jobs {
     /// incomplete or lost are of no use to that job, and only a retry repairs them.
     pub(crate) fn require_unread(&self, job: &Job) -> Result<(), Refusal> {
         let is_usable = self.store.lacking_results(job.id, &self.jobs).is_none();
-        match self.store.reader_of(job.id).filter(|_| is_usable) {
+        let pairs = (self.store.readers).range((job.id, JobId::MIN)..=(job.id, JobId::MAX));
+        // The next run of a schedule that follows this job's schedule waits for the retry.
+        let is_follower = |reader: &JobId| {
+            let reader = self.jobs.get(reader).filter(|_| job.started_by.is_some());
+            reader.is_some_and(|it| {
+                it.is_scheduled() && !it.spec.inputs.contains(&job.id.to_string())
+            })
+        };
+        let mut readers = pairs.map(|(_, reader)| *reader);
+        match readers.find(|it| !is_follower(it)).filter(|_| is_usable) {
             Some(reader) => Err(job.conflict(&format!(
                 "is an input of job {reader}, which has not finished: wait for that job, or cancel \
                  it"

@@ -7,6 +7,7 @@ use caprock_jobs::timeline::EndReason;
 use caprock_jobs::{Index, JobId};
 use caprock_model::Millis;
 use caprock_model::account::Work;
+use caprock_model::job_task::Tally;
 use caprock_model::tree::TreeId;
 use caprock_proto::mesos::v1::TaskState;
 
@@ -102,7 +103,7 @@ impl Jobs {
     }
 
     /// Records what a task has left, with the size of each tree. Without `files`, its index keeps
-    /// those of an earlier attempt.
+    /// those of an earlier attempt. An agent of the previous release sends no `tally`.
     ///
     /// # Errors
     /// See [`NotStored`].
@@ -112,6 +113,7 @@ impl Jobs {
         (agent, task): (&str, &str),
         files: Option<(TreeId, u64)>,
         logs: (TreeId, u64),
+        tally: Option<Tally>,
     ) -> Result<(), NotStored> {
         self.require_store()?;
         let (job, place) = self.job_of_task(task)?;
@@ -130,12 +132,18 @@ impl Jobs {
             let text = format!("job {} has no 'results'", job.id);
             return Err(NotStored::Superseded(text));
         };
+        let (file_count, checkpoint) = match files {
+            Some(_) => self.count_files(&job.spec, old, tally),
+            None => old.map_or((None, None), |it| (it.file_count, it.checkpoint)),
+        };
         let record = ResultRecord {
             owner: sources.owner.clone(),
             attempt: place.number,
             saved_at: now.0,
             logs: logs.0,
             files: kept_files,
+            file_count,
+            checkpoint,
         };
         // A later attempt replaces as many records as it adds.
         if old.is_none() {

@@ -1,14 +1,18 @@
 //! Finds what the `workspace` and the `inputs` of a submitted job refer to.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_jobs::JobId;
 use caprock_jobs::spec::{Sources, Spec};
 use caprock_model::Millis;
+use caprock_registry::Feature;
 
+use super::followed::key_of;
 use super::inputs::Lacking;
 use super::uses::workspace_of;
 use crate::job::Job;
+use crate::runner::requests::after::find_cycle;
 use crate::runner::requests::submit::invalid;
 use crate::runner::{Jobs, Refusal};
 
@@ -32,6 +36,71 @@ impl Jobs {
                 if let Some(text) = self.obstacle_to_input(&job.spec, input, name) {
                     return Err(invalid(&job.spec, "inputs", text));
                 }
+            }
+        }
+        self.check_cycles(&submitted)?;
+        if !Feature::FollowedSchedules.is_in(self.mode.revision()) {
+            jobs.iter_mut().try_for_each(|job| self.name_runs(job))?;
+        }
+        Ok(())
+    }
+
+    /// Refuses schedules that would follow each other. None of them could have a first run.
+    fn check_cycles(&self, submitted: &[&Job]) -> Result<(), Refusal> {
+        let schedules = submitted.iter().copied().filter(|job| job.is_scheduled());
+        let mut nodes = Vec::from_iter(schedules);
+        let new = nodes.len();
+        let mut positions = BTreeMap::new();
+        for (at, job) in nodes.iter().enumerate() {
+            positions.extend([(job.spec.qualified_name(), at), (job.id.to_string(), at)]);
+        }
+        let mut edges: Vec<Vec<usize>> = Vec::new();
+        while let Some(job) = nodes.get(edges.len()).copied() {
+            let spec = job.pending.as_ref().unwrap_or(&job.spec);
+            let followed = self.jobs.followed(job.id, spec).into_iter();
+            // A new batch job is as unknown as a deleted schedule, but no schedule has its name.
+            let targets = followed.filter_map(|(_, key)| {
+                if let Some(at) = positions.get(&key) {
+                    return Some(*at);
+                }
+                nodes.push(self.jobs.schedule_called(&key)?);
+                positions.insert(key, nodes.len() - 1);
+                Some(nodes.len() - 1)
+            });
+            edges.push(targets.collect());
+        }
+        let Some(at) = find_cycle(&edges) else {
+            return Ok(());
+        };
+        let text = format!(
+            "the schedules form a cycle, in which '{}' would read its own results: remove an \
+             input, or write the ID of one run",
+            nodes[at].spec.name
+        );
+        Err(invalid(&nodes[at.min(new - 1)].spec, "inputs", text))
+    }
+
+    /// Replaces each followed schedule with a run, which is all that a leader of the previous
+    /// release can read.
+    fn name_runs(&self, job: &mut Job) -> Result<(), Refusal> {
+        let inputs = job.spec.inputs.len();
+        for position in 0..inputs {
+            let dependency = &job.after[job.after.len() - inputs + position];
+            if !dependency.is_followed() {
+                continue;
+            }
+            let key = key_of(&job.spec.inputs[position], &job.spec);
+            let run = self.store.newest_results(&key, &self.jobs);
+            match run.filter(|_| key.parse::<JobId>().is_err()) {
+                Some(run) => {
+                    if let Some(sources) = &mut Arc::make_mut(&mut job.spec).sources {
+                        sources.inputs[position] = run;
+                    }
+                }
+                None => self.mode.require_revision(
+                    Feature::FollowedSchedules.revision(),
+                    "a schedule in 'inputs' by its ID, or before its first results",
+                )?,
             }
         }
         Ok(())
@@ -105,8 +174,8 @@ impl Jobs {
                  team, or copy the files with 'caprock job cp'"
             ));
         }
-        // A job of the same submission is not in the table yet.
-        self.jobs.get(&input.id)?;
+        // A job of the same submission is not in the table yet, and each run looks up a schedule.
+        self.jobs.get(&input.id).filter(|it| !it.is_scheduled())?;
         match self.store.lacking_results(input.id, &self.jobs)? {
             Lacking::RunningInput(_) => None,
             lacking => Some(lacking.to_string()),
@@ -114,6 +183,6 @@ impl Jobs {
     }
 }
 
-fn owner_of(spec: &Spec) -> Option<&str> {
+pub(super) fn owner_of(spec: &Spec) -> Option<&str> {
     spec.sources.as_ref().map(|it| it.owner.as_str())
 }

@@ -19,6 +19,8 @@ use crate::runner::{Changed, JobTable};
 pub(super) struct Uses {
     pub workspaces: BTreeSet<TreeKey>,
     inputs: BTreeSet<JobId>,
+    /// The names or IDs of the schedules that it follows.
+    followed: BTreeSet<String>,
 }
 
 impl Uses {
@@ -46,6 +48,21 @@ impl Job {
 }
 
 impl Store {
+    /// Works like [`Uses::of`], but replaces each followed schedule with its newest results.
+    fn needs_of(&self, job: &Job, jobs: &JobTable) -> Uses {
+        let mut uses = Uses::of(job);
+        for spec in job.specs() {
+            let followed = jobs.followed(job.id, spec).into_iter();
+            uses.followed.extend(followed.map(|(_, key)| key));
+        }
+        if !uses.followed.is_empty() {
+            (uses.inputs).retain(|id| jobs.get(id).is_some_and(|it| !it.is_scheduled()));
+            let followed = uses.followed.iter();
+            (uses.inputs).extend(followed.filter_map(|key| self.newest_results(key, jobs)));
+        }
+        uses
+    }
+
     /// Derives the indexes that depend on the jobs, after all records have been loaded.
     pub fn resume(&mut self, now: Millis, jobs: &JobTable, changed: &mut Changed) {
         self.index_jobs(jobs);
@@ -59,7 +76,7 @@ impl Store {
 
     fn index_jobs(&mut self, jobs: &JobTable) {
         for job in jobs.unfinished() {
-            self.set_uses(job.id, Uses::of(job));
+            self.set_uses(job.id, self.needs_of(job, jobs));
         }
         let mut owners = Vec::from_iter(self.results.keys().map(|(id, _)| *id));
         owners.dedup();
@@ -74,7 +91,11 @@ impl Store {
         let versions = Key::Version(JobId::MIN, 0)..=Key::Version(JobId::MAX, u32::MAX);
         let ids = of_jobs.chain(changed.range(versions));
         let ids = ids.filter_map(job_of);
-        for id in BTreeSet::from_iter(ids) {
+        let mut ids = BTreeSet::from_iter(ids);
+        let known = ids.iter().filter_map(|id| jobs.get(id));
+        let followers = Vec::from_iter(known.flat_map(|job| self.followers_of(job)));
+        ids.extend(followers);
+        for id in ids {
             self.follow_job(now, id, jobs, changed);
         }
     }
@@ -89,7 +110,8 @@ impl Store {
         let job = jobs.get(&id);
         let now = job.and_then(|it| it.ended_at).unwrap_or(now);
         let job = job.filter(|it| !it.phase.is_finished());
-        let (ended, begun) = self.set_uses(id, job.map(Uses::of).unwrap_or_default());
+        let needs = job.map(|it| self.needs_of(it, jobs));
+        let (ended, begun) = self.set_uses(id, needs.unwrap_or_default());
         for key in &ended.workspaces {
             self.edit_tree(key, changed, |tree| {
                 tree.released_at = tree.released_at.max(Some(now.0));
@@ -120,7 +142,14 @@ impl Store {
         let ended = Uses {
             workspaces: &old.workspaces - &new.workspaces,
             inputs: &old.inputs - &new.inputs,
+            followed: &old.followed - &new.followed,
         };
+        for key in &ended.followed {
+            self.followers.remove_mut(&(key.clone(), id));
+        }
+        for key in &new.followed {
+            self.followers.insert_mut((key.clone(), id));
+        }
         let begun = Vec::from_iter(new.inputs.difference(&old.inputs).copied());
         for input in &ended.inputs {
             self.readers.remove_mut(&(*input, id));

@@ -78,7 +78,9 @@ fn transfers(world: &World, task: &str) -> Transfers {
 /// Commits the logs of a task on the first agent, and these files.
 fn save(world: &mut World, task: &str, files: Option<&str>) -> Result<(), NotStored> {
     let (files, logs) = (files.map(|it| (tree(it), SIZE)), (tree("logs"), SIZE));
-    let saved = world.jobs.add_result(world.now, ("a1", task), files, logs);
+    let saved = world
+        .jobs
+        .add_result(world.now, ("a1", task), files, logs, None);
     world.apply_effects();
     saved
 }
@@ -100,7 +102,8 @@ fn assert_inputs(world: &World, task: &str, expected: &[(&str, &str)]) {
     assert!(transfers(world, task).has_inputs, "{task}");
     let expected = expected.iter();
     let expected = expected.map(|(path, text)| ((*path).to_owned(), tree(text)));
-    assert_eq!(world.jobs.inputs_of("a1", task), Ok(expected.collect()));
+    let inputs = world.jobs.inputs_of("a1", task).map(|it| it.trees);
+    assert_eq!(inputs, Ok(expected.collect()));
 }
 
 #[test]
@@ -249,11 +252,15 @@ fn only_the_agent_of_a_task_stores_its_results_and_lists_its_inputs() {
     let mut world = World::new(&[4]);
     start(&mut world, producer("fit"));
     let (now, logs) = (world.now, (tree("logs"), SIZE));
-    let foreign = world.jobs.add_result(now, ("a2", "fit.1.0.1"), None, logs);
+    let foreign = world
+        .jobs
+        .add_result(now, ("a2", "fit.1.0.1"), None, logs, None);
     assert!(matches!(foreign, Err(NotStored::Superseded(_))));
     assert!(world.jobs.inputs_of("a2", "fit.1.0.1").is_err());
     world.restore();
-    let early = world.jobs.add_result(now, ("a1", "fit.1.0.1"), None, logs);
+    let early = world
+        .jobs
+        .add_result(now, ("a1", "fit.1.0.1"), None, logs, None);
     assert!(matches!(early, Err(NotStored::Unavailable(_))));
     world.elect();
     world.jobs.set_state_space(Accounts::default(), 100);
@@ -409,7 +416,7 @@ fn tasks_wait_while_their_files_are_lost() {
     };
     mark(&mut world, "code", true);
     mark(&mut world, "model", true);
-    assert_eq!(world.jobs.inputs_of("a1", "fit.1.0.1"), Ok(Vec::new()));
+    assert_eq!(world.jobs.inputs_of("a1", "fit.1.0.1").unwrap().trees, []);
     world.finish("fit.1.0.1");
     world.run(3);
     world.elect();

@@ -89,7 +89,7 @@ fn results_outlast_the_history_and_their_readers() {
     follower.follow(&world).unwrap();
     assert_eq!(world.detail(id).results[0].expires_at, None);
     let task = format!("next.{next}.0.1");
-    assert_eq!(world.jobs.inputs_of("a1", &task).unwrap().len(), 2);
+    assert_eq!(world.jobs.inputs_of("a1", &task).unwrap().trees.len(), 2);
     assert!(clean(&mut world, id).unwrap_err().contains("is an input"));
     world.finish(&task);
     world.run(3);
@@ -117,6 +117,24 @@ fn shorter_retention_applies_to_existing_results() {
     world.run(10);
     let detail = world.detail(id);
     assert!(detail.results.is_empty() && detail.notes[0].contains("have expired"));
+}
+
+#[test]
+fn shorter_retention_is_judged_by_the_results_that_have_a_date() {
+    let mut world = World::new(&[4]);
+    let early = |world: &World, seconds| {
+        let early = (world.jobs).early_expiry(world.now, DurationMs::from_secs(seconds));
+        early.map(|it| (it.jobs, it.jobs_now))
+    };
+    let id = start(&mut world, producer("fit"));
+    assert_eq!(early(&world, 1), None);
+    succeed(&mut world, "fit.1.0.1", "model");
+    world.run(50);
+    let week = 7 * 24 * 3600;
+    let expected = [Some((1, 1)), Some((1, 0)), None];
+    assert_eq!([10, week - 1, week].map(|it| early(&world, it)), expected);
+    clean(&mut world, id).unwrap();
+    assert_eq!(early(&world, 1), None);
 }
 
 #[test]
@@ -170,7 +188,9 @@ fn each_result_of_a_large_array_writes_only_its_own_records() {
     for index in 0..COUNT {
         let (task, files) = (format!("fit.1.{index}.1"), tree(&index.to_string()));
         let (files, logs) = (Some((files, SIZE)), (tree("logs"), SIZE));
-        let saved = world.jobs.add_result(world.now, ("a1", &task), files, logs);
+        let saved = world
+            .jobs
+            .add_result(world.now, ("a1", &task), files, logs, None);
         assert_eq!(saved, Ok(()));
         let written = world.jobs.take_effects().records.len();
         assert_eq!(written, if index == 0 { 3 } else { 2 });
