@@ -150,6 +150,7 @@ pub fn all() -> Vec<Mutant> {
         ("ExpireReadResults", "still needs an input"),
         ("SucceedUnsaved", "has succeeded, but its results"),
         ("OmitInputs", "has wrong inputs"),
+        ("ReplaceCheckpoints", "checkpoint has shrunk"),
     ];
     let store_faults = store_faults.map(|(fault, text)| (fault, &[STORE] as &[&str], text));
     let eviction_faults =

@@ -5,7 +5,7 @@
 //! - Every chunk of a recorded tree is on a majority of the masters, less those that have lost
 //!   their disks since all had everything. It is never on none.
 //! - A task gets the trees of its own owner: exactly the results of the attempts that have ended
-//!   its inputs, and at most a checkpoint of its own index.
+//!   its inputs, and at most a checkpoint of its own index. Only a success shrinks that one.
 //! - The recorded trees stay within the limit. So do the leader's files, with all uploads, whenever
 //!   it admits a chunk, and each owner leaves room for the others.
 //! - After the faults, every master has the recorded trees, and nothing else.
@@ -18,7 +18,7 @@ use caprock_jobs::view::{Detail, RunState, State};
 use caprock_jobs::{JobId, Spec};
 use caprock_model::Millis;
 use caprock_model::account::Work;
-use caprock_model::job_task::{JobTaskId, Transfers};
+use caprock_model::job_task::{Inputs, JobTaskId, Transfers};
 use caprock_model::tree::TreeId;
 use caprock_registry::Registry;
 use caprock_store_core::{Key, charge};
@@ -40,11 +40,41 @@ pub struct Stored {
     has_changed: bool,
     /// The jobs that have been cleaned, or whose retention has ended by some leader's clock.
     released: BTreeSet<JobId>,
+    /// The number of files in the checkpoint of each task that has asked for its inputs.
+    given: BTreeMap<String, u64>,
+    /// The tasks whose command has succeeded, and which may therefore store fewer files.
+    successes: BTreeSet<String>,
 }
 
 impl Stored {
     pub fn note_change(&mut self) {
         self.has_changed = true;
+    }
+
+    pub fn note_success(&mut self, task: &str) {
+        self.successes.insert(task.to_owned());
+    }
+
+    /// Checks that a task gets no fewer files than an earlier attempt since the last success.
+    fn check_progress(&mut self, task: &str, inputs: &[(String, TreeId)]) -> Result<(), String> {
+        let own = JobTaskId::parse(task).ok_or("its ID is invalid")?;
+        let earlier = (1..own.attempt).map(|attempt| JobTaskId { attempt, ..own }.to_string());
+        let earlier = Vec::from_iter(earlier.rev());
+        let is_given = |task: &&String| {
+            contents::files(task).is_some_and(|files| inputs.iter().any(|it| it.1 == files.id()))
+        };
+        let source = earlier.iter().find(is_given);
+        let count = source.map_or(0, |task| contents::file_count(task));
+        self.given.insert(task.to_owned(), count);
+        let interrupted = earlier
+            .iter()
+            .take_while(|it| !self.successes.contains(*it));
+        match interrupted.filter_map(|it| self.given.get(it)).max() {
+            Some(most) if count < *most => Err(format!(
+                "its checkpoint has shrunk from {most} files to {count}"
+            )),
+            _ => Ok(()),
+        }
     }
 
     pub fn note_lost_disk(&mut self) {
@@ -242,14 +272,10 @@ impl World {
     }
 
     /// Checks the inputs that the leader names for a task.
-    pub fn judge_inputs(
-        &mut self,
-        leader: usize,
-        task: &str,
-        inputs: &Result<Vec<(String, TreeId)>, NotStored>,
-    ) {
+    pub fn judge_inputs(&mut self, leader: usize, task: &str, inputs: &Result<Inputs, NotStored>) {
         let checked = match inputs {
-            Ok(inputs) => self.check_inputs(leader, task, inputs),
+            Ok(inputs) => (self.check_inputs(leader, task, &inputs.trees))
+                .and_then(|()| self.oracles.store.check_progress(task, &inputs.trees)),
             Err(NotStored::Missing(text)) => Err(text.clone()),
             Err(_) => Ok(()),
         };

@@ -5,6 +5,7 @@ use caprock_agent_core::{Input, LaunchSpec, SaveOutcome, SaveSpec};
 use caprock_job_runner::NotStored;
 use caprock_model::ContainerId;
 use caprock_model::account::Work;
+use caprock_model::job_task::Tally;
 use caprock_model::tree::TreeId;
 use caprock_store_core::Key;
 
@@ -49,6 +50,16 @@ impl Purpose {
             return None;
         };
         Some((spec.agent_id.clone(), spec.task_id.clone()))
+    }
+
+    pub fn tally(&self) -> Option<Tally> {
+        let Self::Results { spec, .. } = self else {
+            return None;
+        };
+        Some(Tally {
+            files: contents::file_count(&spec.task_id),
+            has_succeeded: spec.has_succeeded,
+        })
     }
 }
 
@@ -95,6 +106,9 @@ impl World {
         let trees = trees.chain(contents::files(task)).collect();
         let owner = self.store.owners[task].clone();
         let life = self.agents[agent].process.life;
+        if spec.has_succeeded {
+            self.oracles.store.note_success(task);
+        }
         self.hurry_if_brief(agent, &spec.container);
         self.begin_upload(Purpose::Results { agent, life, spec }, &owner, trees);
     }
@@ -207,7 +221,9 @@ impl World {
         };
         if std::mem::take(&mut download.has_inputs) {
             self.judge_inputs(leader, task, &inputs);
-            download.trees.extend(inputs?.into_iter().map(|it| it.1));
+            download
+                .trees
+                .extend(inputs?.trees.into_iter().map(|it| it.1));
             return Ok(false);
         }
         // The trees of a task that has been replaced may be gone.

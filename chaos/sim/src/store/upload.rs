@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use caprock_job_runner::{Jobs, NotStored};
 use caprock_model::account::Work;
+use caprock_model::job_task::Tally;
 use caprock_model::tree::{Chunk, Manifest, TreeId};
 use caprock_model::{DurationMs, Millis};
 use caprock_store_core::{HOLD, HOLD_USABLE, Key, Seat, charge, is_majority};
@@ -59,6 +60,7 @@ pub struct Recording {
     /// The agent and the task, unless it is a workspace.
     task: Option<(String, String)>,
     trees: Vec<(TreeId, u64)>,
+    tally: Option<Tally>,
     answer: Option<Result<(), NotStored>>,
 }
 
@@ -66,7 +68,7 @@ impl Recording {
     pub fn apply(&mut self, jobs: &mut Jobs, now: Millis) {
         let (first, files) = (self.trees[0], self.trees.get(1).copied());
         self.answer = Some(match &self.task {
-            Some((agent, task)) => jobs.add_result(now, (agent, task), files, first),
+            Some((agent, task)) => jobs.add_result(now, (agent, task), files, first, self.tally),
             None => jobs.add_tree(now, &self.owner, first.0, first.1),
         });
     }
@@ -274,6 +276,7 @@ impl World {
             id: (id, commit.started_at),
             owner: upload.owner.clone(),
             task: upload.purpose.task(),
+            tally: upload.purpose.tally(),
             trees: upload.trees.iter().map(|it| (it.id(), it.size())).collect(),
             answer: None,
         };
