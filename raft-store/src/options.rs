@@ -58,7 +58,7 @@ pub struct Options {
     /// Keeps the cluster's revision from rising above this one. It is at least `oldest_revision`.
     pub pinned_revision: Option<u32>,
     /// How long a voter is unusable before a spare gets its vote, and usable again before it gets
-    /// the vote back.
+    /// the vote back. `Store::set_spare_delay` changes it.
     pub spare_delay_ms: u64,
     /// The TLS configuration for connections to other members. Without it they use plaintext.
     pub tls: Option<Tls>,

@@ -391,6 +391,11 @@ impl<S> Store<S> {
         self.node.evicts.store(evicts, Ordering::Relaxed);
     }
 
+    /// Replaces [`Options::spare_delay_ms`]. It also applies to outages that have begun.
+    pub fn set_spare_delay(&self, delay_ms: u64) {
+        self.node.spare_delay_ms.store(delay_ms, Ordering::Relaxed);
+    }
+
     /// Sets what this member, while it leads, asks before any removal that is not forced. The
     /// guard runs on the threads of the log, so it must be quick.
     pub fn set_removal_guard(&self, guard: crate::RemovalGuard) {

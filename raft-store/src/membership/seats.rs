@@ -90,7 +90,8 @@ impl Node {
     }
 
     fn spare_delay(&self) -> DurationMs {
-        duration_ms(Duration::from_millis(self.options.spare_delay_ms))
+        let delay_ms = self.spare_delay_ms.load(Ordering::Relaxed);
+        duration_ms(Duration::from_millis(delay_ms))
     }
 
     fn next_step(&self, survey: &Survey, spells: &Spells) -> Option<Step> {

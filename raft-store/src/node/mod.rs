@@ -11,7 +11,7 @@ pub(crate) mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use caprock_model::marks;
@@ -61,6 +61,8 @@ pub(crate) struct Node {
     pub(crate) steps: broadcast::Sender<Step>,
     /// Whether this member evicts failed members while it leads.
     pub(crate) evicts: AtomicBool,
+    /// The current value of `Options::spare_delay_ms`.
+    pub(crate) spare_delay_ms: AtomicU64,
     pub(crate) removal_guard: Mutex<Option<RemovalGuard>>,
     pub(crate) followers: Followers,
     pub(crate) contact: Arc<Contact>,

@@ -127,6 +127,7 @@ impl Node {
             changing_members: tokio::sync::Mutex::default(),
             steps: tokio::sync::broadcast::Sender::new(STEPS_KEPT),
             evicts: false.into(),
+            spare_delay_ms: options.spare_delay_ms.into(),
             removal_guard: None.into(),
             followers,
             contact: Arc::new(Contact::default()),
