@@ -336,7 +336,7 @@ impl Jobs {
                 .get(&(*subject, *id))
                 .map(Stored::encode),
             Key::Place(agent, id, index) => self.places.record(agent, (*id, *index)),
-            Key::Tree(owner, id) => self.store.tree_record(owner, *id),
+            Key::Tree(owner, id) => self.store.tree_record(owner, *id, revision),
             Key::Result(id, index) => self.store.result_record((*id, *index)),
             Key::Zone(name) => self.schedules.zones.get(name).map(ZoneRules::encode),
             Key::BoundVolumes => Some(self.quarantine.bound_volumes.to_string().into_bytes()),

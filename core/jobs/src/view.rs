@@ -10,6 +10,7 @@ mod obstacle;
 pub mod quarantine;
 mod results;
 mod states;
+pub mod storage;
 mod task;
 mod timeline;
 
@@ -267,6 +268,9 @@ pub struct VersionSummary {
     pub changes: Vec<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failure: String,
+    /// Why a rollback cannot return to it, if its workspace or its inputs are gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_files: Option<String>,
 }
 
 /// The state of a schedule.

@@ -45,6 +45,8 @@ features! {
     13 => {
         /// The usage totals have the memory that tasks have used on their GPUs.
         GpuMemory,
+        /// The record of a tree says whether an update has released it.
+        ReplacedTrees,
         /// A result has its number of files, and the checkpoint that it has not replaced.
         FileCounts,
         /// The inputs of a schedule may be schedules, and one with results records its last run.

@@ -10,7 +10,7 @@
 //!
 //! The timers of a tree are a day after an upload that no job has used, and the retention after a
 //! job has stopped using it as its workspace. A job with results keeps its outcome, and so its name
-//! and its owner, whatever the history holds.
+//! and its owner, whatever the history holds. Some files give way earlier, which `spare` decides.
 //!
 //! All indexes follow from the records. Their maps are persistent, because views clone them.
 
@@ -20,7 +20,9 @@ mod followed;
 mod inputs;
 mod requests;
 mod shortening;
+mod sizes;
 mod sources;
+mod spare;
 mod uses;
 mod view;
 
@@ -32,12 +34,14 @@ use caprock_jobs::record::trees::{ResultRecord, TreeRecord};
 use caprock_jobs::{Index, JobId};
 use caprock_model::tree::TreeId;
 use caprock_model::{DurationMs, Millis};
+use caprock_registry::Feature;
 use rpds::{RedBlackTreeMapSync as Map, RedBlackTreeSetSync as Set};
 
 use super::Changed;
 pub(crate) use followed::NO_RUN;
 pub use requests::NotStored;
 pub use shortening::EarlyExpiry;
+use sizes::ResultSizes;
 use uses::Uses;
 
 /// How long an upload stays that no job has used.
@@ -62,6 +66,7 @@ pub(crate) struct Store {
     releases: Set<(Millis, TreeKey)>,
     /// How many indexes of each job have files from their last stored attempt.
     final_files: Map<JobId, usize>,
+    sizes: ResultSizes,
     /// At least the results whose files are lost.
     suspects: Set<ResultKey>,
 
@@ -93,8 +98,10 @@ impl Store {
         Ok(())
     }
 
-    pub fn tree_record(&self, owner: &str, id: TreeId) -> Option<Vec<u8>> {
-        self.tree(owner, id).map(TreeRecord::encode)
+    pub fn tree_record(&self, owner: &str, id: TreeId, revision: u32) -> Option<Vec<u8>> {
+        let mut record = self.tree(owner, id)?.clone();
+        record.is_replaced &= Feature::ReplacedTrees.is_in(revision);
+        Some(record.encode())
     }
 
     pub fn result_record(&self, key: ResultKey) -> Option<Vec<u8>> {
@@ -150,6 +157,9 @@ impl Store {
                 index.insert_mut(new);
             }
         }
+        let sizes = [self.trees.get(key), record.as_ref()];
+        let [before, after] = sizes.map(|it| it.map_or(0, |it| it.size));
+        self.sizes.resize(key, before, after);
         match record {
             Some(record) => self.trees.insert_mut(key.clone(), record),
             None => drop(self.trees.remove_mut(key)),
@@ -161,7 +171,10 @@ impl Store {
         for (result, change) in [(&old, -1), (&record, 1)] {
             let Some(result) = result else { continue };
             for id in result.trees() {
-                count(&mut self.references, (result.owner.clone(), id), change);
+                let tree = (result.owner.clone(), id);
+                let size = self.trees.get(&tree).map_or(0, |it| it.size);
+                self.sizes.refer(key.0, tree.clone(), size, change);
+                count(&mut self.references, tree, change);
             }
             if result.final_files().is_some() {
                 count(&mut self.final_files, key.0, change);
@@ -255,6 +268,7 @@ impl fmt::Debug for Store {
             .field("uploads", &Vec::from_iter(&self.uploads))
             .field("releases", &Vec::from_iter(&self.releases))
             .field("final_files", &Vec::from_iter(&self.final_files))
+            .field("sizes", &Vec::from_iter(&self.sizes.bytes))
             .field("uses", &Vec::from_iter(&self.uses))
             .field("readers", &Vec::from_iter(&self.readers))
             .field("followers", &Vec::from_iter(&self.followers))

@@ -131,7 +131,7 @@ impl Jobs {
             timeline,
             cancelled_by: job.timeline.cancelled_by.clone(),
             rollout: job.is_service().then(|| rollout(job)),
-            history: history(job),
+            history: history(job, self),
             deployments: job.deployments.iter().cloned().collect(),
             schedule: self
                 .jobs
@@ -486,7 +486,7 @@ fn rollout(job: &Job) -> Rollout {
     }
 }
 
-fn history(job: &Job) -> Vec<VersionSummary> {
+fn history(job: &Job, jobs: &Jobs) -> Vec<VersionSummary> {
     let before = std::iter::once(None).chain(job.history.values().map(Some));
     let summary = |((number, version), before): ((&u32, &Version), Option<&Version>)| {
         let state = match (*number == job.version, version.failure.is_empty()) {
@@ -503,6 +503,7 @@ fn history(job: &Job) -> Vec<VersionSummary> {
             state,
             changes: changes.unwrap_or_default(),
             failure: version.failure.clone(),
+            missing_files: jobs.store.why_no_files(&version.spec, &jobs.jobs),
         }
     };
     job.history.iter().zip(before).map(summary).collect()

@@ -26,6 +26,10 @@ pub struct TreeRecord {
     /// When the last job stopped needing it as its workspace.
     #[serde(default, skip_serializing_if = "is_default")]
     pub released_at: Option<i64>,
+    /// Whether an update has released it last, and not the end of a job. It then gives way when its
+    /// owner needs the space.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_replaced: bool,
     /// Whether no master has its chunks, which happens after a restore.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lost: bool,

@@ -297,6 +297,18 @@ impl JobsHandle {
         self.read(move |jobs| jobs.inputs_of(&agent, &task)).await
     }
 
+    /// Returns the trees of an owner that give way to new ones, beginning with the least wanted.
+    pub async fn spare_trees(&self, owner: String) -> Option<Vec<TreeId>> {
+        self.ask(move |jobs, now| jobs.spare_trees(now, &owner), |_| None)
+            .await
+    }
+
+    /// Deletes the records of those of these trees that still give way, and returns their number.
+    pub async fn release_trees(&self, owner: String, trees: Vec<TreeId>) -> Option<usize> {
+        let release = move |jobs: &mut Jobs, now| jobs.release_trees(now, &owner, &trees);
+        self.ask(release, |_| None).await
+    }
+
     /// Records for each tree of an owner whether no master has it.
     pub async fn set_trees_lost(&self, trees: Vec<(String, TreeId, bool)>) -> Option<()> {
         self.ask(move |jobs, _| jobs.set_trees_lost(trees), |_| None)

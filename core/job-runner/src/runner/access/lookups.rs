@@ -10,6 +10,7 @@ use caprock_jobs::api::Precondition;
 use caprock_jobs::spec::Spec;
 use caprock_jobs::usage::{Day, Ledger, Query, Report};
 use caprock_jobs::view::dry_run::DryRun;
+use caprock_jobs::view::storage::Storage;
 use caprock_jobs::view::{Detail, Filter, LogName, LogSource, NoLog, Queue, StoredResult, Summary};
 use caprock_jobs::{Index, JobId};
 use caprock_leader_api::LeaderView;
@@ -199,6 +200,19 @@ impl Guarded<'_> {
         queue
     }
 
+    /// Returns what fills the store, for the owners and the largest jobs that the caller may see
+    /// and whose team passes `is_listed`.
+    pub fn storage(&self, jobs_max: usize, is_listed: impl Fn(Option<&str>) -> bool) -> Storage {
+        let rights = self.judge().rights;
+        let sees_owner = |user: &str| {
+            let team = account::team_of(user);
+            let is_own = team.is_none() && rights.principal() == Some(user);
+            is_listed(team) && (is_own || rights.sees_job(Owner { team, user }))
+        };
+        let sees_job = |spec: &Spec| is_listed(spec.team()) && self.judge().sees(spec);
+        self.jobs().storage(jobs_max, sees_owner, sees_job)
+    }
+
     /// Returns the totals of some days.
     pub fn usage(&self, now: Millis, days: &RangeInclusive<Day>) -> Usage {
         let (totals, rights) = (
@@ -310,7 +324,9 @@ impl Visible<'_> {
         let jobs = &self.jobs.jobs;
         let job = jobs.get(&self.id).filter(|job| job.is_service());
         let job = job.ok_or_else(|| Refusal::Conflict("only a service has versions".to_owned()))?;
-        jobs.decide_rollback(job, version)
+        let spec = jobs.decide_rollback(job, version)?;
+        self.jobs.require_version_files(job, &spec)?;
+        Ok(spec)
     }
 
     /// Returns what is stored for an index, or else for the first one that has anything. Reading

@@ -35,6 +35,7 @@ impl Jobs {
         let changes_version = !job.spec.has_same_tasks(&spec);
         if changes_version && !ends_update {
             job.require_definition(&spec)?;
+            self.require_version_files(job, &spec)?;
             self.require_files(job, &spec)?;
             self.sizes.take_to_change(
                 &self.jobs[&id],

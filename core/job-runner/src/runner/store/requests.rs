@@ -51,6 +51,7 @@ impl Store {
             size,
             uploaded_at: old.and_then(|it| it.uploaded_at),
             released_at: old.and_then(|it| it.released_at),
+            is_replaced: old.is_some_and(|it| it.is_replaced),
             lost: false,
         };
         self.put_tree(key, Some(record));

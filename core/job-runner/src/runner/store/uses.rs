@@ -111,10 +111,12 @@ impl Store {
         let now = job.and_then(|it| it.ended_at).unwrap_or(now);
         let job = job.filter(|it| !it.phase.is_finished());
         let needs = job.map(|it| self.needs_of(it, jobs));
+        let is_updated = job.is_some();
         let (ended, begun) = self.set_uses(id, needs.unwrap_or_default());
         for key in &ended.workspaces {
             self.edit_tree(key, changed, |tree| {
                 tree.released_at = tree.released_at.max(Some(now.0));
+                tree.is_replaced = is_updated;
             });
         }
         for input in ended.inputs.iter().filter(|it| self.has_results(**it)) {
@@ -196,8 +198,11 @@ impl Store {
         let mut found = Vec::from_iter(is_wrong.then(|| format!("{kept} is not {expected}")));
         let orphans = self.trees.iter().filter(|(key, it)| !self.keeps(key, it));
         found.extend(orphans.map(|(key, _)| format!("nothing keeps the tree {key:?}")));
-        let dangling = self.references.keys();
-        let dangling = dangling.filter(|key| !self.trees.contains_key(*key));
+        // The workspace of an old version may have given way.
+        let workspaces = jobs.unfinished().flat_map(Job::specs);
+        let workspaces = workspaces.filter_map(|spec| workspace_of(spec));
+        let needed = workspaces.chain(self.sizes.holders.keys().map(|(key, _)| key.clone()));
+        let dangling = needed.filter(|key| !self.trees.contains_key(key));
         found.extend(dangling.map(|key| format!("the tree {key:?} is needed, but has no record")));
         let jobless = self.results.keys().filter(|it| !jobs.contains_key(&it.0));
         found.extend(jobless.map(|key| format!("the result {key:?} has no job")));

@@ -1,6 +1,7 @@
 //! Workspaces, results and inputs: what a task gets, and how long the records stay.
 
 mod retention;
+mod spare;
 
 use caprock_jobs::api::{Amendment, Precondition};
 use caprock_jobs::record::Key;
@@ -381,7 +382,7 @@ fn new_files_update_a_service_and_a_rollback_restores_the_old_ones() {
     assert_eq!(history[2].changes, ["workspace"]);
 
     world.elect();
-    assert!(world.jobs.clean(world.now, first).is_err());
+    assert_eq!(world.detail(first).results[0].expires_at, None);
     world.act(id, Action::Rollback(Some(1))).unwrap();
     world.run(60);
     assert_files(&world, "old", "model 1");
