@@ -257,9 +257,16 @@ where
         if answer.is_err()
             && is_master
             && let Ok(Some(own)) = of_master()
-            && let Err(error) = masters.tls.replace(own.material())
         {
-            eprintln!("warning: cannot use the master's new certificate: {error}");
+            let was_anonymous = masters.tls.material().own.is_none();
+            match masters.tls.replace(own.material()) {
+                // The master was still starting when this command began.
+                Ok(()) if was_anonymous => return masters.ask_leader(request, &call).await,
+                Ok(()) => {}
+                Err(error) => {
+                    eprintln!("warning: cannot use the master's new certificate: {error}")
+                }
+            }
         }
         answer
     });

@@ -187,7 +187,9 @@ impl Start {
         };
         let names = &self.applicant.names;
         if SystemTime::now() >= own.ends {
-            return refused("the certificate has expired");
+            return refused(
+                "the certificate has expired, unless the clock of this machine is wrong",
+            );
         }
         if SystemTime::now() < own.begins {
             let present = &own;
@@ -500,8 +502,9 @@ impl Keeper {
             Err(_) => tracing::error!(
                 %error,
                 role = %self.own.identity.role(),
-                "the certificate has expired; create a token with `caprock token create` and \
-                 restart this process with it in --join-token-file"
+                "the certificate has expired; unless the clock of this machine is wrong, create a \
+                 token with `caprock token create` and restart this process with it in \
+                 --join-token-file"
             ),
         }
     }

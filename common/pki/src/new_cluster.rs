@@ -82,8 +82,9 @@ impl NewCluster {
         let now = SystemTime::now();
         let left = self.until().duration_since(now).map_err(|_| {
             IdentityError::Refused(
-                "the new-cluster token has expired: create another with `caprock token create \
-                 --new-cluster` and start all initial masters with it"
+                "the new-cluster token has expired by the clock of this machine: correct the \
+                 clock, or create another with `caprock token create --new-cluster` and start all \
+                 initial masters with it"
                     .to_owned(),
             )
         })?;

@@ -68,7 +68,8 @@ impl Tls {
         if let Ok(Err(error)) = rejection.await {
             tracing::debug!(%error, "the client did not read the rejection");
         }
-        let error = NotAccepted::Refused("it uses plaintext, and has no opening".to_owned());
+        let text = "it uses plaintext, and has no opening; `caprock cluster open` adds one";
+        let error = NotAccepted::Refused(text.to_owned());
         self.complain(peer.address, &error);
         Err(error)
     }
@@ -115,10 +116,7 @@ impl Tls {
     }
 
     /// Remembers a rejected request, so that an operator can see which opening is missing.
-    fn note_rejection(&self, from: SocketAddr, request: &[u8]) {
-        let target = request.split(|it| *it == b' ').nth(1).unwrap_or_default();
-        let path = target.split(|it| *it == b'?').next().unwrap_or_default();
-        let path = String::from_utf8_lossy(&path[..path.len().min(PATH_BYTES_MAX)]).into_owned();
+    fn note_rejection(&self, from: SocketAddr, path: String) {
         let host = from.ip().to_canonical();
         let mut rejected = self.shared.rejected.lock();
         rejected.retain(|(other_host, other_path, _)| *other_host != host || *other_path != path);
@@ -143,19 +141,36 @@ impl Tls {
     }
 }
 
+fn path_of(request: &[u8]) -> String {
+    let target = request.split(|it| *it == b' ').nth(1).unwrap_or_default();
+    let path = target.split(|it| *it == b'?').next().unwrap_or_default();
+    String::from_utf8_lossy(&path[..path.len().min(PATH_BYTES_MAX)]).into_owned()
+}
+
 /// Sends the rejection in the client's protocol, HTTP/1.1 or HTTP/2.
 async fn refuse_plain_text(tls: &Tls, mut tcp: TcpStream) -> io::Result<()> {
     const TEXT: &str = "This port accepts only TLS: use https:// instead of http://.\n";
+    /// The starts of the paths at which frameworks find the leader and subscribe.
+    const FRAMEWORK_PATHS: [&str; 4] = ["/api/v1/scheduler", "/master/", "/redirect", "/state"];
     let mut request = [0; 4096];
     let length = tcp.read(&mut request).await?;
-    tls.note_rejection(tcp.peer_addr()?, &request[..length]);
+    let (from, path) = (tcp.peer_addr()?, path_of(&request[..length]));
+    let mut text = TEXT.to_owned();
+    if FRAMEWORK_PATHS.iter().any(|start| path.starts_with(start)) {
+        text += &format!(
+            "A framework that cannot use TLS needs an opening: `caprock cluster open {} --for \
+             frameworks,read --as NAME`, or --open on its gateway.\n",
+            from.ip().to_canonical()
+        );
+    }
+    tls.note_rejection(from, path);
     let answer = match request[..length].starts_with(b"PRI") {
         true => go_away(TEXT.trim_end()),
         false => format!(
             "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n\
              Caprock-Error-Code: tls_required\r\n\
-             Content-Length: {}\r\nConnection: close\r\n\r\n{TEXT}",
-            TEXT.len()
+             Content-Length: {}\r\nConnection: close\r\n\r\n{text}",
+            text.len()
         )
         .into_bytes(),
     };

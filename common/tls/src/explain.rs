@@ -11,6 +11,7 @@ use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of remembered messages.
 const PEERS_MAX: usize = 1_000;
+const CHECK_CLOCKS: &str = "check the clocks of both machines; if they are right, it has expired";
 
 /// Prevents peers that keep retrying from flooding the log.
 #[derive(Debug, Default)]
@@ -58,10 +59,20 @@ pub(crate) fn cause(error: &Error) -> String {
 
 fn of_certificate(error: &CertificateError) -> String {
     match error {
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "has expired".to_owned()
+        // A running process renews its certificate, so a wrong clock is the more likely cause.
+        CertificateError::ExpiredContext { time, not_after } => format!(
+            "is not valid by the clock of this machine, which is {} past its end: {CHECK_CLOCKS}",
+            roughly(time.as_secs().saturating_sub(not_after.as_secs()))
+        ),
+        CertificateError::Expired => {
+            format!("is not valid by the clock of this machine: {CHECK_CLOCKS}")
         }
-        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+        CertificateError::NotValidYetContext { time, not_before } => format!(
+            "is not valid yet by the clock of this machine, which is {} before its start: check \
+             the clocks of both machines",
+            roughly(not_before.as_secs().saturating_sub(time.as_secs()))
+        ),
+        CertificateError::NotValidYet => {
             "is not valid yet: check the clocks of both machines".to_owned()
         }
         CertificateError::Revoked => "was revoked".to_owned(),
@@ -78,9 +89,22 @@ fn of_certificate(error: &CertificateError) -> String {
     }
 }
 
+/// Spells a time in its largest unit. It is part of a message that is logged once while it repeats.
+fn roughly(seconds: u64) -> String {
+    match seconds {
+        ..7_200 => "less than 2 hours".to_owned(),
+        7_200..172_800 => format!("{} hours", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
 fn of_alert(alert: AlertDescription) -> String {
     let reason = match alert {
-        AlertDescription::CertificateExpired => "it has expired",
+        // TLS has one alert for both ends of the validity period.
+        AlertDescription::CertificateExpired => {
+            "by the peer's clock it is not valid yet or has expired; check the clocks of both \
+             machines"
+        }
         AlertDescription::CertificateRevoked => "it was revoked",
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
             "it trusts another CA; does it belong to another cluster?"
@@ -93,4 +117,39 @@ fn of_alert(alert: AlertDescription) -> String {
         alert => return format!("refuses: {alert:?}"),
     };
     format!("rejected the certificate of this process: {reason}")
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+
+    #[test]
+    fn every_error_about_dates_names_the_clock() {
+        let day = |days: u64| UnixTime::since_unix_epoch(Duration::from_hours(days * 24));
+        let (time, not_after, not_before) = (day(60), day(30), day(63));
+        for (error, expected) in [
+            (
+                CertificateError::ExpiredContext { time, not_after }.into(),
+                "30 days past",
+            ),
+            (
+                CertificateError::NotValidYetContext { time, not_before }.into(),
+                "3 days before",
+            ),
+            (CertificateError::Expired.into(), "this machine"),
+            (CertificateError::NotValidYet.into(), "not valid yet"),
+            (
+                Error::AlertReceived(AlertDescription::CertificateExpired),
+                "peer's clock",
+            ),
+        ] {
+            let text = cause(&error);
+            assert!(
+                text.contains(expected) && text.contains("check the clocks"),
+                "{text}"
+            );
+        }
+    }
 }

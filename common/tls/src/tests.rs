@@ -301,6 +301,16 @@ async fn plaintext_is_rejected_in_the_protocol_of_the_client() {
     let (answer, accepted) = ask(bare(Mode::Require), b"GET / HTTP/1.1\r\n\r\n").await;
     assert!(!accepted && answer.starts_with("HTTP/1.1 400 "), "{answer}");
     assert!(answer.contains("https://"), "{answer}");
+    assert!(!answer.contains("opening"), "{answer}");
+    let (answer, _) = ask(
+        bare(Mode::Require),
+        b"POST /api/v1/scheduler HTTP/1.1\r\n\r\n",
+    )
+    .await;
+    assert!(
+        answer.contains("caprock cluster open 127.0.0.1 "),
+        "{answer}"
+    );
     let (answer, accepted) = ask(bare(Mode::Require), b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
     assert!(!accepted && answer.contains("https://"), "{answer}");
     for tls in [
