@@ -32,8 +32,19 @@ async fn changed_flag_of_one_master_applies_to_all_until_it_is_removed() -> Resu
     let mut cluster = SecureCluster::start("127.0.0.1", &[], &[]).await?;
     let show = "caprock settings show root-submissions";
     let as_root = "caprock job submit --command true --user root";
-    restart(&mut cluster.masters[2], &["--root-submissions=false"], "").await?;
+    let plaintext = "caprock settings set plaintext-mesos-agents 10.0.0.0/8";
+    cluster
+        .fails(plaintext, "needs --authenticate-agents")
+        .await?;
+    let both = format!("caprock settings set authenticate-agents true && {plaintext}");
+    cluster.output(&both).await?;
+    let flags = ["--root-submissions=false", "--authenticate-agents=false"];
+    restart(&mut cluster.masters[2], &flags, "").await?;
     cluster.until(show, "false").await;
+    let conflicting = "caprock settings show authenticate-agents";
+    cluster.prints(conflicting, "true").await?;
+    let events = "caprock cluster events --kind setting -o json";
+    cluster.until(events, "on member 3 has no effect").await;
     for id in [1, 2] {
         let transfer = format!("caprock quorum transfer-leader --to {id}");
         cluster.until(&transfer, "").await;
@@ -131,6 +142,8 @@ async fn only_administrators_see_and_change_settings() -> Result<()> {
 async fn opening_cannot_set_the_backup_command() -> Result<()> {
     let cluster = Cluster::start(1, 0).await?;
     succeeds(&cluster, "settings set snapshot-retain 5").await;
+    let refused = refusal(&cluster, "settings set agent-ping-timeout 1ms").await?;
+    ensure!(refused.contains("1s to 15m"), "{refused}");
     let refused = refusal(&cluster, "settings set snapshot-command true").await?;
     ensure!(refused.contains("An opening cannot"), "{refused}");
     Ok(())
