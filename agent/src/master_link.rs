@@ -155,10 +155,14 @@ async fn keep_link<F>(
 {
     let mut backoff = BACKOFF_MIN;
     let mut has_warned = false;
+    let mut last_denial = None;
     let mut reach = Reach::new(address);
     loop {
         match session(link, connect(), tls, extras.as_ref(), &inbox, &mut reach).await {
-            Ok(true) => backoff = BACKOFF_MIN,
+            Ok(true) => {
+                backoff = BACKOFF_MIN;
+                last_denial = None;
+            }
             Ok(false) => {}
             Err(error) => {
                 tracing::debug!(%address, error = &*error, "no session with the master");
@@ -166,6 +170,12 @@ async fn keep_link<F>(
                 if !has_warned && let Some(error) = caprock_resolver::unresolved(address) {
                     tracing::warn!(%address, %error, "cannot resolve a master's name; retrying");
                     has_warned = true;
+                }
+                if let Some(reason) = denial(&*error, tls)
+                    && last_denial.as_ref() != Some(&reason)
+                {
+                    tracing::warn!(%address, reason, "the master does not admit this agent");
+                    last_denial = Some(reason);
                 }
                 if is_refused(&*error) {
                     backoff = BACKOFF_MAX;
@@ -224,6 +234,20 @@ impl<'a> Reach<'a> {
 fn is_refused(error: &(dyn Error + 'static)) -> bool {
     let mut causes = anyhow::Chain::new(error).filter_map(|e| e.downcast_ref::<io::Error>());
     causes.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// Says why a running master has denied a session, as it does when the agent's opening ends.
+fn denial(error: &(dyn Error + 'static), tls: Option<&Tls>) -> Option<String> {
+    let status = error.downcast_ref::<tonic::Status>()?;
+    let is_anonymous = tls.is_some_and(|it| it.material().own.is_none());
+    let remedy = if is_anonymous {
+        "; an agent without a certificate needs the wide opening (--open of the masters), or a \
+         token from `caprock token create --role agent` in --join-token-file"
+    } else {
+        ""
+    };
+    let is_denied = status.code() == tonic::Code::PermissionDenied;
+    is_denied.then(|| format!("{}{remedy}", status.message()))
 }
 
 /// Runs one session, and returns whether the master sent anything.
