@@ -81,8 +81,9 @@ impl RuleFollower {
     fn apply(&self, sent: &ClusterRules) -> anyhow::Result<()> {
         let open = sent.open.iter().map(|it| caprock_tls::parse_network(it));
         let open = open.collect::<Result<Vec<IpNet>, _>>()?;
+        let file: Common = serde_json::from_str(&sent.acls)?;
         let acls = ClusterAcls {
-            rules: serde_json::from_str(&sent.acls)?,
+            rules: file.with_administrators(sent.administrators.as_slice().into()),
             are_default: sent.are_default_acls,
         };
         self.acls.send_replace(Some(acls));

@@ -32,7 +32,8 @@ async fn masters_apply_their_acls_to_the_user_of_the_task() -> Result<()> {
     };
     let (mine, others) = (of_ann(me.trim()), of_ann("somebody-else"));
     let acls = format!(
-        r#"--acls={{"access_sandboxes":{mine},"launch_nested_container_sessions_as_user":{mine},
+        r#"--acls={{"permissive":true,"access_sandboxes":{mine},
+        "launch_nested_container_sessions_as_user":{mine},
         "attach_containers_input":{others},"view_containers":{others},
         "kill_nested_containers":{others}}}"#
     );

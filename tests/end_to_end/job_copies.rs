@@ -107,7 +107,7 @@ async fn saved_end_of_a_long_log_is_announced() -> Result<()> {
 #[tokio::test]
 async fn stored_results_and_logs_need_access_to_the_sandbox() -> Result<()> {
     let entry = r#"[{"principals":{"values":["ann"]},"users":{"type":"NONE"}}]"#;
-    let acls = format!(r#"--acls={{"access_sandboxes":{entry}}}"#);
+    let acls = format!(r#"--acls={{"permissive":true,"access_sandboxes":{entry}}}"#);
     let mut cluster = SecureCluster::start("127.0.0.1", &["node-a"], &[&acls]).await?;
     let submit = format!("{SUBMIT} --name fit --result out --command 'seq 7 7 | tee out'");
     cluster.output(&submit).await?;

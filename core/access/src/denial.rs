@@ -25,6 +25,10 @@ impl Denial {
                  an administrator of the team to run 'caprock team add {team} {} --as {needed}'",
                 principal.unwrap_or("PRINCIPAL")
             ),
+            None if action == Action::ManageTokens => format!(
+                "--acls does not allow the action '{action}'; ask an administrator, or make one \
+                 with 'sudo caprock login --admin --name NAME' on a master"
+            ),
             None => format!(
                 "--acls does not allow the action '{action}'; ask an administrator to add it to \
                  that list or to a role"

@@ -153,8 +153,10 @@ impl File {
     /// Returns whether a principal may perform an action on an object. `None` is the anonymous
     /// principal, or an object that only the types `ANY` and `NONE` match.
     pub fn allows(&self, action: Action, principal: Subject<'_>, object: Option<&str>) -> bool {
-        if principal.reach == Reach::Nothing {
-            return false;
+        match principal.reach {
+            Reach::Nothing => return false,
+            Reach::Everything => return true,
+            Reach::Entries | Reach::Default => {}
         }
         let mut bindings = self.bindings.iter();
         if bindings.any(|binding| binding.allows(action, principal, object)) {
@@ -184,7 +186,10 @@ impl File {
     /// access, but restricted principals must not bypass their restrictions with a token or a
     /// snapshot.
     fn allows_unlisted_administration(&self, action: Action, principal: Subject<'_>) -> bool {
-        if self.mentions(action) {
+        // An omission must not make every login an administrator. An anonymous caller comes from
+        // the wide opening, where it could also join as a master.
+        let is_by_omission = self.is_undecided && principal.name.is_some();
+        if self.mentions(action) || is_by_omission {
             return false;
         }
         let is_harmless = match action {

@@ -26,6 +26,8 @@ pub(super) enum Reach {
     Entries,
     /// What no entry matches is allowed too, if the file is permissive.
     Default,
+    /// An administrator needs nothing from the file, and the file cannot deny it anything.
+    Everything,
 }
 
 /// A principal with its groups.
@@ -58,6 +60,21 @@ impl Common {
         Self { groups, ..self }
     }
 
+    /// Returns the same rules with the principals and groups that may do everything. They change
+    /// no decision about another principal.
+    #[must_use]
+    pub fn with_administrators(self, administrators: Arc<[String]>) -> Self {
+        Self {
+            administrators,
+            ..self
+        }
+    }
+
+    /// Returns whether a principal is one of the [administrators](Self::with_administrators).
+    pub fn is_administrator(&self, principal: Option<&str>) -> bool {
+        self.subject(principal).reach == Reach::Everything
+    }
+
     /// Returns the rules for an agent, which people and jobs reach only through a master that has
     /// applied its own. The agent's file treats them like any other principal.
     #[must_use]
@@ -68,10 +85,11 @@ impl Common {
         }
     }
 
-    /// Returns whether a team or the file gives something to this principal or to its groups by
-    /// name.
+    /// Returns whether this principal is an administrator, or a team or the file gives something to
+    /// it or to its groups by name.
     pub fn knows(&self, principal: &str) -> bool {
-        self.file.names(self.subject(Some(principal)))
+        self.is_administrator(Some(principal))
+            || self.file.names(self.subject(Some(principal)))
             || self.teams_of(Some(principal)).next().is_some()
     }
 
@@ -80,18 +98,19 @@ impl Common {
     }
 
     pub(super) fn subject<'a>(&'a self, name: Option<&'a str>) -> Subject<'a> {
-        let groups = self.groups_of(name);
+        let subject = Subject {
+            name,
+            reach: Reach::Default,
+            groups: self.groups_of(name),
+        };
         let reach = match name.filter(|_| !self.is_behind_masters) {
-            _ if self.is_undecided() && self.is_in_other_team(name) => Reach::Nothing,
             Some(name) if name.starts_with(names::JOB) => Reach::Nothing,
+            _ if subject.is_in(&self.administrators) => Reach::Everything,
+            _ if self.is_undecided() && self.is_in_other_team(name) => Reach::Nothing,
             Some(name) if name.starts_with(names::PERSON) => Reach::Entries,
             _ => Reach::Default,
         };
-        Subject {
-            name,
-            reach,
-            groups,
-        }
+        Subject { reach, ..subject }
     }
 
     /// Returns the highest permissions that a principal has in a team, itself or through a group.
@@ -188,7 +207,7 @@ mod tests {
         let everyone = json!({"principals": {"type": "ANY"}, "flags": {"type": "ANY"}});
         let lists = json!({"permissive": true, "drain_agents": [ops], "view_flags": [everyone]});
         for (file, expected) in [
-            (json!({}), vec![Action::UsePriorities]),
+            (json!({"permissive": true}), vec![Action::UsePriorities]),
             (lists, vec![Action::UsePriorities, Action::ViewFlags]),
         ] {
             let acls: Common = serde_json::from_value(file).unwrap();

@@ -1,9 +1,9 @@
 //! Decides what a principal may do. Masters and agents share this code.
 //!
-//! Two sources grant permissions: the ACL file of `--acls`, and the membership of teams. Every
-//! object belongs to one team. The file governs the default team, and what concerns the whole
-//! cluster. It reaches into other teams only for principals that it does not restrict to some
-//! users, such as administrators; `teams` has these rules.
+//! Administrators may do everything. For other principals, two sources grant permissions: the ACL
+//! file of `--acls`, and the membership of teams. Every object belongs to one team. The file governs
+//! the default team, and what concerns the whole cluster. It reaches into other teams only for
+//! principals that it does not restrict to some users; `teams` has these rules.
 //!
 //! [`Common`] holds the rules for all principals, and [`Rights`] applies them to one.
 
@@ -27,6 +27,7 @@ pub use action::Action;
 pub use denial::Denial;
 use file::File;
 pub use file::{Invalid, unknown_keys};
+use groups::Reach;
 pub use groups::{GROUP, Groups};
 pub use rights::Rights;
 pub use roles::reference;
@@ -40,6 +41,7 @@ pub struct Common {
     file: Arc<File>,
     teams: Arc<Teams>,
     groups: Arc<Groups>,
+    administrators: Arc<[String]>,
     /// Whether a master has authorized the request already; see [`Self::behind_masters`].
     is_behind_masters: bool,
 }
@@ -72,6 +74,7 @@ impl Common {
             file,
             teams,
             groups,
+            administrators: Arc::clone(&self.administrators),
             is_behind_masters: self.is_behind_masters,
         }
     }
@@ -157,8 +160,10 @@ impl Common {
         let is_same = Arc::ptr_eq(&self.file, &before.file)
             && self.subject(principal) == before.subject(principal);
         let reaches_teams = |it: &Self| it.allows_all(Action::ViewTasks, principal);
+        let has_reached_teams =
+            before.is_administrator(principal) || (!before.is_undecided() && reaches_teams(before));
         let is_confined =
-            self.has_teams_beyond_file() && !before.is_undecided() && reaches_teams(before);
+            self.has_teams_beyond_file() && has_reached_teams && !self.is_administrator(principal);
         in_teams || is_confined || (!is_same && Action::ALL.iter().any(in_file))
     }
 
@@ -203,10 +208,13 @@ impl Common {
     }
 
     /// Returns the same as [`Self::hides_nothing`], if the file's default applies to the principal.
+    /// Nothing is hidden from an administrator.
     pub fn hides_nothing_from(&self, principal: Option<&str>) -> bool {
-        self.subject(principal).reach == groups::Reach::Default
-            && self.hides_nothing()
-            && !self.has_teams_beyond_file()
+        match self.subject(principal).reach {
+            Reach::Everything => true,
+            Reach::Default => self.hides_nothing() && !self.has_teams_beyond_file(),
+            Reach::Nothing | Reach::Entries => false,
+        }
     }
 
     /// Returns whether no role, framework or task is hidden from this principal.

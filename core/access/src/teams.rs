@@ -53,7 +53,8 @@ impl Action {
 impl Common {
     /// Returns whether the file has neither `role_bindings` nor `permissive`. As in Mesos, it then
     /// allows what it does not mention. Its author may never have thought of teams, so it grants
-    /// nothing in other teams than the default one, and nothing to their members.
+    /// nothing in other teams than the default one, and nothing to their members. A login needs an
+    /// entry for each administrative action.
     pub fn is_undecided(&self) -> bool {
         self.file.is_undecided
     }
@@ -109,6 +110,7 @@ impl Common {
     pub(super) fn file_reaches_teams(&self, action: Action, principal: Option<&str>) -> bool {
         let for_all = |action| self.file.allows_all(action, self.subject(principal));
         match action.grant() {
+            _ if self.is_administrator(principal) => true,
             _ if self.is_undecided() => action.is_cluster_wide(),
             // Without a list, the file gives every priority to everyone.
             _ if action == Action::UsePriorities => {
@@ -262,7 +264,7 @@ mod tests {
             for rules in [on_master.clone(), on_master.behind_masters()] {
                 for &action in Action::ALL {
                     let in_default = |who| rules.allows_in(action, Some(who), None, Some("root"));
-                    assert!(in_default("eve"), "{action}");
+                    assert_eq!(in_default("eve"), action.objects().is_some(), "{action}");
                     assert!(action.is_cluster_wide() || !in_default("ann"), "{action}");
                     if let Some(is_member_allowed) = may(&rules, action, "ann") {
                         assert_eq!(is_member_allowed, action.needed_in_team().is_some());
@@ -284,13 +286,51 @@ mod tests {
     }
 
     #[test]
-    fn undecided_file_gives_no_snapshot_of_teams_to_a_restricted_principal() {
-        let denial = json!({"principals": {"values": ["eve"]}, "roles": {"type": "NONE"}});
+    fn undecided_file_gives_no_snapshot_of_teams_to_a_restricted_caller() {
+        let denial = json!({"principals": {"type": "ANY"}, "roles": {"type": "NONE"}});
         let alone: Common = serde_json::from_value(json!({"update_quotas": [denial]})).unwrap();
         let with_teams = alone.with_teams(Arc::clone(&acls(None).teams));
-        let may_save = |rules: &Common, who| rules.allows(Action::SaveSnapshots, Some(who), None);
-        assert!(may_save(&alone, "eve") && may_save(&with_teams, "ops"));
-        assert!(!may_save(&with_teams, "eve"));
+        let may_save = |rules: &Common| rules.allows(Action::SaveSnapshots, None, None);
+        assert!(may_save(&alone) && !may_save(&with_teams));
+    }
+
+    #[test]
+    fn administrator_may_do_everything_beside_any_file_and_changes_nothing_for_others() {
+        let teams = Arc::clone(&acls(Some(Permissions::Viewer)).teams);
+        let nobody = json!([{"principals": {"type": "NONE"}, "users": {"type": "ANY"}}]);
+        let names: Arc<[String]> = ["ann", "root", "job:a@shop"].map(str::to_owned).into();
+        for file in [
+            json!({}),
+            json!({"permissive": true}),
+            json!({"permissive": false}),
+            json!({"role_bindings": null}),
+            json!({"role_bindings": [{"role": "monitor", "principals": ["eve"]}]}),
+            json!({"run_tasks": nobody, "view_tasks": nobody}),
+            json!({"permissive": true, "manage_tokens": [{"principals": {"type": "NONE"}}]}),
+        ] {
+            let plain: Common = serde_json::from_value(file.clone()).unwrap();
+            let plain = plain.with_teams(Arc::clone(&teams));
+            let rules = plain.clone().with_administrators(Arc::clone(&names));
+            for &action in Action::ALL {
+                let decisions = |rules: &Common, who| {
+                    let in_team = |team| rules.allows_in(action, who, team, Some("www"));
+                    let for_all = rules.allows_all(action, who);
+                    [in_team(None), in_team(Some("blog")), for_all]
+                };
+                for who in [Some("ann"), Some("root")] {
+                    assert_eq!(decisions(&rules, who), [true; 3], "{action}, {file}");
+                }
+                for who in [None, Some("ben"), Some("eve"), Some("job:a@shop")] {
+                    let expected = decisions(&plain, who);
+                    assert_eq!(decisions(&rules, who), expected, "{action}, {file}");
+                }
+            }
+            let before = acls(Some(Permissions::Viewer)).with_administrators(Arc::clone(&names));
+            let root = Some("root");
+            assert!(rules.knows("root") && !rules.has_lost_permissions(&before, root));
+            let is_lost = plain.has_lost_permissions(&rules, root);
+            assert_eq!(is_lost, file != json!({"permissive": true}), "{file}");
+        }
     }
 
     #[test]

@@ -109,12 +109,12 @@ fn empty_file_hides_nothing_and_allows_everything() {
 
 #[test]
 fn restricted_principal_cannot_escape_through_tokens_or_snapshots() {
-    let quotas = acls(json!({"update_quotas": only("op", "roles")}));
+    let quotas = acls(json!({"permissive": true, "update_quotas": only("op", "roles")}));
     assert_eq!(administration(&quotas, "op"), [true; 5]);
     let allowed = administration(&quotas, "intern");
     assert_eq!(allowed, [false, true, true, true, true]);
 
-    let tasks = acls(json!({"view_tasks": only("op", "users")}));
+    let tasks = acls(json!({"permissive": true, "view_tasks": only("op", "users")}));
     let allowed = administration(&tasks, "intern");
     assert_eq!(allowed, [false, false, true, true, true]);
 
@@ -124,6 +124,17 @@ fn restricted_principal_cannot_escape_through_tokens_or_snapshots() {
     assert_eq!(administration(&strict, "intern"), [false; 5]);
     let closed = acls(json!({"permissive": false}));
     assert_eq!(administration(&closed, "op"), [false; 5]);
+}
+
+#[test]
+fn file_without_a_default_lets_no_login_administer_the_cluster() {
+    for file in [json!({}), json!({"update_quotas": only("op", "roles")})] {
+        let rules = acls(file);
+        assert_eq!(administration(&rules, "op"), [false; 5]);
+        assert_eq!(administration(&rules, "intern"), [false; 5]);
+        assert!(!rules.allows(Action::ManageTeams, Some("op"), None));
+        assert!(rules.allows(Action::RunTasks, Some("intern"), Some("root")));
+    }
 }
 
 #[test]
@@ -212,7 +223,7 @@ fn removing_the_last_role_binding_allows_nothing() {
         (json!({"role_bindings": []}), false),
         (json!({"role_bindings": null}), false),
         (json!({"role_bindings": [], "permissive": true}), true),
-        (json!({}), true),
+        (json!({"permissive": true}), true),
     ] {
         let rules = acls(file.clone());
         let runs = rules.allows(Action::RunTasks, Some("ann"), Some("root"));

@@ -8,7 +8,8 @@ use crate::Status::{Ok, Warning};
 use crate::{Check, Facts, Problem};
 
 pub(crate) const UNDECIDED_ACLS: &str = "has neither 'role_bindings' nor 'permissive', so it \
-    lets every login that is in no team administer the cluster: add one of them";
+    allows what it does not mention, such as tasks as root, to every login that is in no team: \
+    add one of them";
 
 /// Judges what these members report. There is no check while there is nothing to mention.
 pub(crate) fn check<'a>(

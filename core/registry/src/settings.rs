@@ -2,6 +2,7 @@
 //! [`Settings`]. An encrypted setting is stored as a secret, and so shares the keys of the secrets,
 //! their rotation and their backups.
 
+mod administrators;
 mod in_use;
 mod needs;
 mod range;
@@ -16,6 +17,7 @@ use caprock_proto::caprock::registry::{ChangeSettings, SecretRecord, SettingsRec
 use crate::outcome::{Outcome, Rejection};
 use crate::{LogIndex, Registry};
 
+pub use administrators::{APPOINTED, names_in};
 pub use needs::Need;
 pub use range::{Range, Unit};
 pub use rules::{Effect, Flags, Settings, Submission};

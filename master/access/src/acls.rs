@@ -1,5 +1,5 @@
-//! The current rules of a master: its ACL file or else its administrators, its teams and the groups
-//! of people.
+//! The current rules of a master: its ACL file, its administrators, its teams and the groups of
+//! people.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,6 +11,7 @@ use caprock_auth::acl::{self, Action, BadAcls, Common};
 use caprock_login::Callers;
 use caprock_master_state::config::MasterConfig;
 use caprock_master_state::published::Published;
+use caprock_proto::caprock::access::ClusterRules;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -32,47 +33,58 @@ impl TryFrom<Map<String, Value>> for AclFile {
     }
 }
 
-/// The ACLs of a cluster without a file, which allow nothing except to its administrators.
+/// The rules that the settings give. They change together, so that no request sees the
+/// administrators of one configuration beside the file of another.
 #[derive(Debug)]
-struct DefaultAcls {
-    rules: Common,
-    content: Value,
+struct Given {
+    /// The ACL file, if there is one.
+    file: Option<Map<String, Value>>,
+    administrators: Arc<[String]>,
+    /// The rules for peers outside the wide opening.
+    closed: Common,
+    open: Common,
 }
 
-impl DefaultAcls {
-    fn new(administrators: &[String]) -> Self {
-        let content = if administrators.is_empty() {
-            json!({"role_bindings": []})
+impl Given {
+    fn new(file: AclFile, administrators: Arc<[String]>) -> Self {
+        let open = file.rules.with_administrators(Arc::clone(&administrators));
+        let closed = if file.content.is_some() {
+            open.clone()
         } else {
-            json!({"role_bindings": [{"role": "admin", "principals": administrators}]})
+            let rules = serde_json::from_value::<Common>(default_file(&administrators));
+            let rules = rules.expect("the binding is valid");
+            rules.with_administrators(Arc::clone(&administrators))
         };
-        let rules = serde_json::from_value(content.clone()).expect("the binding is valid");
-        Self { rules, content }
+        Self {
+            file: file.content,
+            administrators,
+            closed,
+            open,
+        }
     }
 }
 
-impl Default for DefaultAcls {
+impl Default for Given {
     fn default() -> Self {
-        Self::new(&[])
+        Self::new(AclFile::default(), Arc::default())
     }
 }
 
-/// The ACLs as JSON, in the form that an agent parses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AclTexts {
-    /// The ACLs for peers outside the wide opening.
-    pub closed: String,
-    /// The ACLs for open peers, or `None` if they may do everything.
-    pub open: Option<String>,
+/// Returns the ACLs of a cluster without a file, which allow nothing except to its administrators.
+fn default_file(administrators: &[String]) -> Value {
+    if administrators.is_empty() {
+        json!({"role_bindings": []})
+    } else {
+        json!({"role_bindings": [{"role": "admin", "principals": administrators}]})
+    }
 }
 
-/// The ACLs of a master: its file, and the teams in its registry. Without a file, open peers may do
-/// everything, and other callers only what a team allows, unless they are administrators.
+/// The ACLs of a master: its file, its administrators, and the teams in its registry. Without a
+/// file, open peers may do everything, and other callers only what a team allows.
 #[derive(Debug, Default, Deserialize)]
 #[serde(from = "AclFile")]
 pub struct Acls {
-    file: ArcSwap<AclFile>,
-    defaults: ArcSwap<DefaultAcls>,
+    given: ArcSwap<Given>,
     reloads: AtomicU64,
     published: Option<Arc<Published>>,
     callers: Arc<Callers>,
@@ -80,9 +92,8 @@ pub struct Acls {
 
 impl From<AclFile> for Acls {
     fn from(file: AclFile) -> Self {
-        let file = ArcSwap::from_pointee(file);
         Self {
-            file,
+            given: ArcSwap::from_pointee(Given::new(file, Arc::default())),
             ..Self::default()
         }
     }
@@ -108,41 +119,38 @@ impl Acls {
         Self { callers, ..self }
     }
 
-    /// Applies the setting `acls`.
+    /// Applies the settings `acls` and `administrators`.
     ///
     /// # Errors
-    /// Fails if the ACLs are invalid. The previous ones then stay in force.
+    /// Fails if the ACLs are invalid. The previous rules then stay in force.
     pub fn follow(&self, config: &MasterConfig) -> anyhow::Result<()> {
         let file = config.acls.as_deref().map(serde_json::from_str::<AclFile>);
         let file = file.transpose()?.unwrap_or_default();
-        if file.content != self.file.load().content {
-            self.file.store(Arc::new(file));
+        let administrators: Arc<[String]> = config.administrators_in_effect().cloned().collect();
+        let before = self.given.load();
+        if file.content != before.file || administrators != before.administrators {
+            self.given.store(Arc::new(Given::new(file, administrators)));
             self.reloads.fetch_add(1, Ordering::SeqCst);
         }
         Ok(())
     }
 
-    /// Replaces the principals that may do everything if there is no file.
-    pub fn set_administrators(&self, names: &[String]) {
-        let defaults = DefaultAcls::new(names);
-        if defaults.content != self.defaults.load().content {
-            self.defaults.store(Arc::new(defaults));
-            self.reloads.fetch_add(1, Ordering::SeqCst);
-        }
-    }
-
     /// Returns whether the cluster has an ACL file.
     pub fn has_file(&self) -> bool {
-        self.file.load().content.is_some()
+        self.given.load().file.is_some()
     }
 
-    /// Returns the ACLs that are in effect, without teams and groups.
-    pub fn for_agents(&self) -> AclTexts {
-        let file = self.file.load().content.clone();
-        let open = file.map(|content| Value::from(content).to_string());
-        let defaults = || self.defaults.load().content.to_string();
-        let closed = open.clone().unwrap_or_else(defaults);
-        AclTexts { closed, open }
+    /// Returns the part of an agent's rules that the ACLs and the administrators give.
+    pub fn for_agents(&self) -> ClusterRules {
+        let given = self.given.load();
+        let file = given.file.clone().map(Value::from);
+        let file = file.unwrap_or_else(|| default_file(&given.administrators));
+        ClusterRules {
+            acls: file.to_string(),
+            are_default_acls: given.file.is_none(),
+            administrators: given.administrators.to_vec(),
+            ..ClusterRules::default()
+        }
     }
 
     /// Returns how often the file or the groups have changed, which outdates cached responses.
@@ -153,12 +161,8 @@ impl Acls {
     /// Returns the current rules for a peer that is or is not open. Keep them for one request only,
     /// because they do not follow later changes.
     pub fn rules(&self, is_open: bool) -> Common {
-        let (file, defaults) = (self.file.load(), self.defaults.load());
-        let file = if is_open || file.content.is_some() {
-            &file.rules
-        } else {
-            &defaults.rules
-        };
+        let given = self.given.load();
+        let file = if is_open { &given.open } else { &given.closed };
         let rules = match &self.published {
             Some(published) => file.with_teams(Arc::clone(published.registry().teams())),
             None => file.clone(),
@@ -275,25 +279,37 @@ mod tests {
         };
         assert_eq!(allowed(true, None), Action::ALL);
         assert_eq!(allowed(false, Some("ops")), [Action::UsePriorities]);
-        acls.set_administrators(&["ops".to_owned()]);
+        let config = MasterConfig {
+            administrators: vec!["ops".to_owned()],
+            ..MasterConfig::default()
+        };
+        acls.follow(&config).unwrap();
         assert_eq!(allowed(false, Some("ops")), Action::ALL);
         assert_eq!(allowed(false, Some("vera")), [Action::UsePriorities]);
         assert_eq!(allowed(true, None), Action::ALL);
         assert!(acls.may_register_agent(Some("node-1")));
-        let texts = acls.for_agents();
-        assert!(texts.closed.contains("ops") && texts.open.is_none());
+        let sent = acls.for_agents();
+        assert!(sent.acls.contains("ops") && sent.are_default_acls);
     }
 
     #[test]
-    fn file_replaces_the_administrators_and_applies_to_open_peers() {
-        let acls: Acls = serde_json::from_str(r#"{"permissive": false}"#).unwrap();
-        acls.set_administrators(&["ops".to_owned()]);
+    fn file_applies_to_open_peers_and_to_all_but_the_appointed_administrators() {
+        let acls = Acls::default();
+        let config = MasterConfig {
+            acls: Some(r#"{"permissive": false}"#.to_owned()),
+            administrators: vec!["old".to_owned(), "ops".to_owned()],
+            appointed: vec!["ops".to_owned(), "removed".to_owned()],
+            ..MasterConfig::default()
+        };
+        acls.follow(&config).unwrap();
         for is_open in [true, false] {
-            let rules = acls.rules(is_open);
-            assert!(!rules.allows(Action::RunTasks, Some("ops"), None));
+            let runs = |who| acls.rules(is_open).allows(Action::RunTasks, who, None);
+            let callers = [Some("ops"), Some("old"), Some("removed"), None];
+            assert_eq!(callers.map(runs), [true, false, false, false]);
         }
-        let texts = acls.for_agents();
-        assert_eq!(texts.open, Some(texts.closed));
+        let sent = acls.for_agents();
+        assert_eq!(sent.acls, r#"{"permissive":false}"#);
+        assert_eq!(sent.administrators, ["ops"]);
     }
 
     #[test]

@@ -199,11 +199,12 @@ impl Caller {
             Some(Change::PutMember(it)) => !self.rules().is_in_other_team(Some(&it.principal)),
             other => matches!(other, Some(Change::RemoveMember(_))),
         };
-        // Nor does that file let a login into a team, which would also cost it the cluster.
+        // Nor does that file let a login into a team, which would also cost it its other rights.
         let joins = matches!(&call.change, Some(Change::PutMember(it))
             if principal.is_some_and(|own| caprock_auth::names::same(own, &it.principal)));
         if changes_reach
             && self.rules().is_undecided()
+            && !self.rules().is_administrator(principal)
             && team::stored(name).is_some()
             && (joins || !self.allows(Action::ManageTeams, None))
         {

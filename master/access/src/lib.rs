@@ -43,7 +43,7 @@ mod table;
 mod users;
 mod viewer;
 
-pub use acls::{AclFile, AclTexts, Acls};
+pub use acls::{AclFile, Acls};
 pub use authenticator::{Authenticator, Bearer};
 pub use caller::Caller;
 pub use changes::{Approved, SecretName};

@@ -71,11 +71,9 @@ impl AccessService {
             let open = self.access.tls.open_networks().into_iter();
             let open = open.filter(|it| is_local || !it.network().is_loopback());
             let rules = ClusterRules {
-                acls: self.access.acls.for_agents().closed,
-                are_default_acls: !self.access.acls.has_file(),
                 open: open.map(|it| it.to_string()).collect(),
                 needs_certificate: *wanted.borrow(),
-                recency: String::new(),
+                ..self.access.acls.for_agents()
             };
             if rules != *sent {
                 return (rules, recency);

@@ -40,10 +40,9 @@ pub struct Access {
 }
 
 impl Access {
-    /// Applies the settings that say who has rights without an ACL file.
+    /// Applies the setting of the wide opening.
     pub fn apply(&self, config: &MasterConfig) {
         self.tls.set_open(&config.tls.open);
-        self.acls.set_administrators(&config.administrators);
     }
 }
 
@@ -132,8 +131,7 @@ pub fn check_grpc(access: &Access, parts: &Parts) -> Result<Option<String>, Stat
             Err(error) => return Err(deny(error.to_string())),
         }
     }
-    // ACLs do not apply to masters, because a master's key can sign any certificate. This also lets
-    // an administrator who is locked out by the ACLs regain access.
+    // ACLs do not apply to masters, because a master's key can sign any certificate.
     if peer.identity().map(Identity::role) == Some(Role::Master) {
         return Ok(peer.principal());
     }

@@ -330,11 +330,14 @@ pub struct MasterConfig {
     /// ACLs and role bindings, as a file or JSON; see docs/reference/acls.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
     pub acls: Option<String>,
-    /// Principals that may do everything if there are no --acls; `caprock login --data-dir` adds
-    /// its name
+    /// Principals that may do everything. Beside --acls, only names count that `caprock settings
+    /// set` or `caprock login --admin` has added
     #[arg(long, value_delimiter = ',', value_name = "PRINCIPAL,...")]
     #[arg(value_parser = values::name, help_heading = "Authentication")]
     pub administrators: Vec<String>,
+    /// The administrators that also count beside an ACL file. No flag gives them.
+    #[arg(skip)]
+    pub appointed: Vec<String>,
     /// OpenID Connect provider and CI pipelines whose tokens are accepted, as a file or JSON; see
     /// docs/operating/login.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
@@ -426,6 +429,14 @@ pub struct MasterConfig {
     pub await_import: bool,
     #[command(flatten)]
     pub dns: DnsFlags,
+}
+
+impl MasterConfig {
+    /// Returns the principals that may do everything.
+    pub fn administrators_in_effect(&self) -> impl Iterator<Item = &String> {
+        let listed = self.administrators.iter();
+        listed.filter(|name| self.acls.is_none() || self.appointed.contains(name))
+    }
 }
 
 impl Default for MasterConfig {

@@ -84,6 +84,7 @@ impl Settings {
 
     /// Sets a value for an administrator, or restores the default.
     pub fn set(&mut self, name: &str, value: Option<&str>) {
+        self.note_command(name, value);
         self.locked.remove(name);
         let record = self.record(name);
         record.value = value.map(str::to_owned);
@@ -122,6 +123,7 @@ impl Settings {
         }
         self.records
             .retain(|_, it| it.value.is_some() || it.by_command || !it.given.is_empty());
+        self.forget_unlisted();
         if !self.submitters.contains(&member) {
             self.submitters.push(member);
         }

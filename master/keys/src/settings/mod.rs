@@ -157,7 +157,7 @@ fn describe(setting: &Setting, text: Option<&str>) -> String {
 
 /// Lets `edit` change the current settings, and commits the result with the audit records that it
 /// returns.
-async fn commit(
+pub(crate) async fn commit(
     secrets: &SecretStore,
     principal: Option<&str>,
     edit: impl FnOnce(&mut Settings, &Registry) -> Result<Vec<AuditRecord>, ChangeError>,

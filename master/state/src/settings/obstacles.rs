@@ -37,6 +37,11 @@ pub(super) const NO_SNAPSHOTS: Option<Obstacle> = obstacle(
     "on a master without --snapshot-dir, unless snapshot-command is set",
     |it| it.snapshot_dir().is_none(),
 );
+pub(super) const NOT_APPOINTED: Option<Obstacle> = obstacle(
+    "beside acls for names from a flag or an earlier release: remove those with `caprock settings`, \
+     and add the intended ones again",
+    |it| it.administrators_in_effect().count() < it.administrators.len(),
+);
 pub(super) const OWN_DNS: Option<Obstacle> =
     obstacle("on a master whose --dns-listen names its address", |it| {
         it.dns.listen.iter().any(|at| !at.ip().is_unspecified())

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::{anyhow, bail, ensure};
 use caprock_process::source;
-use caprock_registry::settings::Flags;
+use caprock_registry::settings::{APPOINTED, Flags, names_in};
 use caprock_tls::Mode;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 
@@ -92,6 +92,8 @@ pub fn overlaid(own: &MasterConfig, values: &Flags) -> anyhow::Result<MasterConf
         config.shown_flags.remove(&key);
         config.shown_flags.extend(shown.map(|text| (key, text)));
     }
+    let appointed = names_in(values.get(APPOINTED).map(String::as_str));
+    config.appointed = appointed.map(str::to_owned).collect();
     if own.given.contains_key(EXTRA_NAMES) {
         for name in &own.tls_extra_names {
             if !config.tls_extra_names.contains(name) {

@@ -5,8 +5,8 @@ use caprock_registry::Feature;
 use caprock_registry::settings::{Need, Range, Unit};
 
 use super::obstacles::{
-    NO_AUTHORITY, NO_BUCKET, NO_DNS, NO_MASS_LOSS, NO_PASSWORDS, NO_SNAPSHOTS, OWN_DNS, Obstacle,
-    SMALL_STORE, TLS_REQUIRED,
+    NO_AUTHORITY, NO_BUCKET, NO_DNS, NO_MASS_LOSS, NO_PASSWORDS, NO_SNAPSHOTS, NOT_APPOINTED,
+    OWN_DNS, Obstacle, SMALL_STORE, TLS_REQUIRED,
 };
 use crate::config::MasterConfig;
 
@@ -111,7 +111,7 @@ macro_rules! table {
 
 table! {
     "acls" => acls { is_file: true, admits: true },
-    "administrators" => administrators,
+    "administrators" => administrators { waits: NOT_APPOINTED },
     "agent-mass-loss-minimum" => agent_mass_loss_minimum {
         range: number("0", "1000000"),
         waits: NO_MASS_LOSS,
