@@ -70,6 +70,7 @@ mod resizes;
 mod results;
 mod reusable;
 mod rootfs;
+mod sandbox_ignore;
 mod self_test;
 mod settings;
 mod short;

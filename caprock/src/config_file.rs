@@ -16,7 +16,17 @@ use crate::permanent::Permanent;
 /// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
 /// `--quorum` would make the master form a single-member cluster, and ignoring an empty key would
 /// let a repeated command submit twice. A drill without its commands would pass without a fault.
-const NEVER_EMPTY: &[&str] = &["quorum", "idempotency-key", "break", "repair", "probe"];
+/// A job without its files would succeed with a wrong result.
+const NEVER_EMPTY: &[&str] = &[
+    "quorum",
+    "idempotency-key",
+    "break",
+    "repair",
+    "probe",
+    "workspace",
+    "result",
+    "input-from",
+];
 
 /// The reason why parsing produced no command to run.
 #[derive(Debug)]
@@ -347,6 +357,15 @@ mod tests {
                 parse_with_file(line.map(OsString::from).into_iter()).is_ok()
             };
             assert!(parses("list") && !parses("cancel"), "{empty}");
+        }
+    }
+
+    #[test]
+    fn empty_flag_that_names_the_files_of_a_job_is_kept() {
+        for flag in ["--workspace=", "--result=", "--input-from="] {
+            let words = ["caprock", "job", "submit", flag].map(OsString::from);
+            let kept = without_empty_flags(&cli::command(), words.clone().into_iter());
+            assert_eq!(kept, words);
         }
     }
 

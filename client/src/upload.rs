@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES, MAX_CHUNKS, Manifest, TreeId};
+use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES, MAX_CHUNKS, Manifest, WorkspaceName};
+use caprock_trees::Cut;
 pub use caprock_trees::Selection;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt};
@@ -34,7 +35,7 @@ const PROXY_TIMEOUT_MIN: Duration = Duration::from_secs(20);
 /// How often an upload starts again because a new leader lacks some of its chunks, and how often a
 /// request that a proxy has cut off is sent.
 const MAX_ROUNDS: u32 = 10;
-/// Above this size, the limit is checked before the files are read, which takes seconds.
+/// Masters that do not state their limit are asked about a larger workspace before it is read.
 const LARGE_BYTES: u64 = 256 << 20;
 
 /// Why a workspace was not stored.
@@ -88,25 +89,31 @@ impl Owner {
 #[derive(Debug, Clone)]
 pub struct Workspace {
     selection: Arc<Selection>,
-    manifest: Manifest,
+    cut: Cut,
 }
 
 impl Workspace {
-    /// Reads all files of a selection.
-    pub async fn read(selection: Arc<Selection>) -> io::Result<Self> {
+    /// Reads all files of a selection. [`Uploader::check_size`] says whether to keep their times.
+    pub async fn read(selection: Arc<Selection>, keeps_times: bool) -> io::Result<Self> {
         let files = Arc::clone(&selection);
-        let cut = tokio::task::spawn_blocking(move || caprock_trees::cut(&files, |_, _| Ok(())));
-        let manifest = cut.await??;
-        Ok(Self {
-            selection,
-            manifest,
-        })
+        let cut = move || caprock_trees::cut(&files, keeps_times, |_, _| Ok(()));
+        let cut = tokio::task::spawn_blocking(cut).await??;
+        Ok(Self { selection, cut })
     }
 
     /// Returns the value for the field `workspace` of a job.
-    pub fn id(&self) -> TreeId {
-        self.manifest.id()
+    pub fn id(&self) -> WorkspaceName {
+        self.cut.name
     }
+}
+
+/// The response to a list of chunks.
+#[derive(Deserialize)]
+struct Missing {
+    missing: BTreeSet<Digest>,
+    max_size: Option<u64>,
+    #[serde(default)]
+    keeps_times: bool,
 }
 
 /// Receives the number of bytes that have been sent, and the number that is expected in all.
@@ -126,32 +133,35 @@ impl Uploader {
         Self { failover, timeout }
     }
 
-    /// Refuses a large selection that exceeds the cluster's limit, without reading it.
+    /// Refuses a selection that exceeds the cluster's limit, without reading it. Otherwise returns
+    /// whether the cluster keeps times and commits, which it does from log revision 13.
     pub async fn check_size(
         &self,
         selection: &Selection,
         owner: &Owner,
-    ) -> Result<(), UploadError> {
-        if selection.size() > LARGE_BYTES {
+    ) -> Result<bool, UploadError> {
+        let terms = self.missing(&Manifest::default(), owner).boxed().await?;
+        let size = selection.size();
+        if size > terms.max_size.unwrap_or(LARGE_BYTES) {
             // The limit applies to the sum of the sizes, whatever the digests are.
-            let placeholder = Chunk {
+            let starts = (0..size).step_by(MAX_CHUNK_BYTES).take(MAX_CHUNKS);
+            let placeholder = |start: u64| Chunk {
                 digest: Digest([0; 32]),
-                size: MAX_CHUNK_BYTES as u32,
+                size: (size - start).min(MAX_CHUNK_BYTES as u64) as u32,
             };
-            let count = (selection.size() / MAX_CHUNK_BYTES as u64).min(MAX_CHUNKS as u64);
-            let chunks = vec![placeholder; count as usize];
+            let chunks = starts.map(placeholder).collect();
             self.missing(&Manifest { chunks }, owner).boxed().await?;
         }
-        Ok(())
+        Ok(terms.keeps_times)
     }
 
     /// Fails if the cluster would refuse the workspace now, and sends none of its content.
     pub async fn check(&self, workspace: &Workspace, owner: &Owner) -> Result<(), UploadError> {
-        self.missing(&workspace.manifest, owner).boxed().await?;
+        self.missing(&workspace.cut.manifest, owner).boxed().await?;
         Ok(())
     }
 
-    /// Stores a workspace on a majority of the masters, and returns the number of bytes sent.
+    /// Stores a workspace on a majority of the masters, and returns the bytes of content sent.
     /// Afterwards [`Workspace::id`] names what was stored, even if a file has changed meanwhile.
     ///
     /// # Errors
@@ -185,19 +195,27 @@ impl Uploader {
         sent: &mut u64,
         progress: Progress<'_>,
     ) -> Result<(), UploadError> {
-        let missing = self.missing(&workspace.manifest, owner).await?;
+        let missing = self.missing(&workspace.cut.manifest, owner).await?.missing;
         if !missing.is_empty() {
-            let chunks = BTreeSet::from_iter(workspace.manifest.chunks.iter().copied());
+            let chunks = BTreeSet::from_iter(workspace.cut.manifest.chunks.iter().copied());
             let (needed, mut known): (BTreeSet<Chunk>, BTreeSet<Chunk>) = chunks
                 .into_iter()
                 .partition(|chunk| missing.contains(&chunk.digest));
-            let expected = *sent + needed.iter().map(|it| u64::from(it.size)).sum::<u64>();
+            let times = workspace.cut.manifest.chunks[workspace.cut.content_chunks..].to_vec();
+            let counted = |it: &Chunk| {
+                if times.contains(it) {
+                    0
+                } else {
+                    u64::from(it.size)
+                }
+            };
+            let expected = *sent + needed.iter().map(counted).sum::<u64>();
             progress(*sent, expected);
 
             let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
             let selection = Arc::clone(&workspace.selection);
-            let manifest = workspace.manifest.clone();
-            let cutting = tokio::task::spawn_blocking(move || -> io::Result<Manifest> {
+            let cut = workspace.cut.clone();
+            let cutting = tokio::task::spawn_blocking(move || -> io::Result<Cut> {
                 // This thread frees its own buffers. The allocator would keep a hundred of those
                 // that another thread has freed.
                 let mut lent: Vec<Bytes> = Vec::new();
@@ -211,58 +229,47 @@ impl Uploader {
                     }
                     Ok(())
                 };
-                if caprock_trees::read_again(&selection, &manifest, &needed, &mut pass_on)? {
-                    return Ok(manifest);
+                if caprock_trees::read_again(&selection, &cut.manifest, &needed, &mut pass_on)? {
+                    return Ok(cut);
                 }
-                caprock_trees::cut(&selection, pass_on)
+                caprock_trees::cut(&selection, cut.name.has_times(), pass_on)
             });
-            let mut sizes = futures::stream::poll_fn(move |context| receiver.poll_recv(context))
+            let mut chunks = futures::stream::poll_fn(move |context| receiver.poll_recv(context))
                 .map_ok(|(chunk, bytes)| self.put(chunk, bytes, owner))
                 .try_buffer_unordered(CHUNKS_IN_FLIGHT);
-            while let Some(size) = sizes.try_next().await? {
-                *sent += size;
+            while let Some(chunk) = chunks.try_next().await? {
+                *sent += counted(&chunk);
                 progress(*sent, expected.max(*sent));
             }
-            workspace.manifest = cutting.await.map_err(io::Error::from)??;
+            workspace.cut = cutting.await.map_err(io::Error::from)??;
         }
-        let path = format!("/trees/{}?{}", workspace.id(), owner.query());
-        self.send(Method::PUT, &path, JSON, list(&workspace.manifest))
+        let path = format!("/trees/{}?{}", workspace.id().tree, owner.query());
+        self.send(Method::PUT, &path, JSON, list(&workspace.cut.manifest))
             .await?;
         Ok(())
     }
 
-    async fn missing(
-        &self,
-        manifest: &Manifest,
-        owner: &Owner,
-    ) -> Result<BTreeSet<Digest>, ClientError> {
-        #[derive(Deserialize)]
-        struct Response {
-            missing: BTreeSet<Digest>,
-        }
+    async fn missing(&self, manifest: &Manifest, owner: &Owner) -> Result<Missing, ClientError> {
         let path = format!("/trees/missing?{}", owner.query());
         let (address, body) = self.send(Method::POST, &path, JSON, list(manifest)).await?;
-        match serde_json::from_slice::<Response>(&body) {
-            Ok(response) => Ok(response.missing),
-            Err(error) => {
-                let reason = error.to_string();
-                Err(ClientError::BadAnswer { address, reason })
-            }
-        }
+        serde_json::from_slice(&body).map_err(|error| {
+            let reason = error.to_string();
+            ClientError::BadAnswer { address, reason }
+        })
     }
 
-    /// Sends a chunk, and returns its size.
+    /// Sends a chunk, and returns it.
     fn put<'a>(
         &'a self,
         chunk: Chunk,
         bytes: Bytes,
         owner: &Owner,
-    ) -> BoxFuture<'a, Result<u64, ClientError>> {
+    ) -> BoxFuture<'a, Result<Chunk, ClientError>> {
         let path = format!("/chunks/{}?{}", chunk.digest, owner.query());
         Box::pin(async move {
             let media_type = "application/octet-stream";
             self.send(Method::PUT, &path, media_type, bytes).await?;
-            Ok(u64::from(chunk.size))
+            Ok(chunk)
         })
     }
 

@@ -2,7 +2,8 @@
 //!
 //! The process reads a [`Work`] from stdin. To unpack, it then reads an [`Incoming`] and the tar
 //! stream for each tree. To pack, it prints a [`Packed`] and the tar stream. Each of these types is
-//! one line of JSON. An error goes to stderr, and the exit code is then 1.
+//! one line of JSON. After unpacking, it prints a list of patterns for `caprock_trees::sandbox`.
+//! An error goes to stderr, and the exit code is then 1.
 
 use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
@@ -27,6 +28,9 @@ pub struct Place {
     pub has_image_user: bool,
     /// The absolute paths by which the task may have named its own sandbox.
     pub aliases: Vec<PathBuf>,
+    /// See [`caprock_trees::Surroundings`] for these two.
+    pub temporary: Vec<PathBuf>,
+    pub volumes: Vec<PathBuf>,
 }
 
 impl Place {
@@ -39,6 +43,8 @@ impl Place {
             account,
             has_image_user: false,
             aliases: Vec::new(),
+            temporary: Vec::new(),
+            volumes: Vec::new(),
         }
     }
 }
@@ -80,7 +86,11 @@ pub struct Incoming {
 pub struct Packed {
     /// The paths that do not exist.
     pub missing: Vec<String>,
-    /// Whether none of them exists.
+    /// Describes a link that was left out, because its destination is deleted with the task.
+    pub lost_link: Option<String>,
+    /// The size of the tar, which the times follow.
+    pub size: u64,
+    /// Whether none of the paths exists.
     pub is_empty: bool,
     /// The number of entries other than directories.
     pub files: u64,

@@ -159,6 +159,7 @@ impl Containerizer {
             .map_err(Error::Volumes)?;
         let mut environment = environment::environment(&settings.environment, &spec, &sandbox.path);
         crate::lookup_url::add(settings, &spec, &mut environment);
+        environment.extend(super::sandbox_ignore::variable(&spec));
         // An image has its own files, and does not see the machine's library.
         if spec.task_id.is_none() && !supported::has_image(&info) {
             environment.extend(java_library::variable(Path::new("/"), &environment));

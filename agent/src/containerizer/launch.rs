@@ -230,17 +230,18 @@ impl Containerizer {
 
     async fn provide_and_spawn(
         &self,
-        prepared: Prepared,
+        mut prepared: Prepared,
         mut signals: Signals,
     ) -> Result<Started, Error> {
         let (fetched, is_fetched) = watch::channel(false);
         let fetch = async {
-            if let Some(trees) = &prepared.trees {
-                Box::pin(self.unpack_trees(trees)).await?;
-            }
+            let patterns = match &prepared.trees {
+                Some(trees) => Box::pin(self.unpack_trees(trees)).await?,
+                None => Vec::new(),
+            };
             self.fetch(&prepared).await?;
             fetched.send_replace(true);
-            Ok::<_, Error>(())
+            Ok::<_, Error>(patterns)
         };
         let provide = async {
             match &prepared.root {
@@ -267,7 +268,12 @@ impl Containerizer {
         if !prepared.items.is_empty() {
             self.shared.counts.fetched(provided.is_ok());
         }
-        let ((), provided) = provided?;
+        let (patterns, provided) = provided?;
+        let environment = match &mut prepared.root {
+            Some(root) => &mut root.environment,
+            None => &mut prepared.launch_info.environment,
+        };
+        super::sandbox_ignore::complete(environment, &patterns);
         if signals.borrow().is_some() {
             return Err(Error::Killed);
         }

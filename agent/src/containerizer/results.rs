@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, BufReader};
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use tonic::{Code, Status};
 
 use super::error::Error;
 use super::state::Containerizer;
+use super::supported;
 use super::tree_process::TreeProcess;
 use crate::container::account::AccountError;
 use crate::container::sandbox;
@@ -144,7 +146,16 @@ impl Containerizer {
         let member = spec.parent.as_ref().map(|_| &spec.container);
         let place = Place::new(root, member, account);
         let mounted = &self.settings().tools.allowed.defaults.sandbox_directory;
+        let info = spec.container_info.as_ref();
+        // With an image, the caches in a home directory are part of the container too.
+        let caches = info.is_some_and(supported::has_image).then_some(".cache");
+        let temporary = ["/tmp", "/var/tmp", "/dev/shm"].into_iter().chain(caches);
+        let mounts = info.iter().flat_map(|it| &it.volumes);
+        let mounts = mounts.map(|it| PathBuf::from(&it.container_path));
         Ok(Place {
+            temporary: temporary.map(PathBuf::from).collect(),
+            // Persistent volumes are in the work directory.
+            volumes: mounts.chain([self.settings().work_dir.clone()]).collect(),
             has_image_user: spec.has_image_user(),
             aliases: vec![place.root.join(&place.inner), mounted.clone()],
             ..place
@@ -235,7 +246,9 @@ impl Saver {
                 tally.has_succeeded &= packed.missing.is_empty();
                 let is_result = packed.files > 0 || (self.spec.has_succeeded && !packed.is_empty);
                 let missing = packed.missing;
-                (is_result.then_some(tree), SaveOutcome::Stored { missing })
+                let lost = packed.lost_link.filter(|_| self.spec.has_succeeded);
+                let outcome = lost.map_or(SaveOutcome::Stored { missing }, SaveOutcome::Failed);
+                (is_result.then_some(tree), outcome)
             }
             // The logs are still worth having.
             Err(Failure::Final(cause)) => (None, SaveOutcome::Failed(cause)),
@@ -323,7 +336,8 @@ impl Packing {
             // This thread frees its own buffers. The allocator would keep a hundred of those that
             // another thread has freed.
             let mut lent: Vec<Bytes> = Vec::new();
-            for cut in caprock_trees::chunks(reader) {
+            let size = packed.as_ref().map_or(0, |it| it.size);
+            for cut in caprock_trees::result_chunks(reader, size) {
                 let (chunk, data) = cut?;
                 let data = Bytes::from(data);
                 lent.retain(|it| !it.is_unique());

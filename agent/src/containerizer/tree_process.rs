@@ -24,19 +24,27 @@ impl TreeProcess {
     /// Waits for the process. The inner error is its message, and the outer one says that it could
     /// not do its work, for example because it was killed.
     pub async fn finish(self) -> io::Result<Result<(), String>> {
+        Ok(self.output().await?.map(drop))
+    }
+
+    /// Works like [`TreeProcess::finish`], and returns the output, if that is piped.
+    pub async fn output(self) -> io::Result<Result<Vec<u8>, String>> {
         let Self {
             mut child,
             input,
             _recorded,
         } = self;
         drop(input);
-        let mut message = Vec::new();
+        let (mut output, mut message) = (Vec::new(), Vec::new());
+        if let Some(mut printed) = child.0.stdout.take() {
+            tokio::io::copy(&mut printed, &mut output).await?;
+        }
         if let Some(mut errors) = child.0.stderr.take() {
             tokio::io::copy(&mut errors, &mut message).await?;
         }
         let status = child.0.wait().await?;
         match status.code() {
-            Some(0) => Ok(Ok(())),
+            Some(0) => Ok(Ok(output)),
             Some(_) => Ok(Err(String::from_utf8_lossy(&message).trim().to_owned())),
             None => Err(io::Error::other(format!("its process ended with {status}"))),
         }

@@ -18,7 +18,8 @@ use crate::store::Source;
 const READ_AHEAD: usize = 6;
 
 impl Containerizer {
-    pub(super) async fn unpack_trees(&self, trees: &Trees) -> Result<(), Error> {
+    /// Returns the patterns for [`super::sandbox_ignore`].
+    pub(super) async fn unpack_trees(&self, trees: &Trees) -> Result<Vec<String>, Error> {
         let downloads = &self.shared.store.downloads;
         let transfers = &trees.transfers;
         let mut all = Vec::from_iter(transfers.workspace.map(|tree| (String::new(), tree)));
@@ -29,7 +30,7 @@ impl Containerizer {
             links = inputs.links;
         }
         if all.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let work = Work {
             place: trees.place.clone(),
@@ -38,7 +39,7 @@ impl Containerizer {
                 seen_at: trees.seen_at.clone(),
             },
         };
-        let process = self.start_tree_process(&work, Stdio::null()).await;
+        let process = self.start_tree_process(&work, Stdio::piped()).await;
         let mut process = process.map_err(cannot_unpack)?;
         let mut sent = Ok(());
         for (path, tree) in all {
@@ -54,13 +55,14 @@ impl Containerizer {
         }
         downloads.trim();
         // The process must have exited before a repeated launch empties the sandbox.
-        let finished = process.finish().await;
-        if matches!(sent, Err(Error::Store(_))) {
-            return sent;
+        let finished = process.output().await;
+        if let Err(error @ Error::Store(_)) = sent {
+            return Err(error);
         }
         // If the process has failed, its message says more than the broken pipe.
-        finished.map_err(cannot_unpack)?.map_err(Error::Reported)?;
-        sent
+        let output = finished.map_err(cannot_unpack)?.map_err(Error::Reported)?;
+        sent?;
+        serde_json::from_slice(&output).map_err(|error| cannot_unpack(error.into()))
     }
 
     async fn send_tree(

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use caprock_http::download::{self, Sink};
 use caprock_http::{Reply, reply};
 use caprock_trees::download::{Item, Kind, Writer, top_name};
+use caprock_trees::times::time_of;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -74,7 +75,7 @@ impl<W: Write> Walk<W> {
             path: path.to_owned(),
             kind,
             mode: metadata.mode(),
-            modified: metadata.mtime().try_into().unwrap_or_default(),
+            modified: time_of(metadata.mtime(), metadata.mtime_nsec()),
         };
         if metadata.is_file() {
             let size = metadata.len();
@@ -115,7 +116,7 @@ impl<W: Write> Walk<W> {
                         target: OsStr::from_bytes(target.to_bytes()).into(),
                     },
                     mode: stat.st_mode,
-                    modified: stat.st_mtime.try_into().unwrap_or_default(),
+                    modified: time_of(stat.st_mtime, stat.st_mtime_nsec),
                 };
                 self.writer.add(&link, &mut io::empty())
             }

@@ -8,7 +8,9 @@ use std::os::fd::AsFd;
 use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
 
-use caprock_trees::Selection;
+use caprock_model::job_task::INDEX_LINKS;
+use caprock_trees::sandbox::{pattern_for, patterns_that_keep};
+use caprock_trees::{Selection, Surroundings};
 use rustix::fs::{Mode, OFlags, openat};
 
 use crate::container::trees::{Action, Incoming, Packed, Place, Work, line_of, read_line};
@@ -43,18 +45,30 @@ fn work() -> io::Result<()> {
     let root = enter(&place).map_err(|error| explained("cannot enter the sandbox", &error))?;
     match action {
         Action::Unpack { links, seen_at } => {
-            unpack(&mut input, &root, &place.inner)?;
+            let mut patterns = unpack(&mut input, &root, &place.inner)?;
             super::input_links::add(&links, &root.join(&place.inner), &seen_at)
                 .map_err(|error| explained("cannot link the inputs", &error))?;
+            if !links.single_tasks.is_empty() {
+                patterns.push(pattern_for(Path::new(INDEX_LINKS)));
+            }
+            output.write_all(&line_of(&patterns)?)?;
         }
         Action::PackResults(paths) => {
             open_directory(&root, &place.inner)?;
             let sandbox = root.join(&place.inner);
-            let selection = Selection::paths_with_aliases(&sandbox, &place.aliases, &paths)?;
+            let surroundings = Surroundings {
+                aliases: place.aliases,
+                temporary: place.temporary,
+                volumes: place.volumes,
+            };
+            let selection = Selection::results(&sandbox, surroundings, &paths)?;
+            selection.check_size()?;
             let missing = selection.missing().to_vec();
             let is_empty = paths.iter().all(|path| missing.contains(path));
             let packed = Packed {
                 missing,
+                lost_link: lost_link(&selection),
+                size: selection.size(),
                 is_empty,
                 files: selection.files() as u64,
             };
@@ -91,19 +105,36 @@ fn enter(place: &Place) -> io::Result<PathBuf> {
     Ok(root.to_owned())
 }
 
-fn unpack(input: &mut impl BufRead, root: &Path, inner: &Path) -> io::Result<()> {
+fn lost_link(selection: &Selection) -> Option<String> {
+    let (link, target) = selection.lost_links().first()?;
+    Some(format!(
+        "the link '{:.300}' points to '{:.300}', which is deleted with the task: copy that file \
+         instead, for example with 'cp -L'",
+        link.to_string_lossy(),
+        target.to_string_lossy()
+    ))
+}
+
+/// Returns the patterns that keep the workspace, and leave out the inputs.
+fn unpack(input: &mut impl BufRead, root: &Path, inner: &Path) -> io::Result<Vec<String>> {
+    let (sandbox, mut patterns) = (root.join(inner), Vec::new());
     while let Some(Incoming { path, size }) = read_line(input)? {
+        // A workspace may have a directory `inputs` of its own.
+        let is_new = |it: &&Path| sandbox.join(it).symlink_metadata().is_err();
+        patterns.extend(path.ancestors().take_while(is_new).last().map(pattern_for));
         let mut tree = input.by_ref().take(size);
         // Nothing is replaced, or the task could lose its log or the link to a volume.
-        caprock_trees::unpack_new(&mut tree, root, &inner.join(&path)).map_err(|error| {
+        let unpacked = caprock_trees::unpack_new(&mut tree, root, &inner.join(&path));
+        let entries = unpacked.map_err(|error| {
             let name = path.to_str().filter(|it| !it.is_empty());
             let name = name.unwrap_or("the workspace");
             explained(&format!("Failed to unpack {name}"), &error)
         })?;
-        // An archive ends with padding.
-        io::copy(&mut tree, &mut io::sink())?;
+        if path.as_os_str().is_empty() {
+            patterns.extend(patterns_that_keep(&sandbox, &entries));
+        }
     }
-    Ok(())
+    Ok(patterns)
 }
 
 /// Opens a task's sandbox. In a pod, the other tasks can replace the directories on the way.
@@ -253,7 +284,11 @@ mod tests {
             let (path, size) = (path.into(), tree.len() as u64);
             io::Cursor::new([line_of(&Incoming { path, size }).unwrap(), tree.clone()].concat())
         };
-        unpack(&mut input("inputs/a"), sandbox.path(), Path::new("")).unwrap();
+        let patterns = |path| unpack(&mut input(path), sandbox.path(), Path::new("")).unwrap();
+        assert_eq!(
+            ["inputs/a", "inputs/b"].map(patterns),
+            [["/inputs"], ["/inputs/b"]]
+        );
         assert!(sandbox.path().join("inputs/a/stdout").exists());
         let error = unpack(&mut input(""), sandbox.path(), Path::new("")).unwrap_err();
         assert!(error.to_string().contains("stdout"), "{error}");

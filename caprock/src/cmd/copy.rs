@@ -75,7 +75,8 @@ impl Request<'_> {
                 download::read(&mut input, &mut add)
             };
             progress.finish_and_clear();
-            (destination, outcome)
+            let finished = destination.finish();
+            (destination, outcome.and(finished))
         });
         let (destination, outcome) = work.await?;
         let error = outcome.err().filter(|_| !output::is_closed());

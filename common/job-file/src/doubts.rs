@@ -94,6 +94,12 @@ impl Position {
                             "the value is empty: write one that starts with '!' or '&' in quotes",
                         ))
                     }
+                    None if is_plain
+                        && (is_omitted || NULLS.contains(&&**value))
+                        && self.names_files() =>
+                    {
+                        Some(self.about("it is empty: give it a value, or remove the line"))
+                    }
                     None if is_plain && !is_omitted && tag.is_none() => {
                         self.null_as_text(value, has_null_text)
                     }
@@ -130,6 +136,18 @@ impl Position {
         *current = Some(scalar.unwrap_or("*").to_owned());
         let is_repeated = scalar.is_some_and(|key| key != MERGE && !keys.insert(key.to_owned()));
         is_repeated.then(|| self.about("it is set twice: remove one"))
+    }
+
+    /// Returns whether the next value is that of a field without which a job would succeed with
+    /// other files, or store none.
+    fn names_files(&self) -> bool {
+        matches!(
+            self.0.last(),
+            Some(Level::Map {
+                current: Some(_),
+                ..
+            })
+        ) && matches!(self.path()[..], ["workspace" | "results" | "inputs"])
     }
 
     fn null_as_text(&self, value: &str, has_null_text: &dyn Fn(&str) -> bool) -> Option<String> {
@@ -187,6 +205,9 @@ mod tests {
     #[test]
     fn value_that_would_change_its_meaning_is_rejected_with_its_line() {
         for (fields, expected) in [
+            ("workspace:", ":3: workspace: it is empty"),
+            ("workspace: ~", ":3: workspace: it is empty"),
+            ("results:\nuser: a", ":3: results: it is empty"),
             ("env: {A: null}", ":3: env.A: null is not text"),
             ("env:\n  <<: {A: b}\n  B: ~", ":5: env.B: ~ is not text"),
             ("env: {A: {template: null}}", ":3: env.A.template: null"),

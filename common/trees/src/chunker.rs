@@ -3,10 +3,11 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 
-use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES, MAX_CHUNKS, Manifest};
+use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES, MAX_CHUNKS, Manifest, WorkspaceName};
 use fastcdc::v2020::FastCDC;
 
 use crate::entry::invalid;
+use crate::times::Times;
 
 /// These give chunks of about 700 kB, of which hardly any is cut at the maximum, where an insertion
 /// would also shift the next one. A change of either gives every tree another name.
@@ -34,21 +35,55 @@ fn take_chunk(buffer: &mut Vec<u8>) -> (Chunk, Vec<u8>) {
 }
 
 /// Returns the chunks of a stream. It ends after an error.
-pub fn chunks(mut stream: impl Read) -> impl Iterator<Item = io::Result<(Chunk, Vec<u8>)>> {
+pub fn chunks(stream: impl Read) -> impl Iterator<Item = io::Result<(Chunk, Vec<u8>)>> {
+    cut_at(stream, u64::MAX)
+}
+
+/// No chunk crosses the position `boundary`.
+fn cut_at(stream: impl Read, boundary: u64) -> impl Iterator<Item = io::Result<(Chunk, Vec<u8>)>> {
+    let mut stream = stream.take(boundary);
     let mut buffer = Vec::with_capacity(MAX_CHUNK_BYTES);
     let mut is_exhausted = false;
     std::iter::from_fn(move || {
+        if stream.limit() == 0 && buffer.is_empty() {
+            stream.set_limit(u64::MAX);
+            is_exhausted = false;
+        }
         if !is_exhausted {
             let free = (MAX_CHUNK_BYTES - buffer.len()) as u64;
             if let Err(error) = stream.by_ref().take(free).read_to_end(&mut buffer) {
                 is_exhausted = true;
                 buffer.clear();
+                stream.set_limit(u64::MAX);
                 return Some(Err(error));
             }
             is_exhausted = buffer.len() < MAX_CHUNK_BYTES;
         }
         (!buffer.is_empty()).then(|| Ok(take_chunk(&mut buffer)))
     })
+}
+
+/// Works like [`chunks`] for a result whose tar has `size` bytes. The times of a large one get their
+/// own chunk, so that equal results share the others. A small one stays in one chunk.
+pub fn result_chunks(
+    stream: impl Read,
+    size: u64,
+) -> impl Iterator<Item = io::Result<(Chunk, Vec<u8>)>> {
+    let boundary = if size < MIN_BYTES as u64 {
+        u64::MAX
+    } else {
+        size
+    };
+    cut_at(stream, boundary)
+}
+
+/// The chunks of a workspace, and its name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cut {
+    pub manifest: Manifest,
+    pub name: WorkspaceName,
+    /// The number of chunks before those of the times.
+    pub content_chunks: usize,
 }
 
 /// A writer that passes each chunk to a function. It cuts where [`chunks`] does.
@@ -75,10 +110,30 @@ impl<F: FnMut(Chunk, Vec<u8>) -> io::Result<()>> Chunker<F> {
 
     /// Passes on the last chunks, and returns the list of all.
     pub fn finish(mut self) -> io::Result<Manifest> {
+        self.pass_on_all()?;
+        Ok(self.manifest)
+    }
+
+    /// Ends the tar of a workspace, and appends its times in chunks of their own.
+    pub fn finish_workspace(mut self, times: Option<&Times>) -> io::Result<Cut> {
+        self.pass_on_all()?;
+        let (content, content_chunks) = (self.manifest.id(), self.manifest.chunks.len());
+        self.write_all(&times.map(Times::encode).unwrap_or_default())?;
+        let manifest = self.finish()?;
+        let tree = manifest.id();
+        let name = WorkspaceName { tree, content };
+        Ok(Cut {
+            manifest,
+            name,
+            content_chunks,
+        })
+    }
+
+    fn pass_on_all(&mut self) -> io::Result<()> {
         while !self.buffer.is_empty() {
             self.pass_on()?;
         }
-        Ok(self.manifest)
+        Ok(())
     }
 
     fn pass_on(&mut self) -> io::Result<()> {

@@ -3,6 +3,10 @@
 //! A complete archive ends with tar's two empty blocks. If some files were unavailable, it ends
 //! instead with a report that is shorter than its header declares. So `tar` fails too, and leaves
 //! the report among the files.
+//!
+//! A header's time has whole seconds. The fraction is in the device numbers, which no tar program
+//! reads for these entries: the major one has the milliseconds, and the minor one the nanoseconds
+//! after those. Clients of the previous release would refuse a pax header.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -11,6 +15,9 @@ use std::path::{Component, PathBuf};
 
 use tar::{Archive, Builder, Entries, EntryType, Header};
 
+use crate::times::{SECOND, Time};
+
+const MILLISECOND: u32 = 1_000_000;
 const BLOCK_BYTES: usize = 512;
 const REPORT_NAME: &str = "INCOMPLETE.txt";
 /// Only the report has an owner, so no file can pass for it.
@@ -27,8 +34,7 @@ pub struct Item {
     pub kind: Kind,
     /// The permission bits.
     pub mode: u32,
-    /// In seconds since 1970.
-    pub modified: u64,
+    pub modified: Time,
 }
 
 /// The type of an entry.
@@ -134,7 +140,10 @@ fn head(item: &Item, owner: &str) -> io::Result<Vec<u8>> {
     header.set_entry_type(kind);
     header.set_size(size);
     header.set_mode(item.mode & 0o777);
-    header.set_mtime(item.modified);
+    let fraction = (item.modified % SECOND) as u32;
+    header.set_mtime(item.modified / SECOND);
+    header.set_device_major(fraction / MILLISECOND)?;
+    header.set_device_minor(fraction % MILLISECOND)?;
     header.set_uid(0);
     header.set_gid(0);
     header.set_username(owner)?;
@@ -144,6 +153,21 @@ fn head(item: &Item, owner: &str) -> io::Result<Vec<u8>> {
         _ => builder.append_data(&mut header, &item.path, io::empty())?,
     }
     Ok(std::mem::take(builder.get_mut()))
+}
+
+/// Returns the time in a header. Other programs leave its fraction empty or zero.
+pub(crate) fn time_in(header: &Header) -> Time {
+    let number = |field: io::Result<Option<u32>>| u64::from(field.ok().flatten().unwrap_or(0));
+    let (major, minor) = (number(header.device_major()), number(header.device_minor()));
+    let fraction = (major * u64::from(MILLISECOND) + minor) % SECOND;
+    // GNU tar writes a time before 1970 as a negative number.
+    let seconds = header
+        .mtime()
+        .unwrap_or(0)
+        .cast_signed()
+        .max(0)
+        .cast_unsigned();
+    seconds.saturating_mul(SECOND).saturating_add(fraction)
 }
 
 /// Receives each entry with its content.
@@ -209,7 +233,7 @@ pub fn read_entries<R: Read>(entries: Entries<'_, R>, visit: Visit<'_>) -> io::R
             path: path.components().collect(),
             kind,
             mode: header.mode()? & 0o777,
-            modified: header.mtime().unwrap_or_default(),
+            modified: time_in(header),
         };
         visit(item, &mut Exact(entry.take(size)))?;
     }
@@ -258,7 +282,7 @@ mod tests {
             path: path.into(),
             kind,
             mode: 0o750,
-            modified: 7,
+            modified: 7_123_456_789,
         };
         kinds.map(item).into()
     }

@@ -5,7 +5,10 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
+use caprock_model::job_task::INDEX_LINKS;
 use tar::{EntryType, Header};
+
+use crate::times::Time;
 
 const BLOCK: u64 = 512;
 /// The two empty blocks that end an archive.
@@ -17,8 +20,9 @@ const NAME_FIELD: usize = 100;
 const MAX_PATH_BYTES: usize = 4095;
 const MAX_NAME_BYTES: usize = 255;
 /// Bounds the memory of an [`Index`], which then has about half a million entries.
-const MAX_INDEX_BYTES: usize = 80 << 20;
+pub const MAX_INDEX_BYTES: usize = 80 << 20;
 const INDEX_ENTRY_BYTES: usize = 128;
+pub const MAX_ENTRIES: usize = MAX_INDEX_BYTES / INDEX_ENTRY_BYTES;
 /// 1 January 2000. GNU tar warns about a time of zero, and ZIP has none before 1980.
 const TIME: u64 = 946_684_800;
 
@@ -34,28 +38,39 @@ pub struct Entry {
     pub kind: Kind,
     /// Only the permissions, so never the setuid, setgid or sticky bit.
     pub mode: u32,
+    /// It is not part of the entry's header.
+    pub modified: Time,
 }
 
 impl Entry {
     pub const DIRECTORY: Self = Self {
         kind: Kind::Directory,
         mode: 0o755,
+        modified: 0,
     };
 
-    pub fn new(kind: Kind, mode: u32) -> Self {
+    pub fn new(kind: Kind, mode: u32, modified: Time) -> Self {
         let mode = match kind {
             // Otherwise the directory could not be filled or deleted.
             Kind::Directory => (mode & 0o777) | 0o700,
             Kind::File { .. } => mode & 0o777,
             Kind::Link { .. } => 0o777,
         };
-        Self { kind, mode }
+        Self {
+            kind,
+            mode,
+            modified,
+        }
     }
 
     /// Removes the write permissions that differ between checkouts of one project, which would
     /// otherwise be different workspaces.
     pub fn for_workspace(self) -> Self {
-        Self::new(self.kind, (self.mode & 0o755) | 0o600)
+        Self::new(self.kind, (self.mode & 0o755) | 0o600, self.modified)
+    }
+
+    pub fn is_index_link(&self) -> bool {
+        matches!(&self.kind, Kind::Link { target } if leads_to_index(target))
     }
 
     /// Returns the size of a file, or zero.
@@ -130,6 +145,12 @@ fn header(kind: EntryType, name: &[u8], target: &[u8], mode: u32, size: u64) -> 
     header
 }
 
+/// Returns whether a link is a copy of the agent's `inputs/JOB/0`, which only repeats the files
+/// beside it.
+pub fn leads_to_index(target: &Path) -> bool {
+    target.parent().is_some_and(|it| it.ends_with(INDEX_LINKS))
+}
+
 /// Rounds a size up to whole blocks.
 pub fn padded(size: u64) -> u64 {
     size.div_ceil(BLOCK).saturating_mul(BLOCK)
@@ -187,7 +208,7 @@ impl<T: Default> Index<T> {
     }
 }
 
-fn too_many_files(count: usize) -> io::Error {
+pub fn too_many_files(count: usize) -> io::Error {
     invalid(format!(
         "there are more than {count} files: leave some out, or put them into one archive"
     ))

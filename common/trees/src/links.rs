@@ -11,7 +11,8 @@ const MAX_LINKS: usize = 40;
 pub enum Destination {
     /// A path below the root that has no links. It need not exist.
     Inside(PathBuf),
-    Outside,
+    /// The rest of the way, which starts with `/` or `..`.
+    Outside(PathBuf),
     Loop,
 }
 
@@ -25,7 +26,8 @@ pub fn resolve(
     let mut followed = 0;
     while let Some(name) = rest.pop() {
         if name == "/" || (name == ".." && !resolved.pop()) {
-            return Ok(Destination::Outside);
+            rest.push(name);
+            return Ok(Destination::Outside(rest.iter().rev().collect()));
         }
         if name == "." || name == ".." {
             continue;

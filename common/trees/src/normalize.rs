@@ -7,18 +7,24 @@ use std::os::unix::fs::FileExt;
 
 use crate::entry::{BUFFER_BYTES, END, Index, Kind, copy, invalid, quoted};
 use crate::reader::{Item, read_items};
+use crate::times::Times;
 use crate::workspace;
 
 /// The start of the `._NAME` files in which the tar of macOS stores extended attributes.
 const APPLE_DOUBLE: [u8; 4] = [0, 5, 0x16, 7];
 
-/// Writes a foreign archive as a workspace. No ignore file is applied.
+/// Writes a foreign archive as the tar of a workspace, and returns its times. No ignore file is
+/// applied.
 ///
 /// `spool` is an empty file, open for reading and writing, that holds the content while it is
 /// sorted. Hard links become copies, so the caller has to limit the output as well as the input.
-pub fn normalize(mut archive: impl Read, spool: &mut File, mut out: impl Write) -> io::Result<()> {
+pub fn normalize(
+    mut archive: impl Read,
+    spool: &mut File,
+    mut out: impl Write,
+) -> io::Result<Times> {
     let index = read(&mut archive, spool)?;
-    workspace::check(&index, "leave it out")?;
+    workspace::check(&index, "leave it out", &|_| false)?;
     write(&index, spool, &mut out)
 }
 
@@ -50,7 +56,8 @@ fn read(archive: &mut dyn Read, spool: &mut File) -> io::Result<Index<u64>> {
     Ok(index)
 }
 
-fn write(index: &Index<u64>, spool: &mut File, out: &mut dyn Write) -> io::Result<()> {
+fn write(index: &Index<u64>, spool: &mut File, out: &mut dyn Write) -> io::Result<Times> {
+    let mut times = Times::default();
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
     for (path, (entry, offset)) in &index.entries {
         let name = path.file_name().unwrap_or_default();
@@ -63,7 +70,9 @@ fn write(index: &Index<u64>, spool: &mut File, out: &mut dyn Write) -> io::Resul
         }
         spool.seek(SeekFrom::Start(*offset))?;
         entry.write(path, &mut *spool, &mut out)?;
+        times.0.push(entry.modified);
     }
     out.write_all(&END)?;
-    out.flush()
+    out.flush()?;
+    Ok(times)
 }

@@ -5,37 +5,45 @@ use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use caprock_model::tree::{Chunk, Manifest};
+use caprock_model::tree::Chunk;
 
-use crate::chunker::Chunker;
+use crate::chunker::{Chunker, Cut};
 use crate::entry::{BUFFER_BYTES, END, Entry, Kind, cannot, changed};
 use crate::selection::Selection;
+use crate::times::{Times, time_of};
 
-/// Writes the tar stream of a selection. After an error, the stream lacks its end marker.
+/// Writes a selection with its times. After an error, the stream lacks its end marker.
 ///
 /// Each file has the content that it has when it is opened, and one that has disappeared is left
 /// out. A file must not shrink while it is read, and that of a workspace must not change at all.
+/// A selection that no tree can hold is refused without reading it.
 pub fn pack(selection: &Selection, mut out: impl Write) -> io::Result<()> {
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, &mut out as &mut dyn Write);
-    write_entries(selection, &mut out)?;
+    let times = write_entries(selection, &mut out)?;
+    out.write_all(&times.encode())?;
     out.flush()
 }
 
-/// Packs a selection, and passes each chunk to `receive`. The manifest is not among them.
+/// Packs a workspace, and passes each chunk to `receive`. The manifest is not among them.
 pub fn cut(
     selection: &Selection,
+    keeps_times: bool,
     receive: impl FnMut(Chunk, Vec<u8>) -> io::Result<()>,
-) -> io::Result<Manifest> {
+) -> io::Result<Cut> {
     let mut chunker = Chunker::new(receive);
-    write_entries(selection, &mut chunker)?;
-    chunker.finish()
+    let times = write_entries(selection, &mut chunker)?;
+    chunker.finish_workspace(keeps_times.then_some(&times))
 }
 
-pub fn write_entries(selection: &Selection, out: &mut dyn Write) -> io::Result<()> {
+/// Writes the tar, and returns the times of its entries.
+pub fn write_entries(selection: &Selection, out: &mut dyn Write) -> io::Result<Times> {
+    selection.check_size()?;
+    let mut times = Times::default();
     let mut root = selection.root.duplicate()?;
     for (path, (entry, source)) in &selection.index.entries {
         if !matches!(entry.kind, Kind::File { .. }) {
             entry.write(path, &mut io::empty(), out)?;
+            times.0.push(entry.modified);
             continue;
         }
         let file = root.file(source.as_ref().unwrap_or(path));
@@ -50,13 +58,16 @@ pub fn write_entries(selection: &Selection, out: &mut dyn Write) -> io::Result<(
         if size < before.len() {
             file.seek(SeekFrom::Start(before.len() - size))?;
         }
-        let entry = Entry::new(Kind::File { size }, entry.mode);
+        let modified = time_of(before.mtime(), before.mtime_nsec());
+        let entry = Entry::new(Kind::File { size }, entry.mode, modified);
+        times.0.push(modified);
         entry.write(path, &mut Named { file: &file, path }, out)?;
         if selection.is_workspace && version(&file.metadata()?) != version(&before) {
             return Err(changed(path));
         }
     }
-    out.write_all(&END)
+    out.write_all(&END)?;
+    Ok(times)
 }
 
 fn version(metadata: &Metadata) -> (u64, i64, i64) {

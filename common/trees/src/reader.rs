@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use tar::EntryType;
 
-use crate::entry::{BUFFER_BYTES, Entry, Kind, invalid, is_root, quoted, relative};
+use crate::download;
+use crate::entry::{BUFFER_BYTES, END, Entry, Kind, invalid, is_root, quoted, relative};
+use crate::times::{self, Time, Times};
 
 /// The library keeps long names and extended attributes in memory.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
@@ -85,8 +87,8 @@ impl Source<'_> {
 type Visitor<'a> = dyn FnMut(PathBuf, Item, &mut dyn Read) -> io::Result<()> + 'a;
 
 /// Calls `visit` with each directory, file and link below the root, and then reads the stream to
-/// its end, so that its writer is not cut off.
-pub fn read_items(stream: &mut dyn Read, visit: &mut Visitor<'_>) -> io::Result<()> {
+/// its end, so that its writer is not cut off. Returns the start of what follows the entries.
+pub fn read_items(stream: &mut dyn Read, visit: &mut Visitor<'_>) -> io::Result<Vec<u8>> {
     let source = Source {
         stream: RefCell::new(BufReader::with_capacity(BUFFER_BYTES, stream)),
         budget: Cell::new(MAX_HEADER_BYTES),
@@ -103,22 +105,26 @@ pub fn read_items(stream: &mut dyn Read, visit: &mut Visitor<'_>) -> io::Result<
         io::copy(&mut entry, &mut io::sink())?;
         source.budget.set(MAX_HEADER_BYTES);
     }
-    io::copy(&mut *source.stream.borrow_mut(), &mut io::sink())?;
-    Ok(())
+    let (mut stream, mut rest) = (source.stream.borrow_mut(), Vec::new());
+    let limit = END.len() as u64 + times::MAX_BYTES;
+    stream.by_ref().take(limit).read_to_end(&mut rest)?;
+    io::copy(&mut *stream, &mut io::sink())?;
+    Ok(rest)
 }
 
 /// Like [`read_items`], for an archive that Caprock has written.
 pub fn read_tree(
     stream: &mut dyn Read,
     mut visit: impl FnMut(&Path, &Entry, &mut dyn Read) -> io::Result<()>,
-) -> io::Result<()> {
-    read_items(stream, &mut |path, item, content| match item {
+) -> io::Result<Times> {
+    let rest = read_items(stream, &mut |path, item, content| match item {
         Item::Entry(entry) => visit(&path, &entry, content),
         Item::HardLink(_) => Err(invalid(format!(
             "{} is a hard link, which a stored tree cannot have",
             quoted(&path)
         ))),
-    })
+    })?;
+    Times::decode(&rest)
 }
 
 fn describe(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<(PathBuf, Item)>> {
@@ -136,6 +142,7 @@ fn describe(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<(PathBuf
              --no-read-sparse",
         ));
     }
+    let modified = time_of(entry)?;
     let mode = entry.header().mode();
     let mode = mode.map_err(|_| refused("has an invalid mode"))?;
     let target = || match entry.link_name_bytes() {
@@ -158,5 +165,18 @@ fn describe(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<(PathBuf
         }
         _ => return Err(refused("is not a file, a directory or a link")),
     };
-    Ok((!is_root(&path)).then(|| (path, Item::Entry(Entry::new(kind, mode)))))
+    Ok((!is_root(&path)).then(|| (path, Item::Entry(Entry::new(kind, mode, modified)))))
+}
+
+/// Only the pax format and Caprock's own headers have fractions of a second.
+fn time_of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Time> {
+    let mut extensions = entry.pax_extensions()?.into_iter().flatten().flatten();
+    let precise = extensions.find(|it| it.key_bytes() == b"mtime");
+    let precise = precise.and_then(|extension| {
+        let text = extension.value().ok()?;
+        let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
+        let nanoseconds: u64 = format!("{fraction:0<9.9}").parse().ok()?;
+        Some(times::time_of(seconds.parse().ok()?, nanoseconds))
+    });
+    Ok(precise.unwrap_or_else(|| download::time_in(entry.header())))
 }

@@ -14,6 +14,7 @@ use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::entry::{Entry, Kind, cannot};
+use crate::times::time_of;
 
 const SEARCH: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const LIST: OFlags = OFlags::DIRECTORY
@@ -105,7 +106,8 @@ impl Root {
                 }
                 _ => return Ok(None),
             };
-            Ok(Some(Entry::new(kind, status.st_mode)))
+            let modified = time_of(status.st_mtime, status.st_mtime_nsec);
+            Ok(Some(Entry::new(kind, status.st_mode, modified)))
         });
         Ok(if_present(entry)?.flatten())
     }

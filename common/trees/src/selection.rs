@@ -1,14 +1,12 @@
 //! Chooses the files of a workspace or a result, without reading their content.
 
-use std::cmp::Reverse;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::entry::{END, Entry, Index, Kind, cannot, is_root, joined, padded, relative};
 use crate::links::{self, Destination};
 use crate::root::Root;
-use crate::rules::Rules;
-use crate::workspace;
+use crate::workspace::Checkout;
 
 /// The files that [`crate::pack`] writes. Sockets, FIFOs and devices are never among them, and each
 /// hard link is a file of its own.
@@ -19,14 +17,34 @@ pub struct Selection {
     pub(crate) index: Index<Option<PathBuf>>,
     pub(crate) is_workspace: bool,
     pub(crate) tail: u64,
-    ignored: Vec<PathBuf>,
+    pub(crate) ignored: Vec<PathBuf>,
+    pub(crate) checkout: Checkout,
     missing: Vec<String>,
-    /// The absolute paths by which links can name the root.
-    aliases: Vec<PathBuf>,
+    /// The links that were left out because their destinations are temporary, with those.
+    lost: Vec<(PathBuf, PathBuf)>,
+    surroundings: Surroundings,
+}
+
+/// What the absolute targets of links mean in a sandbox.
+#[derive(Clone, Debug, Default)]
+pub struct Surroundings {
+    /// The paths by which links can name the sandbox.
+    pub aliases: Vec<PathBuf>,
+    /// The directories that are deleted with the task. A relative one is a name at any depth.
+    pub temporary: Vec<PathBuf>,
+    /// The directories that outlive the task, even inside a temporary one.
+    pub volumes: Vec<PathBuf>,
+}
+
+impl Surroundings {
+    fn is_temporary(&self, path: &Path) -> bool {
+        let has = |it: &PathBuf| path.starts_with(it) || path.iter().any(|name| name == it);
+        self.temporary.iter().any(has) && !self.volumes.iter().any(|it| path.starts_with(it))
+    }
 }
 
 impl Selection {
-    fn new(root: &Path, is_workspace: bool) -> io::Result<Self> {
+    pub(crate) fn new(root: &Path, is_workspace: bool) -> io::Result<Self> {
         Ok(Self {
             root: Root::open(root)?,
             index: Index::default(),
@@ -34,44 +52,10 @@ impl Selection {
             tail: u64::MAX,
             ignored: Vec::new(),
             missing: Vec::new(),
-            aliases: Vec::new(),
+            checkout: Checkout::default(),
+            lost: Vec::new(),
+            surroundings: Surroundings::default(),
         })
-    }
-
-    /// Selects a directory without `.git`, the relative paths in `excluded`, and whatever
-    /// `.gitignore` and `.caprockignore` name. A link that leaves the directory is an error.
-    pub fn workspace(directory: &Path, excluded: &[String]) -> io::Result<Self> {
-        let mut selection = Self::new(directory, true)?;
-        let base = directory.canonicalize()?;
-        let excluded = excluded.iter().map(|path| relative(Path::new(path)));
-        let excluded = excluded.collect::<io::Result<Vec<_>>>()?;
-        let mut pending = vec![(PathBuf::new(), Rules::above(&base)?)];
-        while let Some((parent, rules)) = pending.pop() {
-            let rules = rules.enter(&joined(&base, &parent))?;
-            let unlisted = |error| cannot("list", &parent, error);
-            for name in selection.root.list(&parent).map_err(unlisted)? {
-                let path = parent.join(name.map_err(unlisted)?);
-                let is_excluded = excluded.contains(&path);
-                let entry = selection.entry(&path)?.filter(|entry| {
-                    let is_directory = entry.kind == Kind::Directory;
-                    let is_ignored = rules.ignores(&base.join(&path), is_directory);
-                    !(is_ignored || is_excluded || path.ends_with(".git"))
-                });
-                match entry {
-                    Some(entry) => {
-                        if entry.kind == Kind::Directory {
-                            pending.push((path.clone(), rules.clone()));
-                        }
-                        selection.index.insert(&path, entry.for_workspace(), None)?;
-                    }
-                    None => selection.ignored.push(path),
-                }
-            }
-        }
-        let ignored = &mut selection.ignored;
-        ignored.sort_by_cached_key(|path| (path.iter().count(), path.clone()));
-        workspace::check(&selection.index, "add it to .caprockignore")?;
-        Ok(selection)
     }
 
     /// Selects relative paths with everything below them; `.` is the whole of `root`.
@@ -81,17 +65,13 @@ impl Selection {
     /// If that destination is outside `root`, the path is missing. A link below a named path also
     /// gets its content, if it leads elsewhere in `root`. Other links stay links.
     pub fn paths(root: &Path, paths: &[String]) -> io::Result<Self> {
-        Self::paths_with_aliases(root, &[], paths)
+        Self::results(root, Surroundings::default(), paths)
     }
 
-    /// Works like [`Selection::paths`], for a root that absolute links name by one of `aliases`.
-    pub fn paths_with_aliases(
-        root: &Path,
-        aliases: &[PathBuf],
-        paths: &[String],
-    ) -> io::Result<Self> {
+    /// Works like [`Selection::paths`], in a sandbox. A link to a temporary file is left out.
+    pub fn results(root: &Path, surroundings: Surroundings, paths: &[String]) -> io::Result<Self> {
         let mut selection = Self::new(root, false)?;
-        selection.aliases = aliases.to_vec();
+        selection.surroundings = surroundings;
         let mut found = Vec::new();
         for text in paths {
             let path = relative(Path::new(text))?;
@@ -108,17 +88,21 @@ impl Selection {
         Ok(selection)
     }
 
-    fn entry(&mut self, path: &Path) -> io::Result<Option<Entry>> {
+    pub(crate) fn entry(&mut self, path: &Path) -> io::Result<Option<Entry>> {
         let entry = self.root.entry(path);
         entry.map_err(|error| cannot("read", path, error))
     }
 
-    fn destination(&mut self, path: &Path) -> io::Result<Option<(PathBuf, Entry)>> {
+    fn resolve(&mut self, path: &Path) -> io::Result<Destination> {
         let target_of = |path: &Path| match self.entry(path)?.map(|entry| entry.kind) {
             Some(Kind::Link { target }) => Ok(Some(self.without_alias(path, target))),
             _ => Ok(None),
         };
-        let Destination::Inside(source) = links::resolve(path, target_of)? else {
+        links::resolve(path, target_of)
+    }
+
+    fn destination(&mut self, path: &Path) -> io::Result<Option<(PathBuf, Entry)>> {
+        let Destination::Inside(source) = self.resolve(path)? else {
             return Ok(None);
         };
         Ok(self.entry(&source)?.map(|entry| (source, entry)))
@@ -126,7 +110,7 @@ impl Selection {
 
     /// Makes the target of a link relative, if it begins with an alias of the root.
     fn without_alias(&self, link: &Path, target: PathBuf) -> PathBuf {
-        let mut aliases = self.aliases.iter();
+        let mut aliases = self.surroundings.aliases.iter();
         let Some(rest) = aliases.find_map(|it| target.strip_prefix(it).ok()) else {
             return target;
         };
@@ -161,10 +145,17 @@ impl Selection {
             for name in self.root.list(&parent).map_err(unlisted)? {
                 let child = below.join(name.map_err(unlisted)?);
                 let on_disk = source.join(&child);
-                let Some(entry) = self.entry(&on_disk)? else {
+                let Some(entry) = self.entry(&on_disk)?.filter(|it| !it.is_index_link()) else {
                     continue;
                 };
                 let in_tree = path.join(&child);
+                if matches!(entry.kind, Kind::Link { .. })
+                    && let Destination::Outside(target) = self.resolve(&on_disk)?
+                    && self.surroundings.is_temporary(&target)
+                {
+                    self.lost.push((in_tree, target));
+                    continue;
+                }
                 if let Kind::Link { target } = &entry.kind
                     && let Some((destination, content)) = self.destination(&on_disk)?
                     // Such a link would dangle in every copy of the tree.
@@ -193,36 +184,32 @@ impl Selection {
         self.tail = bytes;
     }
 
-    /// Returns the size of the tree in bytes, unless a file changes before it is packed.
+    /// Returns the size of the tar in bytes, unless a file changes before it is packed.
     pub fn size(&self) -> u64 {
-        let sizes = self.index.entries.iter().map(|(path, (entry, _))| {
-            padded(entry.size().min(self.tail)).saturating_add(entry.header_size(path))
-        });
+        let sizes = self.sizes().map(|(_, size)| size);
         sizes.fold(END.len() as u64, u64::saturating_add)
     }
 
-    fn sizes(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
-        let entries = self.index.entries.iter();
-        let files = entries.filter(|(_, (entry, _))| entry.kind != Kind::Directory);
-        files.map(|(path, (entry, _))| (path, entry.size().min(self.tail)))
+    /// Returns what each entry adds to the tar.
+    pub(crate) fn sizes(&self) -> impl Iterator<Item = (&Path, u64)> {
+        self.index.entries.iter().map(|(path, (entry, _))| {
+            let content = padded(entry.size().min(self.tail));
+            (
+                path.as_path(),
+                content.saturating_add(entry.header_size(path)),
+            )
+        })
     }
 
     /// Returns the number of files and links.
     pub fn files(&self) -> usize {
-        self.sizes().count()
+        let entries = self.index.entries.values();
+        entries.filter(|it| it.0.kind != Kind::Directory).count()
     }
 
     /// Returns whether there is not even a directory.
     pub fn is_empty(&self) -> bool {
         self.index.entries.is_empty()
-    }
-
-    /// Returns the largest files with their sizes, in descending order.
-    pub fn largest(&self, count: usize) -> Vec<(PathBuf, u64)> {
-        let mut files: Vec<_> = self.sizes().collect();
-        files.sort_by_key(|(_, size)| Reverse(*size));
-        let largest = files.into_iter().take(count);
-        largest.map(|(path, size)| (path.clone(), size)).collect()
     }
 
     /// Returns what a workspace leaves out, with the top-level paths first.
@@ -233,6 +220,16 @@ impl Selection {
     /// Returns the arguments of [`Selection::paths`] that were not found.
     pub fn missing(&self) -> &[String] {
         &self.missing
+    }
+
+    /// Returns the links that [`Selection::results`] has left out, each with its destination.
+    pub fn lost_links(&self) -> &[(PathBuf, PathBuf)] {
+        &self.lost
+    }
+
+    /// Returns what Git says about a workspace.
+    pub fn checkout(&self) -> &Checkout {
+        &self.checkout
     }
 
     pub fn has_directory(&self, path: &str) -> bool {

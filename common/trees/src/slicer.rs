@@ -30,7 +30,8 @@ pub fn read_again(
         bytes: Vec::new(),
         has_changed: false,
     };
-    match write_entries(selection, &mut slicer) {
+    let written = write_entries(selection, &mut slicer);
+    match written.and_then(|times| slicer.write_all(&times.encode())) {
         _ if slicer.rest.is_empty() => Ok(true),
         Err(error) if !slicer.has_changed => Err(error),
         _ => Ok(false),

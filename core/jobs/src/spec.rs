@@ -3,6 +3,7 @@
 //! The job schema, the OpenAPI description and the Python types are generated from these types, so
 //! their doc comments are written for users.
 
+mod checkout;
 pub mod constraint;
 mod count;
 pub mod cron;
@@ -281,6 +282,15 @@ pub struct Spec {
     /// failed and the skipped tasks, and starts the count again. The default is no limit.
     #[serde(default, skip_serializing_if = "is_default", with = "Number::<u32>")]
     pub max_failures: u32,
+    /// The Git commit from which `workspace` was taken, which tasks find in `$CAPROCK_JOB_COMMIT`.
+    /// The CLI and Python set it. A change of it alone updates no service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = revision::Since(13))]
+    pub commit: Option<String>,
+    /// Whether `workspace` had changes that were not in `commit`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[schemars(transform = revision::Since(13))]
+    pub dirty: bool,
     /// What `workspace`, `results` and `inputs` refer to. The leader sets it at submission.
     #[serde(skip)]
     pub sources: Option<Sources>,
@@ -529,6 +539,8 @@ impl Spec {
             inputs: Vec::new(),
             values: Arc::default(),
             max_failures: 0,
+            commit: None,
+            dirty: false,
             sources: None,
         }
     }
@@ -781,7 +793,7 @@ impl Spec {
             stop_grace: other.stop_grace,
             service: other.service.clone(),
             sources: other.sources.clone(),
-            ..self.clone()
+            ..self.with_checkout_of(other)
         };
         adjusted == *other
             && !self.reads_other_jobs_than(other)

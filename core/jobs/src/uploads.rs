@@ -45,6 +45,11 @@ pub struct ListedChunk {
 pub struct MissingChunks {
     /// Their digests, each of them once.
     pub missing: Vec<String>,
+    /// The setting `max-workspace-size`, in bytes.
+    pub max_size: u64,
+    /// Whether workspaces keep the times of their files, and jobs may have a `commit`. Both need
+    /// log revision 13.
+    pub keeps_times: bool,
 }
 
 /// A tree that a majority of the masters holds.

@@ -1,8 +1,9 @@
 //! The names of stored directories: workspaces and results.
 //!
-//! A tree is a sorted tar stream without times or owners, cut into chunks. Each chunk is named by
-//! its SHA-256 digest, and a [`Manifest`] lists them. The encoded manifest is stored like any other
-//! chunk, and its digest is the tree's name, so checking each chunk checks the whole tree.
+//! A tree is a sorted tar stream without times or owners, followed by its times, and cut into
+//! chunks. Each chunk is named by its SHA-256 digest, and a [`Manifest`] lists them. The encoded
+//! manifest is stored like any other chunk, and its digest is the tree's name, so checking each
+//! chunk checks the whole tree.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -18,6 +19,8 @@ pub const MAX_CHUNK_BYTES: usize = 2 << 20;
 pub const MAX_MANIFEST_BYTES: usize = 4 << 20;
 /// The maximum number of chunks in a tree.
 pub const MAX_CHUNKS: usize = (MAX_MANIFEST_BYTES - MAGIC.len()) / ENTRY_BYTES;
+/// No tree is larger. Only one whose chunks all have the maximum size comes close.
+pub const MAX_TREE_BYTES: u64 = MAX_CHUNKS as u64 * MAX_CHUNK_BYTES as u64;
 
 /// The start of every manifest. It ends with the version of the format.
 const MAGIC: &[u8] = b"caprock tree 1\n";
@@ -107,6 +110,44 @@ impl FromStr for TreeId {
     fn from_str(text: &str) -> Result<Self, TreeError> {
         let digits = text.strip_prefix(ID_PREFIX).ok_or(TreeError::Id)?;
         digits.parse().map(Self).map_err(|_| TreeError::Id)
+    }
+}
+
+/// The value of a job's `workspace`. Its text is `sha256:TREE+CONTENT`, or `sha256:TREE` for a tree
+/// without times.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WorkspaceName {
+    /// The tree that is stored.
+    pub tree: TreeId,
+    /// The name that it would have without its times. Two workspaces are compared by this.
+    pub content: TreeId,
+}
+
+impl WorkspaceName {
+    pub fn has_times(&self) -> bool {
+        self.tree != self.content
+    }
+}
+
+impl fmt::Display for WorkspaceName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.tree)?;
+        if self.has_times() {
+            write!(f, "+{}", self.content.0)?;
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for WorkspaceName {
+    type Err = TreeError;
+
+    fn from_str(text: &str) -> Result<Self, TreeError> {
+        let (tree, content) = match text.split_once('+') {
+            Some((tree, content)) => (tree.parse()?, TreeId(content.parse()?)),
+            None => (text.parse()?, text.parse()?),
+        };
+        Ok(Self { tree, content })
     }
 }
 

@@ -45,6 +45,8 @@ features! {
     13 => {
         /// The usage totals have the memory that tasks have used on their GPUs.
         GpuMemory,
+        /// The name of a workspace may have a second digest, that of its content without times.
+        WorkspaceTimes,
         /// The record of a tree says whether an update has released it.
         ReplacedTrees,
         /// A result has its number of files, and the checkpoint that it has not replaced.

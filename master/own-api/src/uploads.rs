@@ -163,7 +163,11 @@ impl Upload {
         let missing = (self.store).find_missing(&self.owner, &manifest.chunks, Work::New);
         let missing = Box::pin(missing).await?;
         let missing = missing.iter().map(|it| it.digest.to_string()).collect();
-        Ok(Json::of(&MissingChunks { missing }))
+        Ok(Json::of(&MissingChunks {
+            missing,
+            max_size: self.store.max_workspace_size(),
+            keeps_times: self.store.keeps_times(),
+        }))
     }
 
     pub async fn write_chunk(self, Path(name): Path<ChunkName>, Data(data): Data) -> Answer<Done> {
@@ -226,7 +230,7 @@ fn manifest(body: &Body<ChunkList>) -> Answer<Manifest> {
     Ok(Manifest { chunks })
 }
 
-fn stored((id, size): (TreeId, u64)) -> Json<StoredTree> {
+fn stored((id, size): (impl ToString, u64)) -> Json<StoredTree> {
     let workspace = id.to_string();
     Json::of(&StoredTree { workspace, size })
 }

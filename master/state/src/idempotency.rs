@@ -15,6 +15,7 @@ use caprock_http::tally::{Place, Tally};
 use caprock_http::{Reply, accept, reply};
 use caprock_master_api::headers::idempotency_key;
 use caprock_master_api::route;
+use caprock_model::tree::WorkspaceName;
 use caprock_proto::caprock::registry::{Entry, Receipt};
 use caprock_registry::{KEY_REUSED, Remembered, request_digest};
 use http::request::Parts;
@@ -32,7 +33,7 @@ pub enum Retry {
     Exclusive,
     /// A retry with the same body gets the first response. The handler must log the receipt.
     SameBody,
-    /// The same, but the environments of scripts are not compared.
+    /// The same, but the environments of scripts, the times of files and commits are not compared.
     SameJobs,
     /// The same, but the body is a secret, whose plain digest must not reach the log.
     SameSecret,
@@ -104,7 +105,7 @@ impl Claim {
             reply::retry_later(StatusCode::SERVICE_UNAVAILABLE, text, Duration::ZERO)
         })?;
         let is_secret = retry == Retry::SameSecret;
-        let public = (retry == Retry::SameJobs).then(|| without_environments(body));
+        let public = (retry == Retry::SameJobs).then(|| essence(body));
         let public = public.as_ref().and_then(Option::as_deref).unwrap_or(body);
         Ok(Some(Self {
             digest: request_digest(&[if is_secret { &[] } else { public }]),
@@ -180,18 +181,30 @@ impl Claim {
     }
 }
 
-/// Returns a submission without its environments, if it has any. They differ between two shells
-/// that repeat one request, and a digest of them would let a reader of the log test guesses.
-fn without_environments(body: &[u8]) -> Option<Vec<u8>> {
-    let text = str::from_utf8(body).ok();
-    let mut all: Value = serde_json::from_str(text.filter(|it| it.contains("slurm"))?).ok()?;
+/// Returns a submission without what differs between two shells or checkouts that repeat it, if it
+/// has any of that. A digest of an environment would also let a reader of the log test guesses.
+fn essence(body: &[u8]) -> Option<Vec<u8>> {
+    let may_differ = |text: &&str| text.contains("slurm") || text.contains("workspace");
+    let mut all: Value =
+        serde_json::from_str(str::from_utf8(body).ok().filter(may_differ)?).ok()?;
     let jobs = match &mut all {
         Value::Array(jobs) => jobs.as_mut_slice(),
         job => std::slice::from_mut(job),
     };
-    let sections = jobs.iter_mut().filter_map(|job| job.get_mut("slurm"));
-    let removed = sections.filter_map(|it| it.as_object_mut()?.remove("environment"));
-    (removed.count() > 0).then(|| all.to_string().into_bytes())
+    let mut is_reduced = false;
+    for job in jobs.iter_mut().filter_map(Value::as_object_mut) {
+        let slurm = job.get_mut("slurm").and_then(Value::as_object_mut);
+        is_reduced |= slurm.is_some_and(|it| it.remove("environment").is_some());
+        let name = job.get("workspace").and_then(Value::as_str);
+        let name = name.and_then(|it| it.parse::<WorkspaceName>().ok());
+        // Without times, the digest is that which the previous release computes.
+        if let Some(name) = name.filter(WorkspaceName::has_times) {
+            job.insert("workspace".to_owned(), name.content.to_string().into());
+            job.retain(|field, _| field != "commit" && field != "dirty");
+            is_reduced = true;
+        }
+    }
+    is_reduced.then(|| all.to_string().into_bytes())
 }
 
 #[cfg(test)]
@@ -203,10 +216,21 @@ mod tests {
         let body = |command: &str, seed: &str| {
             let slurm = serde_json::json!({"environment": {"SEED": seed}});
             let jobs = serde_json::json!([{"command": command, "slurm": slurm}]);
-            without_environments(jobs.to_string().as_bytes()).unwrap()
+            essence(jobs.to_string().as_bytes()).unwrap()
         };
         assert_eq!(body("a", "1"), body("a", "2"));
         assert_ne!(body("a", "1"), body("b", "1"));
-        assert_eq!(without_environments(br#"{"name":"slurm"}"#), None);
+        assert_eq!(essence(br#"{"name":"slurm"}"#), None);
+    }
+
+    #[test]
+    fn submissions_that_differ_only_in_times_and_commits_are_the_same_request() {
+        let body = |tree: &str, content: &str| {
+            let workspace = format!("sha256:{}+{}", tree.repeat(64), content.repeat(64));
+            let job = serde_json::json!({"workspace": workspace, "commit": tree});
+            essence(job.to_string().as_bytes()).unwrap()
+        };
+        assert_eq!(body("1", "c"), body("2", "c"));
+        assert_ne!(body("1", "c"), body("1", "d"));
     }
 }

@@ -10,8 +10,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use caprock_model::account::Work;
-use caprock_model::tree::{Chunk, Manifest, TreeId};
-use caprock_trees::Chunker;
+use caprock_model::tree::{Chunk, WorkspaceName};
+use caprock_registry::Feature;
+use caprock_trees::{Chunker, Cut};
 use flate2::bufread::MultiGzDecoder;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio_util::io::{StreamReader, SyncIoBridge};
@@ -28,6 +29,16 @@ const PARALLEL_WRITES: usize = 4;
 const GZIP_MAGIC: u8 = 0x1f;
 
 impl Store {
+    /// Returns `max-workspace-size`.
+    pub fn max_workspace_size(&self) -> u64 {
+        self.published.config().store.max_workspace_size
+    }
+
+    /// Returns whether all masters understand the name of a workspace with times.
+    pub fn keeps_times(&self) -> bool {
+        Feature::WorkspaceTimes.is_in(self.published.registry().revision())
+    }
+
     /// Stores a tar, which may be compressed with gzip, as a workspace. `declared` is the length
     /// of the body, or 0 if that is unknown.
     ///
@@ -37,16 +48,18 @@ impl Store {
         &self,
         owner: &str,
         (declared, body): (u64, BoxStream<'static, io::Result<Bytes>>),
-    ) -> Result<(TreeId, u64), StoreError> {
+    ) -> Result<(WorkspaceName, u64), StoreError> {
         self.check_enabled()?;
-        let limit = self.published.config().store.max_workspace_size;
+        let (limit, keeps_times) = (self.max_workspace_size(), self.keeps_times());
         if declared > with_overhead(limit) {
             return Err(too_large(&megabytes(declared), limit));
         }
         let _slot = self.archives.enter(owner).await;
         let body = SyncIoBridge::new(StreamReader::new(body));
-        let sorted = self.shelf.on_disk(move |shelf| sort(shelf, body, limit));
-        let (sorted, manifest) = sorted.await?;
+        let sorted = self
+            .shelf
+            .on_disk(move |shelf| sort(shelf, body, limit, keeps_times));
+        let (sorted, Cut { manifest, name, .. }) = sorted.await?;
         let missing = self.find_missing(owner, &manifest.chunks, Work::New);
         let mut missing = BTreeSet::from_iter(Box::pin(missing).await?);
         let (sorted, mut offset, mut pieces) = (Arc::new(sorted), 0, Vec::new());
@@ -67,7 +80,8 @@ impl Store {
         let writes = stream::iter(pieces).map(write);
         let writes = writes.buffer_unordered(PARALLEL_WRITES).boxed();
         writes.try_collect::<()>().await?;
-        Box::pin(self.commit_workspace(owner, manifest)).await
+        let (_, size) = Box::pin(self.commit_workspace(owner, manifest)).await?;
+        Ok((name, size))
     }
 }
 
@@ -78,11 +92,16 @@ fn with_overhead(limit: u64) -> u64 {
 }
 
 /// Writes the tree of an archive to a scratch file.
-fn sort(shelf: &Shelf, body: impl Read, limit: u64) -> Result<(File, Manifest), StoreError> {
+fn sort(
+    shelf: &Shelf,
+    body: impl Read,
+    limit: u64,
+    keeps_times: bool,
+) -> Result<(File, Cut), StoreError> {
     let (mut spool, mut sorted) = (shelf.files.scratch()?, shelf.files.scratch()?);
     let mut input = Growth::new(shelf, &spool, limit, with_overhead(limit))?;
     let mut output = Growth::new(shelf, &sorted, limit, limit)?;
-    let cut = || -> io::Result<Manifest> {
+    let cut = || -> io::Result<Cut> {
         let mut body = BufReader::new(body);
         let is_gzip = body.fill_buf()?.first() == Some(&GZIP_MAGIC);
         let archive: Box<dyn Read + '_> = if is_gzip {
@@ -95,11 +114,12 @@ fn sort(shelf: &Shelf, body: impl Read, limit: u64) -> Result<(File, Manifest), 
             sorted.write_all(&data)
         });
         let growth = &mut input;
-        caprock_trees::normalize(Metered { archive, growth }, &mut spool, &mut chunker)?;
-        chunker.finish()
+        let times =
+            caprock_trees::normalize(Metered { archive, growth }, &mut spool, &mut chunker)?;
+        chunker.finish_workspace(keeps_times.then_some(&times))
     };
     let error = match cut() {
-        Ok(manifest) => return Ok((sorted, manifest)),
+        Ok(cut) => return Ok((sorted, cut)),
         Err(error) => error,
     };
     let of_archive = || match error.kind() {
@@ -199,7 +219,8 @@ mod tests {
         let compressed = encoder.finish().unwrap();
 
         let shelf = Shelf::open(directory.path().join("store")).unwrap();
-        let tree = |archive: &[u8], limit| sort(&shelf, archive, limit).map(|it| it.1);
+        let tree =
+            |archive: &[u8], limit| sort(&shelf, archive, limit, true).map(|it| it.1.manifest);
         let manifest = tree(&plain, 4 << 20).unwrap();
         assert_eq!(manifest.size(), plain.len() as u64);
         assert_eq!(tree(&compressed, 4 << 20).unwrap(), manifest);

@@ -1,8 +1,10 @@
 //! The upload of a workspace by the CLI and by the Rust client.
 
 use std::fs;
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +75,29 @@ async fn job_gets_the_files_that_were_submitted() -> Result<()> {
     ]);
     assert!(submitted.status.success(), "{}", stderr(&submitted));
     assert_eq!(output_of(&cluster, "script").trim(), "second");
+
+    let own = format!(
+        "--command=echo 1 > made; {} job submit --dry-run --workspace . --command true 2>&1",
+        caprock_tests::binary().display()
+    );
+    job(&cluster, &["submit", "--name=own", &workspace, &own]);
+    let report = output_of(&cluster, "own");
+    assert!(report.contains("ignored: stderr, stdout\n"), "{report}");
+    fs::write(path("version"), "third")?;
+    job(
+        &cluster,
+        &["cp", "own", ".", &project.path().to_string_lossy()],
+    );
+    assert_eq!(fs::read_to_string(path("version"))?, "third");
+    assert!(path("made").exists() && !path("stdout").exists());
+
+    let link = "--command=mkdir out; ln -s /var/tmp/weights out";
+    job(
+        &cluster,
+        &["submit", "--name=link", "--result=out", "--retries=0", link],
+    );
+    let failed = stderr(&try_job(&cluster, &["wait", "link", "--deadline=60secs"]));
+    assert!(failed.contains("deleted with the task"), "{failed}");
     Ok(())
 }
 
@@ -90,8 +115,84 @@ async fn only_a_changed_workspace_updates_a_service() -> Result<()> {
     fs::write(project.path().join("page"), "Hello")?;
     assert_eq!(plan()?[0]["action"], "unchanged");
     assert!(stderr(&run("submit")).contains("already uploaded"));
+    let keyed = [
+        "submit",
+        "--command=true",
+        "--idempotency-key=once",
+        &workspace,
+    ];
+    let first = job(&cluster, &keyed);
+    fs::write(project.path().join("page"), "Hello")?;
+    assert_eq!(job(&cluster, &keyed), first);
     fs::write(project.path().join("page"), "Welcome")?;
     assert_eq!(plan()?[0]["changes"][0]["field"], "workspace");
+    Ok(())
+}
+
+#[tokio::test]
+async fn updates_displace_the_files_of_old_versions() -> Result<()> {
+    let cluster = Cluster::start_with(1, 1, &["--max-store-size=4MB"]).await?;
+    let project = tempfile::tempdir()?;
+    let workspace = format!("--workspace={}", project.path().display());
+    let service = ["--service", "--name=web", "--command=sleep 900"];
+    let flags = ["submit", "--wait", "--min-healthy-time=0s", &workspace];
+    let submit = [flags.as_slice(), &service].concat();
+    for version in 1..=5 {
+        let mut random = SplitMix64::new(version);
+        let words = Vec::from_iter((0..1 << 17).map(|_| random.next_u64().to_le_bytes()));
+        fs::write(project.path().join("data"), words.as_flattened())?;
+        job(&cluster, &submit);
+    }
+    let history = job(&cluster, &["history", "web"]);
+    let lacking = (0..5).map(|it| history[it].get("missing_files").is_some());
+    assert_eq!(Vec::from_iter(lacking), [true, true, false, false, false]);
+    let refusal = stderr(&try_job(&cluster, &["rollback", "web", "--to=1"]));
+    assert!(refusal.contains("its workspace was released"), "{refusal}");
+
+    let old_bytes = || job(&cluster, &["storage"])["jobs"][0]["old_versions_bytes"].as_u64();
+    assert!(old_bytes() > Some(2 << 20));
+    job(&cluster, &["clean", "web"]);
+    assert_eq!(old_bytes(), Some(0));
+    Ok(())
+}
+
+#[tokio::test]
+async fn copy_continues_at_another_master_and_keeps_files_from_a_failed_task() -> Result<()> {
+    let (mut cluster, local) = (Cluster::start(3, 1).await?, tempfile::tempdir()?);
+    let command = "--command=seq 4000000 > out; false";
+    job(&cluster, &["submit", "--name=fit", command, "--result=out"]);
+    try_job(&cluster, &["wait", "fit", "--deadline=60secs"]);
+    let expected = String::from_iter((1..=4_000_000).map(|it| format!("{it}\n")));
+
+    // The pipe holds the download back, so that it is incomplete when the leader is killed.
+    let mut copy = Command::new(caprock_tests::binary());
+    copy.args([
+        "job",
+        "cp",
+        "fit",
+        "out",
+        "-",
+        "--masters",
+        &cluster.addresses(),
+    ]);
+    let mut copy = copy.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let mut start = vec![0; 1 << 20];
+    copy.stdout.as_mut().unwrap().read_exact(&mut start)?;
+    let leader = cluster.leader().await;
+    cluster.kill_masters([leader]);
+    let rest = copy.wait_with_output()?;
+    assert!(rest.status.success(), "{}", stderr(&rest));
+    assert!(stderr(&rest).contains("reconnecting"));
+    assert!([start, rest.stdout].concat() == expected.as_bytes());
+
+    let file = local.path().join("out");
+    fs::write(&file, "good")?;
+    let name = file.to_string_lossy();
+    let refused = try_job(&cluster, &["cp", "fit", "out", &name]);
+    assert!(!refused.status.success() && stderr(&refused).contains("--force"));
+    assert_eq!(fs::read_to_string(&file)?, "good");
+    job(&cluster, &["cp", "fit", "out", &name, "--force"]);
+    assert!(fs::read_to_string(&file)? == expected);
     Ok(())
 }
 
@@ -118,11 +219,11 @@ async fn upload_survives_a_failover_and_an_edit_and_sends_only_changes() -> Resu
     write_noise(&project.path().join("data"), 30)?;
     fs::write(project.path().join("version"), "first")?;
     let selection = Arc::new(Selection::workspace(project.path(), &[])?);
-    let mut workspace = Workspace::read(Arc::clone(&selection)).await?;
+    let mut workspace = Workspace::read(Arc::clone(&selection), true).await?;
     fs::write(project.path().join("version"), "second")?;
 
     let uploader = Uploader::new(cluster.target(), Duration::from_secs(60));
-    let user = String::from_utf8(std::process::Command::new("whoami").output()?.stdout)?;
+    let user = String::from_utf8(Command::new("whoami").output()?.stdout)?;
     let (team, user) = (None, user.trim().to_owned());
     let (owner, leader) = (Owner { team, user }, cluster.leader().await);
     let (sender, mut sent) = tokio::sync::watch::channel(0);
@@ -141,7 +242,7 @@ async fn upload_survives_a_failover_and_an_edit_and_sends_only_changes() -> Resu
     assert_eq!(output_of(&cluster, "fit"), "second 31457280\n");
 
     fs::write(project.path().join("version"), "third")?;
-    let mut edited = Workspace::read(selection).await?;
+    let mut edited = Workspace::read(selection, true).await?;
     let bytes = uploader.upload(&mut edited, &owner, &progress).await?;
     assert!((1..=2 << 20).contains(&bytes), "{bytes}");
     Ok(())

@@ -29,7 +29,8 @@ impl Variables {
         for (name, value) in BTreeMap::from_iter(all) {
             let fits = !value.contains(['\n', '\r']) && name.len() + value.len() < LINE_BYTES_MAX;
             // The agent looks for a task's signals in the environment of its command.
-            if fits && !Signals::is_variable(&name) {
+            // It completes the sandbox's patterns there, too.
+            if fits && !Signals::is_variable(&name) && name != caprock_trees::sandbox::VARIABLE {
                 // Writing to a string cannot fail.
                 let _ = writeln!(divided.file, "{name}={value}");
             } else if affects_client(&name) {

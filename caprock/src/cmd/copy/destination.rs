@@ -1,12 +1,15 @@
 //! Writes copied files where `cp -r` would. A task chooses their names and their links, so nothing
 //! is written through a link below the path that the user has named.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File, Permissions};
-use std::io::{self, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use caprock_trees::download::{Item, Kind};
+use caprock_trees::times::{self, Times};
 
 use crate::output;
 
@@ -16,6 +19,9 @@ pub struct Destination {
     /// The number of files and links that were written, and their size.
     pub files: u64,
     pub bytes: u64,
+    /// What [`Destination::finish`] gives a time, and those times.
+    written: (Vec<PathBuf>, Times),
+    spellings: Spellings,
 }
 
 enum Target {
@@ -64,6 +70,8 @@ impl Destination {
             target,
             files: 0,
             bytes: 0,
+            written: Default::default(),
+            spellings: Spellings::default(),
         })
     }
 
@@ -78,13 +86,60 @@ impl Destination {
         }
     }
 
+    /// Returns the local file or link that [`Destination::add`] would replace or truncate.
+    pub fn existing(&self, item: &Item) -> Option<PathBuf> {
+        match &self.target {
+            Target::Directory { root, top } => {
+                let path = root.join(local_path(item, top.as_ref()).ok()?);
+                let is_replaced = path.symlink_metadata().is_ok_and(|it| !it.is_dir());
+                (is_replaced && item.kind != Kind::Directory).then_some(path)
+            }
+            Target::Stream { path, opened: None } if path != Path::new("-") => {
+                path.canonicalize().ok().filter(|it| it.is_file())
+            }
+            Target::Stream { .. } => None,
+        }
+    }
+
+    /// Returns whether written bytes cannot be taken back.
+    pub fn is_stream(&self) -> bool {
+        matches!(self.target, Target::Stream { .. })
+    }
+
+    /// Gives the written entries their times, none of which is in the future of this machine.
+    pub fn finish(&mut self) -> io::Result<()> {
+        let (paths, mut times) = std::mem::take(&mut self.written);
+        times.leave_future();
+        for (path, time) in paths.iter().zip(times.0) {
+            // Some network and FUSE file systems let nobody set a time.
+            let lacks_times = [ErrorKind::PermissionDenied, ErrorKind::Unsupported];
+            if let Err(error) = times::set(path, time)
+                && !lacks_times.contains(&error.kind())
+            {
+                return Err(cannot_write(path, &error));
+            }
+        }
+        Ok(())
+    }
+
     /// Writes one entry.
     pub fn add(&mut self, item: &Item, content: &mut dyn Read) -> io::Result<()> {
         self.bytes += match &mut self.target {
             Target::Directory { root, top } => {
                 let path = local_path(item, top.as_ref())?;
-                let written = write(root, &path, &item.kind, item.mode, content);
-                written.map_err(|error| cannot_write(&root.join(path), &error))?
+                let whole = root.join(&path);
+                // A directory of the user keeps its time.
+                let has_time =
+                    item.modified != 0 && (item.kind != Kind::Directory || !whole.is_dir());
+                let claimed = self.spellings.claim(root, &path);
+                let written =
+                    claimed.and_then(|()| write(root, &path, &item.kind, item.mode, content));
+                let size = written.map_err(|error| cannot_write(&whole, &error))?;
+                if has_time {
+                    self.written.0.push(whole);
+                    self.written.1.0.push(item.modified);
+                }
+                size
             }
             Target::Stream { path, opened } => {
                 if !matches!(item.kind, Kind::File { .. }) {
@@ -100,6 +155,33 @@ impl Destination {
             }
         };
         self.files += u64::from(item.kind != Kind::Directory);
+        Ok(())
+    }
+}
+
+/// Notices when a file system takes a name for another, as a Windows drive does that ignores case.
+#[derive(Default)]
+struct Spellings(BTreeMap<PathBuf, BTreeSet<OsString>>);
+
+impl Spellings {
+    /// Fails if writing to a path would replace a file of another name.
+    fn claim(&mut self, root: &Path, path: &Path) -> io::Result<()> {
+        let mut directory = Path::new(".").join(root);
+        for name in path {
+            let names = self.0.entry(directory.clone()).or_default();
+            if !names.contains(name)
+                && directory.join(name).symlink_metadata().is_ok()
+                && let Ok(entries) = fs::read_dir(&directory)
+            {
+                names.extend(entries.flatten().map(|it| it.file_name()));
+                if !names.contains(name) {
+                    let text = "this file system takes its name for another: copy it elsewhere";
+                    return Err(io::Error::other(text));
+                }
+            }
+            directory.push(name);
+            names.insert(name.to_owned());
+        }
         Ok(())
     }
 }

@@ -19,11 +19,12 @@ const AGENTS_SHOWN: usize = 10;
 pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
     let (mut specs, credentials) = definition::read(&flags.definition)?;
     let directories = workspace::select(&specs)?;
-    block_on(workspace::name_all(&directories, &mut specs))??;
     let client = Client::new(&flags.query.target);
     let current = block_on(client.team())??;
     block_on(owner::complete_users(&client, &mut specs, current))??;
     owner::give_credentials(credentials, &mut specs, current);
+    let target = &flags.query.target;
+    block_on(workspace::name_all(&directories, &mut specs, target))??;
     let json = serde_json::to_string(&specs)?;
     let mut dry_runs: Vec<DryRun> = block_on(client.send(Method::POST, "/job-plan", json))??;
     for (dry_run, spec) in dry_runs.iter_mut().zip(&specs) {

@@ -8,6 +8,16 @@ use crate::output::{self, Fact};
 pub(super) fn facts(detail: &Detail) -> Vec<Fact> {
     let spec = &detail.spec;
     let mut facts = Vec::from_iter(spec.workspace.iter().map(|it| Fact::new("workspace", it)));
+    let changes = if spec.dirty {
+        " with uncommitted changes"
+    } else {
+        ""
+    };
+    facts.extend(
+        spec.commit
+            .iter()
+            .map(|it| Fact::new("commit", &format!("{it}{changes}"))),
+    );
     for (name, values) in [("inputs", &spec.inputs), ("results", &spec.results)] {
         facts.extend((!values.is_empty()).then(|| Fact::new(name, &values.join(", "))));
     }

@@ -6,23 +6,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use caprock_client::ClientError;
 use caprock_client::upload::{Owner, Selection, UploadError, Uploader, Workspace};
 use caprock_jobs::Spec;
 use caprock_jobs::spec::INPUTS_DIRECTORY;
+pub(super) use caprock_trees::size_text;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 use super::{WAIT_TIMEOUT, plain};
 use crate::cli::Target;
 use crate::output::visible;
 
-const LARGEST_SHOWN: usize = 5;
 const IGNORED_SHOWN: usize = 12;
 
 /// The files that one or more jobs of a submission get.
 pub struct Directory {
     /// As the user has written it.
     name: String,
-    /// The canonical path, and the results that are left out.
+    /// The canonical path, and the results that exist in it.
     identity: (PathBuf, Vec<String>),
     selection: Arc<Selection>,
     /// Positions in the submission.
@@ -61,11 +62,19 @@ pub fn select(specs: &[Spec]) -> anyhow::Result<Vec<Directory>> {
     }
     for directory in &directories {
         eprintln!("{}", visible(&directory.summary()));
+        if let Some(obstacle) = &directory.selection.checkout().obstacle {
+            let text = format!("only ignore files have chosen these files: {obstacle}");
+            eprintln!("warning: {}", visible(&text));
+        }
     }
     Ok(directories)
 }
 
 fn identify(name: &str, results: &[String]) -> anyhow::Result<(PathBuf, Vec<String>)> {
+    ensure!(
+        !name.is_empty(),
+        "it is empty: name a directory, such as '.'"
+    );
     let path = match Path::new(name).canonicalize() {
         Err(error) if error.kind() == ErrorKind::NotFound => bail!("there is no such directory"),
         other => other?,
@@ -102,12 +111,24 @@ fn check(spec: &Spec, selection: &Selection) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Names each workspace without sending anything, for a plan.
-pub async fn name_all(directories: &[Directory], specs: &mut [Spec]) -> anyhow::Result<()> {
+/// Names each workspace without sending it, for a plan, which does not depend on times.
+pub async fn name_all(
+    directories: &[Directory],
+    specs: &mut [Spec],
+    target: &Target,
+) -> anyhow::Result<()> {
+    let uploader = Uploader::new(target.masters.clone(), target.timeout);
     for directory in directories {
-        let workspace = directory.read().await?;
+        let owner = owner_of(&specs[directory.jobs[0]]);
+        let keeps_commits = match uploader.check_size(&directory.selection, &owner).await {
+            Ok(keeps_times) => keeps_times,
+            // A user may be allowed to plan, but not to upload.
+            Err(UploadError::Cluster(ClientError::Status { status: 403, .. })) => false,
+            Err(error) => return Err(directory.explain(error)),
+        };
+        let workspace = directory.read(false).await?;
         for position in &directory.jobs {
-            specs[*position].workspace = Some(workspace.id().to_string());
+            directory.enter_into(&mut specs[*position], &workspace, keeps_commits);
         }
     }
     Ok(())
@@ -127,11 +148,10 @@ pub async fn upload_all(
     for directory in directories {
         let jobs = directory.jobs.iter();
         let owners: BTreeSet<Owner> = jobs.map(|position| owner_of(&specs[*position])).collect();
-        if let Some(owner) = owners.first() {
-            let checked = uploader.check_size(&directory.selection, owner).await;
-            checked.map_err(|error| directory.explain(error))?;
-        }
-        let workspace = directory.read().await?;
+        let first = owner_of(&specs[directory.jobs[0]]);
+        let checked = uploader.check_size(&directory.selection, &first).await;
+        let keeps_times = checked.map_err(|error| directory.explain(error))?;
+        let workspace = directory.read(keeps_times).await?;
         for owner in owners {
             uploads.push((directory, workspace.clone(), owner));
         }
@@ -150,19 +170,12 @@ pub async fn upload_all(
         eprintln!("workspace {}: {outcome}", visible(&directory.name));
         for position in &directory.jobs {
             if owner_of(&specs[*position]) == owner {
-                specs[*position].workspace = Some(workspace.id().to_string());
+                let keeps_commits = workspace.id().has_times();
+                directory.enter_into(&mut specs[*position], &workspace, keeps_commits);
             }
         }
     }
     Ok(())
-}
-
-/// Formats bytes in the units of flags and settings, where 1 MB is 1,024 kB.
-pub(super) fn size_text(bytes: u64) -> String {
-    match bytes {
-        0..0x10_0000 => format!("{} kB", bytes.div_ceil(1 << 10)),
-        _ => format!("{:.1} MB", bytes as f64 / f64::from(1 << 20)),
-    }
 }
 
 fn owner_of(spec: &Spec) -> Owner {
@@ -193,8 +206,15 @@ async fn upload(
 }
 
 impl Directory {
-    async fn read(&self) -> anyhow::Result<Workspace> {
-        let workspace = Workspace::read(Arc::clone(&self.selection)).await;
+    fn enter_into(&self, spec: &mut Spec, workspace: &Workspace, keeps_commits: bool) {
+        spec.workspace = Some(workspace.id().to_string());
+        let checkout = self.selection.checkout();
+        spec.commit = checkout.commit.clone().filter(|_| keeps_commits);
+        spec.dirty = keeps_commits && checkout.is_dirty;
+    }
+
+    async fn read(&self, keeps_times: bool) -> anyhow::Result<Workspace> {
+        let workspace = Workspace::read(Arc::clone(&self.selection), keeps_times).await;
         workspace.with_context(|| format!("cannot use the workspace '{}'", self.name))
     }
 
@@ -218,17 +238,11 @@ impl Directory {
         let error = match error {
             UploadError::Files(error) => anyhow::Error::from(error),
             UploadError::Cluster(error) => plain(error),
-            UploadError::TooLarge(reason) => {
-                let largest = self.selection.largest(LARGEST_SHOWN).into_iter();
-                let largest: Vec<_> = largest
-                    .map(|(path, size)| format!("{} ({})", path.display(), size_text(size)))
-                    .collect();
-                anyhow!(
-                    "{}. Its largest files are {}",
-                    reason.trim_end().trim_end_matches('.'),
-                    visible(&largest.join(", "))
-                )
-            }
+            UploadError::TooLarge(reason) => anyhow!(
+                "{}. Its largest files are {}",
+                reason.trim_end().trim_end_matches('.'),
+                visible(&self.selection.largest())
+            ),
         };
         error.context(format!("cannot upload the workspace '{}'", self.name))
     }
@@ -258,7 +272,7 @@ mod tests {
 
     #[test]
     fn jobs_share_a_directory_unless_a_result_of_one_is_in_it() {
-        let project = project(&["a.py", "a.log", ".gitignore", "model/old"]);
+        let project = project(&["a.py", "a.log", ".gitignore", "model/old.log"]);
         let path = project.path();
         let specs = [
             job("a", path, &["out"], &[]),
@@ -272,7 +286,7 @@ mod tests {
         assert_eq!(jobs, [vec![0, 1, 4], vec![3]]);
         let summary = directories[1].summary();
         assert!(summary.contains(": 2 files, "), "{summary}");
-        assert!(summary.ends_with("; ignored: a.log, model"), "{summary}");
+        assert!(summary.contains("; ignored: a.log, model,"), "{summary}");
     }
 
     #[test]

@@ -1,7 +1,9 @@
 //! Tests of selecting, packing, normalizing and unpacking, on real directories.
 
 mod archives;
+mod checkouts;
 mod properties;
+mod sandboxes;
 mod selection;
 
 use std::collections::BTreeMap;
@@ -39,12 +41,13 @@ fn workspace(directory: &Path) -> Vec<u8> {
 }
 
 fn unpack(tree: &[u8], directory: &Path) -> std::io::Result<()> {
-    unpack_new(tree, directory, Path::new(""))
+    unpack_new(tree, directory, Path::new("")).map(drop)
 }
 
 fn normalized(archive: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut tree = Vec::new();
-    normalize(archive, &mut tempfile::tempfile()?, &mut tree)?;
+    let times = normalize(archive, &mut tempfile::tempfile()?, &mut tree)?;
+    tree.extend(times.encode());
     Ok(tree)
 }
 

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use caprock_model::SplitMix64;
 use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES};
-use caprock_trees::{Chunker, Selection, chunks, cut, read_again};
+use caprock_trees::{Chunker, Selection, chunks, cut, read_again, result_chunks, times};
 use tar::EntryType::{Directory, Link, Regular, Symlink};
 
 use super::{archive, directory, normalized, packed, snapshot, unpack, workspace};
@@ -51,6 +51,10 @@ fn fill(root: &Path, random: &mut SplitMix64) -> io::Result<()> {
             }
         }
     }
+    for path in snapshot(root).keys() {
+        let time = (1 << 60) + random.next_u64() % (1 << 58);
+        times::set(&root.join(path), time)?;
+    }
     Ok(())
 }
 
@@ -61,18 +65,20 @@ fn directory_its_copy_and_its_foreign_archives_are_one_tree() {
         fill(original.path(), &mut SplitMix64::new(seed)).unwrap();
         let selection = Selection::workspace(original.path(), &[]).unwrap();
         let tree = packed(&selection);
-        assert_eq!(selection.size(), tree.len() as u64, "seed {seed}");
+        let tar = ..selection.size() as usize;
+        assert!(tree[tar].ends_with(&[0; 1024]) && tree[tar.end..][0] != 0);
 
         unpack(&tree[..], copy.path()).unwrap();
         let is_same = snapshot(copy.path()) == snapshot(original.path());
         assert!(is_same && workspace(copy.path()) == tree, "seed {seed}");
-        assert!(normalized(&tree).unwrap() == tree, "seed {seed}");
-        for format in ["--format=gnu", "--format=pax"] {
+        assert!(normalized(&tree).unwrap()[tar] == tree[tar], "seed {seed}");
+        // Only the second format has fractions of a second.
+        for (format, end) in [("--format=gnu", tar.end), ("--format=pax", tree.len())] {
             let mut tar = Command::new("tar");
             tar.args(["-cf", "-", format, "."])
                 .current_dir(original.path());
-            let foreign = tar.output().unwrap().stdout;
-            assert!(normalized(&foreign).unwrap() == tree, "{seed} {format}");
+            let foreign = normalized(&tar.output().unwrap().stdout).unwrap();
+            assert!(foreign[..end] == tree[..end], "{seed} {format}");
         }
     }
 }
@@ -105,7 +111,12 @@ fn inserted_line_changes_few_chunks() {
     }
     let list = || {
         let selection = Selection::workspace(project.path(), &[]).unwrap();
-        BTreeSet::from_iter(cut(&selection, |_, _| Ok(())).unwrap().chunks)
+        BTreeSet::from_iter(
+            cut(&selection, true, |_, _| Ok(()))
+                .unwrap()
+                .manifest
+                .chunks,
+        )
     };
     let mut before = list();
     for _ in 0..8 {
@@ -120,12 +131,55 @@ fn inserted_line_changes_few_chunks() {
 }
 
 #[test]
+fn new_time_changes_no_chunk_of_the_content_and_splits_no_small_result() {
+    for (size, result_is_split) in [(2, false), (300_000, true), (3 << 20, true)] {
+        let project = directory(&[]);
+        let path = project.path().join("data");
+        fs::write(&path, bytes(&mut SplitMix64::new(1), size)).unwrap();
+        let selection = Selection::workspace(project.path(), &[]).unwrap();
+        let plain = cut(&selection, false, |_, _| Ok(())).unwrap();
+        for time in [1, 2] {
+            times::set(&path, time).unwrap();
+            let timed = cut(&selection, true, |_, _| Ok(())).unwrap();
+            assert!(timed.name.has_times() && timed.name.content == plain.name.tree);
+            assert_eq!(timed.name.to_string().parse(), Ok(timed.name));
+            assert!(timed.manifest.chunks.starts_with(&plain.manifest.chunks));
+            let tree = packed(&selection);
+            let result = result_chunks(&tree[..], selection.size()).map(|it| it.unwrap().0);
+            let result = Vec::from_iter(result);
+            assert_eq!(result == timed.manifest.chunks, result_is_split);
+            assert!(result_is_split || result.len() == 1);
+        }
+    }
+}
+
+#[test]
+fn no_time_is_unpacked_in_the_future_and_a_tree_without_times_has_one() {
+    let project = directory(&[("a", ""), ("b", ""), ("c", "")]);
+    for (name, time) in [("a", 9 << 59), ("b", 8 << 59), ("c", 7)] {
+        times::set(&project.path().join(name), time).unwrap();
+    }
+    let selection = Selection::workspace(project.path(), &[]).unwrap();
+    let times_after = |tree: &[u8]| {
+        let copy = directory(&[]);
+        unpack(tree, copy.path()).unwrap();
+        fs::write(copy.path().join("built"), "").unwrap();
+        let status = |name| fs::metadata(copy.path().join(name)).unwrap();
+        ["built", "a", "b", "c"].map(|name| status(name).modified().unwrap())
+    };
+    let tree = packed(&selection);
+    assert!(times_after(&tree).is_sorted_by(|a, b| a > b));
+    let [built, a, b, c] = times_after(&tree[..selection.size() as usize]);
+    assert!(built > a && a == b && b == c);
+}
+
+#[test]
 fn chunk_is_read_again_unless_it_has_changed() {
     let (project, random) = (directory(&[]), &mut SplitMix64::new(1));
     let (path, mut content) = (project.path().join("data"), bytes(random, 6 << 20));
     fs::write(&path, &content).unwrap();
     let selection = Selection::workspace(project.path(), &[]).unwrap();
-    let manifest = cut(&selection, |_, _| Ok(())).unwrap();
+    let manifest = cut(&selection, true, |_, _| Ok(())).unwrap().manifest;
     let again = |chunk: Chunk| {
         let mut received = Vec::new();
         let mut receive = |_: Chunk, bytes: Vec<u8>| -> io::Result<()> {

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
-use caprock_trees::{Selection, pack};
+use caprock_trees::{Selection, Surroundings, pack};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use super::{directory, names, packed, unpack, workspace};
@@ -18,7 +18,10 @@ fn make_fifo(path: &Path) {
 fn caprockignore_overrides_gitignore_at_every_level() {
     let project = directory(&[
         (".gitignore", "\u{feff}token\r\ndata\r\n*.log\r\n{{a}}\r\n"),
-        (".caprockignore", "!data/\n/notes\n!.git\n!deep/kept.tmp"),
+        (
+            ".caprockignore",
+            "!data/\n/notes\n!.git\n!deep/kept.tmp\nmodel",
+        ),
         (".env.example", ""),
         (".git/config", ""),
         ("data/a", ""),
@@ -68,10 +71,18 @@ fn subdirectory_follows_its_repository_unless_that_ignores_it() {
 
 #[test]
 fn workspace_that_would_differ_on_an_agent_is_refused() {
-    let cases: [(&[(&str, &str)], &str); 6] = [
+    let cases: [(&[(&str, &str)], &str); 8] = [
         (&[("a", "->/usr")], "the link 'a'"),
         (&[("d/a", "->../../x")], "the link 'd/a'"),
         (&[("d/up", "->.."), ("a", "->d/up/..")], "the link 'a'"),
+        (
+            &[(".gitignore", "b"), ("b", ""), ("a", "->b")],
+            "the line !/b ",
+        ),
+        (
+            &[(".gitignore", "d"), ("d/b", ""), ("a", "->d/b")],
+            "the line !/d ",
+        ),
         (&[("stdout", "")], "'stdout'"),
         (&[("stderr.1", "")], "'stderr.1'"),
         (&[(".gitignore", "t\0o\0k\0")], "UTF-8"),
@@ -126,8 +137,11 @@ fn link_from_a_result_to_the_rest_of_its_sandbox_gets_its_content() {
         ("runs/back", "->../out"),
         ("runs/model", "weights"),
     ]);
-    let (aliases, paths) = (["/mnt/sandbox".into()], ["out".to_owned()]);
-    let selection = Selection::paths_with_aliases(sandbox.path(), &aliases, &paths).unwrap();
+    let surroundings = Surroundings {
+        aliases: vec!["/mnt/sandbox".into()],
+        ..Surroundings::default()
+    };
+    let selection = Selection::results(sandbox.path(), surroundings, &["out".to_owned()]).unwrap();
     let copy = directory(&[]);
     unpack(&packed(&selection)[..], copy.path()).unwrap();
     for name in ["out/absolute", "out/best", "out/runs/model"] {
@@ -212,4 +226,64 @@ fn ignore_file_may_have_any_line_ends() {
         let selection = Selection::workspace(directory(&files).path(), &[]).unwrap();
         assert_eq!(selection.files(), 1, "{patterns:?}");
     }
+}
+
+#[test]
+fn owner_decides_whether_an_existing_result_is_sent() {
+    let of = |lines: &str, result: &str| {
+        let files = [
+            (".caprockignore", lines),
+            ("d/ledger", ""),
+            ("out/empty/", ""),
+        ];
+        let project = directory(&files);
+        let selection = Selection::workspace(project.path(), &[result.to_owned()]);
+        selection.map_or_else(|error| error.to_string(), |it| names(&packed(&it)))
+    };
+    assert!(of("", "d").contains("the line /d to .caprockignore to leave it out, or !/d to"));
+    assert!(of("!/d", "d/ledger").contains("'d/ledger' is a result"));
+    assert_eq!(of("/d", "d"), ".caprockignore out out/empty");
+    assert_eq!(of("!/d", "d"), ".caprockignore d d/ledger out out/empty");
+    assert_eq!(of("", "out"), ".caprockignore d d/ledger");
+}
+
+#[test]
+fn link_to_a_temporary_file_is_reported_and_one_to_the_system_stays() {
+    let sandbox = directory(&[
+        ("cache", "->/tmp/cache"),
+        ("out/direct", "->/root/.cache/blob"),
+        ("out/index", "->/mnt/sandbox/.caprock-inputs/a"),
+        ("out/indirect", "->../cache/blob"),
+        ("out/python", "->/usr/bin/python3"),
+        ("out/shared", "->/tmp/volume/data"),
+    ]);
+    let surroundings = Surroundings {
+        aliases: Vec::new(),
+        temporary: vec!["/tmp".into(), ".cache".into()],
+        volumes: vec!["/tmp/volume".into()],
+    };
+    let selection = Selection::results(sandbox.path(), surroundings, &["out".to_owned()]).unwrap();
+    assert_eq!(names(&packed(&selection)), "out out/python out/shared");
+    let mut lost = Vec::from_iter(selection.lost_links().iter().map(|it| it.1.as_path()));
+    lost.sort();
+    assert_eq!(
+        lost,
+        ["/root/.cache/blob", "/tmp/cache/blob"].map(Path::new)
+    );
+}
+
+#[test]
+fn refusal_for_size_reads_nothing_and_names_a_directory_of_smaller_files() {
+    let project = directory(&[("runs/tiles/", ""), ("runs/note", "")]);
+    let tiles = (0..100).map(|number| (format!("runs/tiles/{number}"), 10 << 30));
+    for (name, size) in tiles.chain([("model".to_owned(), 20 << 30)]) {
+        let file = fs::File::create(project.path().join(name)).unwrap();
+        file.set_len(size).unwrap();
+    }
+    let selection = Selection::workspace(project.path(), &[]).unwrap();
+    let error = pack(&selection, &mut [0; 0][..]).unwrap_err().to_string();
+    assert!(
+        error.ends_with("those in runs/tiles/ (1000 GB), model (20 GB)"),
+        "{error}"
+    );
 }

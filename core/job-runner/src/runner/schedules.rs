@@ -277,7 +277,7 @@ impl Jobs {
                     sources.inputs[*position] = own;
                 }
             }
-            *run.spec == spec
+            run.spec.with_checkout_of(&spec) == spec
         };
         let is_waiting = |run: &&Job| {
             matches!(run.phase, Phase::Active | Phase::Blocked)

@@ -513,7 +513,10 @@ fn history(job: &Job, jobs: &Jobs) -> Vec<VersionSummary> {
 /// secrets.
 fn changed_fields(old: &Spec, new: &Spec) -> Vec<String> {
     let inputs = old.reads_other_jobs_than(new).then(|| "inputs".to_owned());
-    let (old, new) = (serde_json::json!(old), serde_json::json!(new));
+    let (old, new) = (
+        serde_json::json!(old),
+        serde_json::json!(new.with_checkout_of(old)),
+    );
     let objects = [&old, &new].into_iter().filter_map(|spec| spec.as_object());
     let names = objects.flat_map(|fields| fields.keys());
     let changed = names.filter(|name| old.get(name.as_str()) != new.get(name.as_str()));

@@ -78,6 +78,10 @@ fn default_variables(
         ("CAPROCK_JOB_COUNT", spec.count.to_string()),
     ];
     variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
+    if let Some(commit) = &spec.commit {
+        variables.insert("CAPROCK_JOB_COMMIT".to_owned(), commit.clone());
+        variables.insert("CAPROCK_JOB_DIRTY".to_owned(), spec.dirty.to_string());
+    }
     if let Some(value) = spec.value_of(index.0) {
         variables.insert("CAPROCK_JOB_VALUE".to_owned(), value.to_owned());
     }

@@ -37,6 +37,11 @@ pub(super) fn warnings(spec: &Spec) -> Vec<Problem> {
             "with persistent volumes, whose instances wait for their agents: remove it",
         ),
         (
+            "dirty",
+            spec.dirty && spec.commit.is_none(),
+            "without 'commit': add that, or remove this",
+        ),
+        (
             "spread",
             spec.spread.is_some() && spec.every_agent,
             "with 'every_agent': remove it",

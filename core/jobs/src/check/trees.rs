@@ -15,6 +15,14 @@ pub(super) fn check(spec: &Spec) -> Result<(), Problem> {
     if spec.workspace.as_ref().is_some_and(String::is_empty) {
         return problem("workspace", "it is empty: name a directory, such as '.'");
     }
+    let is_hash =
+        |it: &String| (4..=64).contains(&it.len()) && it.bytes().all(|it| it.is_ascii_hexdigit());
+    if !spec.commit.iter().all(is_hash) {
+        return problem(
+            "commit",
+            "it is not a hash: write the output of 'git rev-parse HEAD'",
+        );
+    }
     if let Some(path) = &spec.work_dir
         && spec.uses_store()
         && leaves_sandbox(Path::new(path))

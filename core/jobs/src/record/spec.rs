@@ -203,6 +203,11 @@ pub struct SpecRecord {
     /// The owner of the trees, and the ID of each job in `inputs`.
     #[serde(default, skip_serializing_if = "is_default")]
     sources: Option<(String, Vec<JobId>)>,
+    // The following fields were added in log revision 13.
+    #[serde(default, skip_serializing_if = "is_default")]
+    commit: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    dirty: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, PartialEq)]
@@ -408,6 +413,8 @@ impl Stored for Arc<Spec> {
             warn_signal: spec.warn_signal,
             stop_main_only: spec.stop_main_only,
             workspace: spec.workspace,
+            commit: spec.commit,
+            dirty: spec.dirty,
             results: spec.results,
             inputs: spec.inputs,
             values: spec.values,
@@ -502,6 +509,8 @@ impl Stored for Arc<Spec> {
             warn_signal: record.warn_signal,
             stop_main_only: record.stop_main_only,
             workspace: record.workspace,
+            commit: record.commit,
+            dirty: record.dirty,
             results: record.results,
             inputs: record.inputs,
             values: record.values,

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use caprock_registry::Feature;
 use caprock_registry::OLDEST_REVISION;
 use schemars::generate::SchemaSettings;
 use schemars::transform::Transform;
@@ -42,6 +43,10 @@ pub(crate) type Need = (u32, String);
 /// needs a check of its own here.
 pub fn needed_by(spec: &Spec) -> Need {
     let mut highest = (OLDEST_REVISION, "jobs".to_owned());
+    if spec.workspace_name().is_some_and(|it| it.has_times()) {
+        let revision = Feature::WorkspaceTimes.revision();
+        highest = (revision, "a workspace with times".to_owned());
+    }
     // Fields that were added later are only serialized if they differ from their defaults.
     visit(&REVISIONS, "", &json!(spec), &mut highest);
     highest

@@ -25,7 +25,7 @@ impl Spec {
 
     /// Returns the tree of the workspace, unless it is still a directory of the client.
     pub fn workspace_tree(&self) -> Option<TreeId> {
-        self.workspace.as_ref()?.parse().ok()
+        self.workspace_name().map(|name| name.tree)
     }
 
     /// Returns whether the results of each task are in a directory named after its index.

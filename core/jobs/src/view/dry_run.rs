@@ -119,7 +119,7 @@ pub fn diff(old: &Spec, new: &Spec) -> Vec<Change> {
     compare(
         "",
         &serde_json::json!(old),
-        &serde_json::json!(new),
+        &serde_json::json!(new.with_checkout_of(old)),
         &mut changes,
     );
     if new.named_ports.reorders(&old.named_ports) {

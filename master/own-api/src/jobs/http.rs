@@ -4,6 +4,7 @@
 //! `files`, `submit`, `change` and `tasks`, and the bodies are types of `caprock_jobs`.
 
 mod change;
+mod changes;
 mod files;
 mod logs;
 mod oversized;

@@ -217,6 +217,8 @@ impl Judge<'_> {
             warn_signal: _,
             stop_main_only: _,
             workspace: _,
+            commit: _,
+            dirty: _,
             results: _,
             sources: _,
         } = spec;

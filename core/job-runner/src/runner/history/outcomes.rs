@@ -76,6 +76,8 @@ fn outline(spec: &Spec) -> Spec {
         schedule: spec.schedule.clone(),
         time_zone: spec.time_zone.clone(),
         workspace: spec.workspace.clone(),
+        commit: spec.commit.clone(),
+        dirty: spec.dirty,
         results: spec.results.clone(),
         gang: spec.gang && !spec.results.is_empty(),
         sources: spec.sources.as_ref().map(|it| Sources {

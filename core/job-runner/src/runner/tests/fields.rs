@@ -87,6 +87,8 @@ const FIELDS: &[(&str, &str, &str, &[Effect])] = &[
     ("warn_signal", r#""usr2""#, r#""usr2""#, &[Replaces]),
     ("stop_main_only", "true", ANY, &[Replaces]),
     ("workspace", r#""a""#, r#""""#, &[Replaces]),
+    ("commit", r#""abcd""#, r#""main""#, &[]),
+    ("dirty", "true", ANY, &[]),
     ("results", r#""a""#, r#""a""#, &[Replaces]),
     ("inputs", r#""b""#, r#""b:any""#, &[Replaces]),
     ("service.health", "null", "{}", &[Replaces]),

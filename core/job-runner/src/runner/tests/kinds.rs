@@ -87,6 +87,9 @@ const JOB: Rows = &[
     ("warn_signal", "EEERRR", r#"{"warn_signal":"usr2","warn_before":"1s","time_limit":"1h"}"#),
     ("stop_main_only", "EEEEEE", r#"{"stop_main_only":true}"#),
     ("workspace", "EEEEEE", r#"{"workspace":"."}"#),
+    ("commit", "EEEEEE", r#"{"commit":"abcd"}"#),
+    ("dirty", "WWWWWW", r#"{"dirty":true}"#),
+    ("dirty", "EEEEEE", r#"{"dirty":true,"commit":"abcd"}"#),
     ("results", "EEERRR", r#"{"results":"out"}"#),
     ("inputs", "EEEEEE", r#"{"inputs":"b"}"#),
 ];

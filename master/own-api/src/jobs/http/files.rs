@@ -25,6 +25,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::runtime::Handle;
 
+use super::changes::Changes;
 use super::stored::StoredReader;
 use super::{JobName, Request};
 use crate::api::{Answer, Operation, Output, Path, Query, State};
@@ -39,7 +40,7 @@ const REFUSAL_BYTES_MAX: u64 = 1024;
 #[serde(default)]
 pub(crate) struct FileQuery {
     /// A file or a directory, relative to the sandbox. By default, the job's `results`, or
-    /// without any the whole sandbox.
+    /// without any what the tasks have written in their sandboxes.
     path: String,
     /// The index of one task. By default, all tasks are copied.
     index: Option<Index>,
@@ -99,6 +100,7 @@ impl Request {
             runtime: Handle::current(),
             store,
             path,
+            changes: Changes::of(&detail.spec, &query.path),
             results: detail.spec.results,
             is_indexed,
             silent_agents: BTreeMap::new(),
@@ -141,9 +143,9 @@ struct TaskWriter<'a, 'b> {
 impl TaskWriter<'_, '_> {
     fn add(&mut self, mut item: Item, content: &mut dyn Read) -> io::Result<()> {
         item.path = self.directory.join(item.path);
-        // The store keeps no times, so its files get the time of the copy.
+        // A tree of an earlier release has no times, so its files get the time of the copy.
         if item.modified == 0 {
-            item.modified = clock::wall().0.unsigned_abs() / 1000;
+            item.modified = clock::wall().0.unsigned_abs() / 1000 * 1_000_000_000;
         }
         self.entries += 1;
         self.writer.add(&item, content)
@@ -160,6 +162,7 @@ struct Copier {
     /// The paths that the job declares as its results.
     results: Vec<String>,
     is_indexed: bool,
+    changes: Changes,
     /// A dead agent is waited for once, however many tasks it had.
     silent_agents: BTreeMap<String, Problem>,
 }
@@ -273,12 +276,15 @@ impl Copier {
         output: &mut TaskWriter<'_, '_>,
     ) -> Result<(), Problem> {
         let opened = Box::pin(StoredReader::open(&self.store, owner, tree));
-        let mut tree = tar::Archive::new(self.runtime.block_on(opened)?);
+        let mut reader = self.runtime.block_on(opened)?;
+        let mut times = reader.times()?.0.into_iter();
+        let mut tree = tar::Archive::new(reader);
         let parts = FilePath::new(&self.path).components();
         let wanted = PathBuf::from_iter(parts.filter(|it| *it != Component::CurDir));
         let top = FilePath::new(top_name(&self.path).unwrap_or_default());
         let mut is_found = wanted.as_os_str().is_empty();
         archive::read_entries(tree.entries_with_seek()?, &mut |item, content| {
+            let modified = times.next().unwrap_or(0);
             let Ok(below) = item.path.strip_prefix(&wanted) else {
                 return Ok(());
             };
@@ -290,7 +296,7 @@ impl Copier {
             is_found = true;
             let item = Item {
                 path,
-                modified: 0,
+                modified,
                 ..item
             };
             output.add(item, content)
@@ -315,7 +321,8 @@ impl Copier {
         if response.status() == StatusCode::OK {
             let mut source = self.body_of(response);
             let mut add = |item, content: &mut dyn Read| output.add(item, content);
-            return Ok(archive::read(&mut source, &mut add)?);
+            let store = (&self.store, &self.runtime);
+            return Ok(self.changes.read(store, &mut source, &mut add)?);
         }
         if !matches!(response.status().as_u16(), 403 | 404) {
             return Err(self.refused(agent, response));

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use caprock_jobs::view::Stream;
 use caprock_master_store::Store;
 use caprock_model::tree::{Manifest, TreeId};
+use caprock_trees::times::Times;
 use tokio::runtime::Handle;
 
 /// A stored tree, for a thread that may block. It only seeks forwards.
@@ -42,6 +43,13 @@ impl StoredReader {
             chunk_start: 0,
             bytes: None,
         })
+    }
+
+    /// Reads the times of the entries.
+    pub fn times(&mut self) -> io::Result<Times> {
+        // The clones then share the first chunk, which is all of a small tree.
+        let _ = self.read(&mut [])?;
+        Times::read(self, self.manifest.size())
     }
 
     /// Reads the first bytes that a tree of logs has from `offset` on.
