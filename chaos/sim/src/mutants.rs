@@ -150,6 +150,7 @@ pub fn all() -> Vec<Mutant> {
         ("ExpireReadResults", "still needs an input"),
         ("SucceedUnsaved", "has succeeded, but its results"),
         ("OmitInputs", "has wrong inputs"),
+        ("ReadFirstRun", "has wrong inputs"),
         ("ReplaceCheckpoints", "checkpoint has shrunk"),
     ];
     let store_faults = store_faults.map(|(fault, text)| (fault, &[STORE] as &[&str], text));
@@ -256,6 +257,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
             "OverlapWriters" | "ShutDownAtOnce" => Case::of_maintenance(seed),
             "GiveUpWriters" => Case::of_single_writers(seed),
             "ForgetPlaces" | "UpdateBeyondLimit" => Case::of(full_queue::FIRST_SEED + seed),
+            "ReadFirstRun" => Case::of(crate::jobs::nightly::seed(seed)),
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             "LaunchUnasked" => Case::of(crate::lost_machines::seed(seed)),

@@ -90,6 +90,12 @@ fn workspaces_and_results_survive_full_lost_and_replaced_masters() {
 }
 
 #[test]
+fn schedule_reads_the_newest_run_of_another_through_failovers() {
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 4);
+    (0..seeds).for_each(|number| run(caprock_sim::jobs::nightly::seed(number)));
+}
+
+#[test]
 fn default_schedulers_survive_long_outages_of_masters() {
     let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 4);
     caprock_sim::outages::seeds()

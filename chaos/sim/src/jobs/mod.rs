@@ -6,6 +6,7 @@ mod contention;
 pub mod full_queue;
 mod gangs;
 mod maintenance;
+pub mod nightly;
 mod planning;
 pub mod projects;
 mod receipts;

@@ -54,6 +54,7 @@ impl Case {
                 case.add_fault(at, Fault::DamageChunk { member });
             }
         }
+        super::nightly::plan(&mut case);
         case
     }
 

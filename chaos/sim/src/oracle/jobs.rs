@@ -439,7 +439,10 @@ impl World {
             .core
             .jobs;
         let history = &self.oracles.jobs;
-        let stored: Vec<JobId> = jobs.list(true).iter().map(|job| job.id).collect();
+        let stored: Vec<JobId> = (jobs.list(true).iter())
+            .filter(|job| job.started_by.is_none())
+            .map(|job| job.id)
+            .collect();
         let mut expected = history.accepted.clone();
         expected.retain(|id, _| stored.contains(id) || !history.evictable.contains(id));
         if !stored.iter().eq(expected.keys()) {

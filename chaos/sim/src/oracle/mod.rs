@@ -14,6 +14,7 @@ mod health;
 mod jobs;
 mod launches;
 mod leaderships;
+mod nightly;
 mod offers;
 mod once;
 mod quota;

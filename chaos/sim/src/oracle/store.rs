@@ -23,8 +23,10 @@ use caprock_model::tree::TreeId;
 use caprock_registry::Registry;
 use caprock_store_core::{Key, charge};
 
+use super::nightly;
 use super::property::STORE;
 use crate::jobs::Request;
+use crate::jobs::nightly::PRODUCER;
 use crate::store::contents;
 use crate::world::World;
 
@@ -237,6 +239,15 @@ impl World {
 
     fn check_needs_of_jobs(&self, member: usize) -> Result<(), String> {
         let (registry, runner) = (&self.members[member].registry, &self.members[member].runner);
+        for run in runner
+            .iter()
+            .flat_map(|it| nightly::needed_runs(&it.core.jobs))
+        {
+            let is_read = run.summary.state == State::Succeeded;
+            if let Some(text) = check_results(&run, registry).err().filter(|_| is_read) {
+                return Err(format!("a schedule still needs an input: {text}"));
+            }
+        }
         let jobs = runner.as_ref().map(|it| details(&it.core.jobs));
         let jobs = jobs.unwrap_or_default();
         for (name, job) in &jobs {
@@ -250,7 +261,8 @@ impl World {
             if workspace.is_some_and(|id| trees::one(registry, &job.summary.user, id).is_none()) {
                 return Err(format!("the workspace of {name} has no record"));
             }
-            for input in job.spec.inputs.iter().filter_map(|it| jobs.get(it)) {
+            let inputs = job.spec.inputs.iter().filter(|it| *it != PRODUCER);
+            for input in inputs.filter_map(|it| jobs.get(it)) {
                 let checked = check_results(input, registry);
                 checked.map_err(|text| format!("{name} still needs an input: {text}"))?;
             }
@@ -291,8 +303,12 @@ impl World {
         inputs: &[(String, TreeId)],
     ) -> Result<(), String> {
         let runner = self.members[leader].runner.as_ref();
-        let jobs = details(&runner.ok_or("there is no runner")?.core.jobs);
+        let runner = &runner.ok_or("there is no runner")?.core.jobs;
         let own = JobTaskId::parse(task).ok_or("its ID is invalid")?;
+        let mut jobs = details(runner);
+        jobs.remove(PRODUCER);
+        let run = nightly::input_of(runner, JobId(own.job));
+        jobs.extend(run.map(|it| (PRODUCER.to_owned(), it)));
         let spec = self.planned_step(task).ok_or("its job is unknown")?;
         let mut expected = BTreeMap::new();
         for name in &spec.inputs {
