@@ -124,6 +124,7 @@ const CASES: &[Case] = &[
     Prints("caprock job retry sweep --index 5", "retrying task 5"),
     Prints("caprock job submit --name kept --user $ME --result out --command 'touch out' --wait \
             && caprock job status kept", "until"),
+    Prints("caprock job storage", "kept"),
     Fails("echo n | script -qec \"'$0' job clean kept\" /dev/null", "Continue?"),
     Prints("caprock job clean kept", "cleaned; released"),
     Prints("caprock job submit --name idle --user $ME --ports 1 --constraint rack==none \

@@ -30,6 +30,7 @@ const ROOTS: &[&str] = &[
     "Plan",
     "Instance",
     "ServiceSummary",
+    "Storage",
 ];
 
 /// The usual form of values that may also be written as text.

@@ -137,12 +137,25 @@ pub enum JobCommand {
     ///
     /// Otherwise they stay for the setting store-retention. It refuses a job whose results an
     /// unfinished job reads, and keeps a workspace that another job has used. For a schedule, it
-    /// cleans the finished runs. It asks for confirmation only on a terminal.
+    /// cleans the finished runs. For a running service, it releases the files of the versions that
+    /// no longer run, to which no rollback can then return. It asks for confirmation only on a
+    /// terminal.
     Clean {
         #[command(flatten)]
         target: ActionTarget,
         #[command(flatten)]
         confirmation: Confirmation,
+    },
+    /// Show what fills the store, by owner and by job
+    ///
+    /// It lists the workspaces and results of the jobs that you may see, beginning with the
+    /// largest. 'caprock job clean' releases them.
+    Storage {
+        /// Maximum number of jobs
+        #[arg(long, value_name = "N", default_value_t = 20)]
+        limit: usize,
+        #[command(flatten)]
+        query: QueryFlags,
     },
     /// Keep a batch job from starting tasks until it is released
     ///

@@ -20,6 +20,7 @@ mod scale;
 mod schema;
 pub mod script;
 mod status;
+mod storage;
 mod stored;
 mod submit;
 pub mod task_names;
@@ -133,6 +134,7 @@ fn dispatch(flags: &JobFlags) -> anyhow::Result<ExitCode> {
             target,
             confirmation,
         } => clean::run(target, confirmation.yes),
+        JobCommand::Storage { limit, query } => storage::run(*limit, query),
         JobCommand::History(target) => history::run(&target.job, &target.query),
         JobCommand::Scale {
             target,

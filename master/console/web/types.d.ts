@@ -356,6 +356,7 @@ interface JobVersion {
   state: string;
   changes: string[];
   failure?: string;
+  missing_files?: string;
 }
 interface StoredResult {
   index: number;

@@ -31,6 +31,7 @@ mod shelf;
 mod slots;
 mod store;
 mod upload;
+mod usage;
 
 pub use chores::start;
 pub use error::StoreError;

@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 from . import copying, uploads
 from .delivery import PROBLEM, Call, Clock, authorization, deliver, new_key
 from .errors import BadAnswer, CaprockError, JobFailed, Refused, Unreachable, WaitTimeout
-from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
+from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary, Storage
 from .masters import Masters
 from .results import (
     awaits_promotion,
@@ -362,6 +362,10 @@ class JobRequests:
         with answer.stream as file:
             written: Path = yield Work(lambda: copying.unpack(file, top, destination))
         return written
+
+    def storage(self, limit: int | None) -> Steps[Storage]:
+        query = "" if limit is None else f"?{_query(limit=limit)}"
+        return cast(Storage, (yield from self._send("GET", f"/job-storage{query}")))
 
     def set_secret(self, name: str, value: str | bytes) -> Steps[None]:
         body = value.encode() if isinstance(value, str) else value

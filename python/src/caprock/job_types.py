@@ -855,3 +855,13 @@ class VolumeSummary(TypedDict):
     """The name in the job file, or `*` for all volumes on an agent that was removed."""
     size_mb: float | None
     """The volume's size, or `None` if the agent was removed."""
+
+
+class Storage(TypedDict):
+    """The contents of the store, as far as the caller may see them."""
+
+    used_bytes: int
+    limit_bytes: int
+    owners: list[dict[str, Any]]
+    jobs: list[dict[str, Any]]
+    omitted_jobs: int

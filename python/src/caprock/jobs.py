@@ -6,7 +6,7 @@ from pathlib import Path
 
 from . import blocking, nonblocking, settings
 from .job_requests import Indexes, JobRef, JobRequests, LogPiece, Revision, Stream
-from .job_types import Duration, Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
+from .job_types import Duration, Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary, Storage
 from .masters import Addresses, Masters
 from .transport import File, Tls
 
@@ -193,8 +193,12 @@ class Jobs(_Blocking):
         return self._caller.run(self._requests.copy(job, path, Path(destination), index))
 
     def clean(self, job: JobRef, *, if_revision: Revision = None) -> int:
-        """Deletes the stored results and the workspace of a finished job."""
+        """Deletes the stored files of a finished job, or those of a service's old versions."""
         return self._caller.run(self._requests.act(job, "clean", None, if_revision))
+
+    def storage(self, *, limit: int | None = None) -> Storage:
+        """Returns what fills the store, by owner and by job. By default, it lists 100 jobs."""
+        return self._caller.run(self._requests.storage(limit))
 
     def cancel(
         self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None
@@ -359,6 +363,9 @@ class AsyncJobs(_Async):
 
     async def clean(self, job: JobRef, *, if_revision: Revision = None) -> int:
         return await self._caller.run(self._requests.act(job, "clean", None, if_revision))
+
+    async def storage(self, *, limit: int | None = None) -> Storage:
+        return await self._caller.run(self._requests.storage(limit))
 
     async def cancel(
         self, job: JobRef, *, index: Indexes | None = None, if_revision: Revision = None

@@ -171,7 +171,9 @@ impl Identity {
         let helper = json!({"name": "helper", "command": command, "env": {"OWNER": marker}});
         let kinds = [
             json!({"name": "plain"}),
-            json!({"name": FINISHED, "command": format!("echo {marker}")}),
+            json!({
+                "name": FINISHED, "command": format!("echo {marker} | tee out"), "results": ["out"],
+            }),
             json!({"name": "sidecars", "sidecars": [helper]}),
             json!({"name": "gang", "gang": true, "count": 2}),
             json!({"name": SCHEDULE, "schedule": "0 0 29 2 *", "overlap": true}),

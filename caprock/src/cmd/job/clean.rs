@@ -1,4 +1,5 @@
-//! `caprock job clean`: deletes what a finished job has in the store.
+//! `caprock job clean`: deletes what a finished job, or the old versions of a service, have in the
+//! store.
 
 use std::process::ExitCode;
 
@@ -14,7 +15,7 @@ use crate::output::{self, Format};
 
 pub fn run(target: &ActionTarget, yes: bool) -> anyhow::Result<ExitCode> {
     let action = format!(
-        "delete the stored results and the workspace of job {}",
+        "delete the stored files of job {} (of a running service, those of its old versions)",
         target.job
     );
     confirm_on_terminal(yes, &action)?;

@@ -15,8 +15,16 @@ use crate::output::{self, Row, first_paragraph};
 struct VersionRow(VersionSummary);
 
 impl Row for VersionRow {
-    const TITLES: &'static [&'static str] =
-        &["VERSION", "CREATED", "STATE", "CHANGES", "AUTHOR", "REASON"];
+    const TITLES: &'static [&'static str] = &[
+        "VERSION",
+        "CREATED",
+        "STATE",
+        "CHANGES",
+        "AUTHOR",
+        "REASON",
+        "NO ROLLBACK",
+    ];
+    const OPTIONAL_COLUMNS: usize = 1;
 
     fn cells(&self) -> Vec<String> {
         let Self(version) = self;
@@ -27,6 +35,7 @@ impl Row for VersionRow {
             version.changes.join(", "),
             version.author.clone().unwrap_or_default(),
             first_paragraph(&version.failure).to_owned(),
+            version.missing_files.clone().unwrap_or_default(),
         ]
     }
 }

@@ -1,7 +1,8 @@
 //! The JSON API behind `caprock job`.
 //!
 //! This file passes the work of a request to the runner. The handlers are in `read`, `logs`,
-//! `files`, `submit`, `change` and `tasks`, and the bodies are types of `caprock_jobs`.
+//! `files`, `storage`, `submit`, `change` and `tasks`, and the bodies are types of
+//! `caprock_jobs`.
 
 mod change;
 mod changes;
@@ -9,6 +10,7 @@ mod files;
 mod logs;
 mod oversized;
 mod read;
+mod storage;
 mod stored;
 mod submit;
 mod tasks;

@@ -64,7 +64,8 @@ pub(super) fn routes() -> Vec<Route> {
             .named("cancelTasks").to(Request::cancel_tasks),
         change(POST, "/jobs/{job}/retry", SUBMIT, "Run the failed tasks of a batch job again")
             .named("retryJob").to(Request::retry),
-        change(POST, "/jobs/{job}/clean", RUN, "Delete the stored files of a finished job")
+        change(POST, "/jobs/{job}/clean", RUN,
+            "Delete the stored files of a finished job, or of a service's old versions")
             .named("cleanJob").to(Request::clean),
         change(POST, "/jobs/{job}/hold", RUN, "Keep a batch job from starting tasks")
             .named("holdJob").to(Request::hold),
@@ -97,6 +98,9 @@ pub(super) fn routes() -> Vec<Route> {
             .named("getQueue").slot(Kind::JobRead).to(Request::queue),
         leader(PUT, "/job-queue", Jobs, Require(UpdateJobQueue), "Set the policy of the job queue")
             .named("setQueuePolicy").idempotent().to(Request::set_policy),
+        leader(GET, "/job-storage", Query, Filter(&[ViewTasks]),
+            "Workspaces and results in the store, by owner and job")
+            .named("getStorage").slot(Kind::Read).to(Request::storage),
         leader(GET, "/usage", Query, Filter(&[ViewTasks]),
             "Resource hours of jobs by day, team and user")
             .named("getUsage").slot(Kind::Read).to(usage::report),

@@ -26,11 +26,9 @@ pub(super) fn of(key: Key<'_>, aim: &Aim<'_>) -> Vec<Probe> {
         Key::Route("GET /services") => return services(aim),
         Key::Route("GET /services/{name}") => return instances(aim),
         Key::Route("GET /explain") => return explanations(aim),
-        Key::Route("GET /usage") => {
-            let paths = [
-                "/usage".to_owned(),
-                format!("/usage?team={}", aim.team.name),
-            ];
+        Key::Route(route @ ("GET /usage" | "GET /job-storage")) => {
+            let path = route.trim_start_matches("GET ");
+            let paths = [path.to_owned(), format!("{path}?team={}", aim.team.name)];
             return paths
                 .map(|path| named(Probe::list(Request::get(path))))
                 .into();

@@ -83,7 +83,11 @@ export function versionsTab(job) {
     },
     {
       title: "Action",
-      cell: (it) => canReturnTo(it) && button("Restore", () => rollBack(job, it.version), "small"),
+      kind: "wrap",
+      cell: (it) =>
+        it.missing_files
+          ? h("small", null, `No rollback: ${it.missing_files}`)
+          : canReturnTo(it) && button("Restore", () => rollBack(job, it.version), "small"),
     },
   ];
   return [
