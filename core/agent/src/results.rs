@@ -6,10 +6,11 @@
 //!
 //! A task waits for a full store without a limit, unless it is asked to stop: by its user, the job
 //! runner, a drain or an eviction. It then gives its results up after [`STOPPED_WAIT`] without
-//! progress. Time without a leader does not count, because nobody could receive the status.
+//! progress, or at the first obstacle after [`STOPPED_WAIT_MAX`].
+//! Time without a leader does not count, because nobody could receive the status.
 
 use caprock_model::exit::ExitReport;
-use caprock_model::job_task::Saving;
+use caprock_model::job_task::{Saving, Unsaved};
 use caprock_model::log_line::LogLine;
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::checkpoint;
@@ -26,6 +27,8 @@ use crate::task::Task;
 
 /// How long a task that was asked to stop waits for the store. It outlasts a failover.
 const STOPPED_WAIT: DurationMs = DurationMs::from_secs(30);
+/// This ends a saving that keeps beginning again. It is enough to upload the largest tree.
+const STOPPED_WAIT_MAX: DurationMs = DurationMs::from_secs(60 * 60);
 /// The least time between two reports of an obstacle, each of which is an entry in the log.
 const REPORT_INTERVAL: DurationMs = DurationMs::from_secs(60);
 
@@ -95,6 +98,8 @@ pub(crate) struct Progress {
     owner: (FrameworkId, ExecutorId, TaskId),
     /// Since when every attempt has failed although the agent has a leader.
     blocked_since: Option<Millis>,
+    /// Since when the agent has had a leader without interruption.
+    attached_since: Millis,
     /// The message of the last status about the saving.
     reported: Option<String>,
     /// No further obstacle is reported before this time.
@@ -167,6 +172,7 @@ impl Agent {
         let progress = Progress {
             owner: (framework.clone(), executor.clone(), id.clone()),
             blocked_since: None,
+            attached_since: self.now,
             reported: None,
             quiet_until: self.now,
         };
@@ -224,6 +230,11 @@ impl Agent {
         };
         let since = progress.blocked_since.unwrap_or(now);
         progress.blocked_since = (is_attached && obstacle.is_some()).then_some(since);
+        if !is_attached {
+            progress.attached_since = now;
+        }
+        let has_waited = now.since(since) >= STOPPED_WAIT
+            || now.since(progress.attached_since) >= STOPPED_WAIT_MAX;
         let is_due = obstacle.is_none() || (is_attached && progress.quiet_until <= now);
         let message = Some(Saving { obstacle }.to_string());
         let is_news = is_due && progress.reported != message;
@@ -237,7 +248,7 @@ impl Agent {
         let Some(task) = self.frameworks.get(&framework).and_then(|it| it.task(&id)) else {
             return;
         };
-        let is_over = task.results.is_stopped && is_attached && now.since(since) >= STOPPED_WAIT;
+        let is_over = task.results.is_stopped && is_attached && has_waited;
         // No task may report STAGING, and one that has exited has been running.
         let state = match task.state {
             TaskState::TaskKilling => TaskState::TaskKilling,
@@ -246,7 +257,7 @@ impl Agent {
         match obstacle {
             Some(obstacle) if is_over => {
                 self.emit(Effect::StopSaving(container.clone()));
-                let problem = format!("it was stopped before its results were stored: {obstacle}");
+                let problem = Unsaved::Stopped(obstacle).to_string();
                 self.release_status(container, Some((TaskState::TaskKilled, problem)));
             }
             _ if is_news => {
@@ -269,7 +280,7 @@ impl Agent {
                 let paths = missing.join("', '");
                 format!("it has left no result at '{paths}' in its sandbox")
             }
-            SaveOutcome::Failed(cause) => format!("its results cannot be stored: {cause}"),
+            SaveOutcome::Failed(cause) => Unsaved::Refused(&cause).to_string(),
         };
         self.release_status(container, Some((TaskState::TaskFailed, problem)));
     }

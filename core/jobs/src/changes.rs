@@ -31,6 +31,12 @@ pub enum Change {
     },
     /// This many tasks have exited that were stopped on purpose.
     Stopped { tasks: usize, cause: Cause },
+    /// This many tasks have exited whose results are only in their sandboxes.
+    Unsaved {
+        tasks: usize,
+        /// The ID of the first of them, why its results were not stored, and how to get them.
+        first: (String, String),
+    },
     /// This many runs lost their tasks to another job or to the owner of revocable resources, or
     /// else because their gang was stopped.
     Evicted {

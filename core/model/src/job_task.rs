@@ -32,7 +32,7 @@ pub use inputs::{INDEX_LINKS, INPUTS_DIRECTORY, InputLinks, Inputs, Tally};
 pub use labels::{JobTask, StartOrder, is_confidential_label, stop_delay};
 pub use pseudo_secrets::{PseudoSecret, Setting, is_free_of_secrets};
 pub use signals::Signals;
-pub use transfers::{Saving, Transfers};
+pub use transfers::{Saving, Transfers, Unsaved};
 
 #[cfg(test)]
 mod tests;

@@ -184,6 +184,15 @@ fn kill_ends_a_wait_but_not_an_upload() {
 }
 
 #[test]
+fn kill_ends_a_saving_that_keeps_beginning_again() {
+    let mut job = Job::exited(0);
+    job.kill();
+    let mut round = || states(&[job.wait(25, Some(FULL)), job.wait(5, None)].concat());
+    let rounds = (0..200).position(|_| round().contains(&TaskState::TaskKilled));
+    assert_eq!(rounds, Some(120));
+}
+
+#[test]
 fn drain_saves_results_and_waits_only_so_long_for_a_full_store() {
     for is_running in [true, false] {
         let mut job = Job::running();

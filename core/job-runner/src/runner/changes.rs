@@ -19,6 +19,8 @@ pub(super) struct Changes {
     /// The numbers of tasks, by job and by the other fields of [`Change::Evicted`].
     evictions: BTreeMap<(JobId, String, Option<JobId>, bool), usize>,
     stops: BTreeMap<(JobId, Cause), usize>,
+    /// By job, the fields of [`Change::Unsaved`].
+    unsaved: BTreeMap<JobId, (usize, (String, String))>,
     /// The failed jobs and the completed deployments.
     results: Vec<(JobId, Change)>,
 }
@@ -40,6 +42,11 @@ impl Changes {
         if let Some(cause) = stop {
             *self.stops.entry((id, cause)).or_default() += 1;
         }
+    }
+
+    pub fn unsaved(&mut self, id: JobId, task: &str, text: String) {
+        let first = || (0, (task.to_owned(), text));
+        self.unsaved.entry(id).or_insert_with(first).0 += 1;
     }
 
     pub fn deployed(&mut self, id: JobId, version: u32) {
@@ -69,6 +76,8 @@ impl Changes {
         }
         let stops = take(&mut self.stops).into_iter();
         all.extend(stops.map(|((id, cause), tasks)| (id, Change::Stopped { tasks, cause })));
+        let unsaved = take(&mut self.unsaved).into_iter();
+        all.extend(unsaved.map(|(id, (tasks, first))| (id, Change::Unsaved { tasks, first })));
         for key in changed.range(Key::Job(JobId::MIN)..=Key::Job(JobId::MAX)) {
             if let Key::Job(id) = key
                 && let Some(change) = jobs.get(id).and_then(|job| self.note_version(job))

@@ -13,3 +13,4 @@ pub(super) mod phases;
 mod rank_zero;
 pub(super) mod reconcile;
 mod status;
+mod unsaved;

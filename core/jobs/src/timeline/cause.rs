@@ -1,6 +1,7 @@
 //! Why an attempt has ended: the closed set of reasons, and what a terminal status says about it.
 
 use caprock_model::exit::{ExitReport, Intervention};
+use caprock_model::job_task::Unsaved;
 use caprock_model::sizes::{SHORT_TEXT_BYTES, truncated};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
@@ -196,11 +197,18 @@ impl Cause {
 pub fn describe(status: &TaskStatus) -> String {
     let text = status.message().split("\n\n").next().unwrap_or_default();
     let text = truncated(text, SHORT_TEXT_BYTES).into_owned();
-    match status.reason.map(|_| status.reason()) {
+    let text = match status.reason.map(|_| status.reason()) {
         Some(Reason::MaxCompletionTimeReached) => EXCEEDED.to_owned(),
         _ if status.healthy == Some(false) => format!("it was unhealthy: {text}"),
         Some(reason) if text.is_empty() => reason.as_str_name().to_owned(),
         _ => text,
+    };
+    match Unsaved::find(status.message()).filter(|_| Unsaved::find(&text).is_none()) {
+        Some(unsaved) => {
+            let unsaved = unsaved.to_string();
+            format!("{text}; {}", truncated(&unsaved, SHORT_TEXT_BYTES))
+        }
+        None => text,
     }
 }
 

@@ -11,6 +11,8 @@ use crate::tree::TreeId;
 /// No real variable has an equals sign in its name.
 const VARIABLE: &str = "caprock:transfers=";
 const SAVING: &str = "saving its results";
+const STOPPED: &str = "it was stopped before its results were stored: ";
+const REFUSED: &str = "its results cannot be stored: ";
 
 /// The files that a task gets before its command starts, and those that it leaves. They travel in
 /// a variable of the main task's command, which the agent removes.
@@ -88,6 +90,33 @@ impl fmt::Display for Saving<'_> {
     }
 }
 
+/// The last part of the message of a terminal status, if the task's results are only in its sandbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unsaved<'a> {
+    /// The task was asked to stop while its results waited for this obstacle.
+    Stopped(&'a str),
+    /// Another attempt to store them would fail for the same cause.
+    Refused(&'a str),
+}
+
+impl<'a> Unsaved<'a> {
+    /// Finds it in a message.
+    pub fn find(message: &'a str) -> Option<Self> {
+        let after = |words: &str| message.split_once(words).map(|(_, rest)| rest);
+        let stopped = after(STOPPED).map(Self::Stopped);
+        stopped.or_else(|| after(REFUSED).map(Self::Refused))
+    }
+}
+
+impl fmt::Display for Unsaved<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stopped(obstacle) => write!(f, "{STOPPED}{obstacle}"),
+            Self::Refused(cause) => write!(f, "{REFUSED}{cause}"),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,5 +137,8 @@ mod tests {
             assert_eq!(Saving::parse(&saving.to_string()), Some(saving));
         }
         assert_eq!(Saving::parse("saving its results twice"), None);
+        for unsaved in [Unsaved::Stopped("full"), Unsaved::Refused("too large")] {
+            assert_eq!(Unsaved::find(&format!("killed; {unsaved}")), Some(unsaved));
+        }
     }
 }

@@ -75,6 +75,19 @@ fn describe(id: JobId, name: &str, change: &Change) -> Notice {
             // Stops have their own history, so that a large update does not evict other events.
             notice.with("requested_by", by).stored_as("stop")
         }
+        Change::Unsaved {
+            tasks,
+            first: (task, cause),
+        } => {
+            let others = match tasks - 1 {
+                0 => String::new(),
+                others => format!(" (like {others} more)"),
+            };
+            let message = format!("job {id} ({name}) lacks the results of {task}{others}: {cause}");
+            let notice = Notice::new("job", "results_not_stored", message).with("tasks", tasks);
+            let notice = notice.with("cause", cause).severity(Severity::Warning);
+            notice.stored_as("stop")
+        }
         Change::Failed { cause, reason } => {
             let message = format!("job {id} ({name}) failed: {cause}");
             let notice = Notice::new("job", "failed", message);

@@ -8,6 +8,7 @@ use caprock_jobs::spec::{Spec, prologue};
 use caprock_jobs::timeline::{self, Cause, EndReason, Ended};
 use caprock_jobs::{Index, JobId};
 use caprock_model::exit::{Consumption, ExitReport};
+use caprock_model::job_task::Unsaved;
 use caprock_model::{DurationMs, Millis, Resources, marks};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
@@ -43,6 +44,8 @@ pub(crate) struct End {
     pub times: Option<(Millis, DurationMs)>,
     /// Whether a user has given the task up, to start it again.
     pub is_retried: bool,
+    /// Why its results were not stored. It is kept apart, because other causes replace `message`.
+    pub unsaved: Option<String>,
 }
 
 impl End {
@@ -66,6 +69,7 @@ impl End {
         exit.used.ran_ms = None;
         Self {
             state,
+            unsaved: Unsaved::find(&message).map(|it| it.to_string()),
             message: cause.describe_stop().unwrap_or(message),
             cause,
             exit,
@@ -174,7 +178,7 @@ impl Job {
         Some(End {
             message: cause.describe_stop().unwrap_or_else(|| LOST.to_owned()),
             cause,
-            ..*end
+            ..end.clone()
         })
     }
 
@@ -185,7 +189,7 @@ impl Job {
         Some(End {
             cause: EndReason::LaunchFailure.into(),
             message: format!("{}, {meaning}", end.message),
-            ..*end
+            ..end.clone()
         })
     }
 }
@@ -384,7 +388,11 @@ impl Jobs {
         let spec = Arc::clone(&job.spec);
         let awaits_rank_0 = job.deciding_task().is_some();
         let of_peers = failures_of_peers(job, index);
-        let stop = self.jobs[&id].record_attempt(index, end.attempt(now, task));
+        let mut attempt = end.attempt(now, task);
+        if let Some(unsaved) = &end.unsaved {
+            self.report_unsaved(id, &mut attempt, unsaved);
+        }
+        let stop = self.jobs[&id].record_attempt(index, attempt);
         self.changes.task_ended(id, stop);
         let run = &mut self.jobs[(id, index)];
         run.ended = run.ended.max(task.number);

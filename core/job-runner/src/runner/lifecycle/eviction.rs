@@ -132,7 +132,7 @@ impl JobTable {
             state,
             cause: eviction.into(),
             message,
-            ..*end
+            ..end.clone()
         })
     }
 }

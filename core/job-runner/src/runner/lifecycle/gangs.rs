@@ -65,7 +65,7 @@ impl Job {
             state: TaskState::TaskLost,
             cause: EndReason::Gang.into(),
             message: format!("{cause} ({})", end.message),
-            ..*end
+            ..end.clone()
         })
     }
 }

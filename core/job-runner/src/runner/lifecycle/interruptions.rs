@@ -54,7 +54,7 @@ impl Job {
         Some(End {
             message,
             cause: end.cause.clone(),
-            ..*end
+            ..end.clone()
         })
     }
 

@@ -60,7 +60,7 @@ impl Job {
             state: TaskState::TaskFailed,
             cause: EndReason::TimeLimit.into(),
             message: EXCEEDED.to_owned(),
-            ..*end
+            ..end.clone()
         })
     }
 }

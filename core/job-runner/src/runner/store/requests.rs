@@ -76,7 +76,7 @@ impl Store {
             state: TaskState::TaskFailed,
             cause: EndReason::Exit.into(),
             message: "the command has succeeded, but the masters do not have its results".into(),
-            ..*end
+            ..end.clone()
         })
     }
 }

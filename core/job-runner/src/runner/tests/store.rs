@@ -2,6 +2,7 @@
 
 mod retention;
 mod spare;
+mod unsaved;
 
 use caprock_jobs::api::{Amendment, Precondition};
 use caprock_jobs::record::Key;
