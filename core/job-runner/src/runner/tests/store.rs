@@ -1,6 +1,8 @@
 //! Workspaces, results and inputs: what a task gets, and how long the records stay.
 
+mod paths;
 mod retention;
+mod schedules;
 mod spare;
 mod unsaved;
 
