@@ -4,13 +4,14 @@
 //! `caprock-jobs`, which cannot read files.
 //!
 //! Reading order: this file; `yaml` and `literals` (the syntax); `variables`, `values` and
-//! `filling` (variables); `doubts` (misleading YAML); `ports` (a warning); `foreign` (files of
+//! `filling` (variables); `doubts` (misleading YAML); `lines`; `ports` (a warning); `foreign` (files of
 //! other systems); `schema`. [`sbatch`] reads the options in a Slurm script, the other way to
 //! define a job.
 
 mod doubts;
 mod filling;
 mod foreign;
+mod lines;
 mod literals;
 mod ports;
 pub mod sbatch;
@@ -174,17 +175,22 @@ fn entries(text: &str, variables: Variables<'_>) -> Result<Vec<(usize, Option<Fo
 fn parse_jobs(text: &str, user: &str, variables: Variables<'_>) -> anyhow::Result<Vec<Spec>> {
     let mut specs = Vec::new();
     let mut bare = yaml::bare_fields(text).into_iter();
-    for (begins, found) in entries(text, variables)? {
+    let mut entries = entries(text, variables)?.into_iter().peekable();
+    while let Some((begins, found)) = entries.next() {
+        let ends = entries
+            .peek()
+            .map_or(usize::MAX, |next| next.0.max(begins + 1));
+        let line_of = |field: &str| lines::line_of(text, begins..ends, field);
         let bare = bare.next().unwrap_or_default();
         let Some(Found { mut spec, unknown }) = found else {
             continue;
         };
         if let Some(field) = unknown.first() {
-            bail!(":{}: {}", line_of(text, begins, field), say_unknown(field));
+            bail!(":{}: {}", line_of(field), say_unknown(field));
         }
         // Otherwise these fields would silently make a batch job that runs once.
         if bare.schedule {
-            let line = line_of(text, begins, "schedule");
+            let line = line_of("schedule");
             bail!(":{line}: schedule: it is empty: write a cron expression, or remove the line");
         }
         if bare.service {
@@ -194,7 +200,7 @@ fn parse_jobs(text: &str, user: &str, variables: Variables<'_>) -> anyhow::Resul
             user.clone_into(&mut spec.user);
         }
         if let Err(problem) = check(&spec) {
-            bail!(":{}: {problem}", line_of(text, begins, problem.field));
+            bail!(":{}: {problem}", line_of(problem.field));
         }
         specs.push(spec);
     }
@@ -218,22 +224,6 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
         caprock_jobs::check(spec)
     };
     checked.map_err(|problem| ports::add_hint(spec, problem))
-}
-
-/// Finds a field such as `service.health.http` in the job that starts at line `begins`.
-fn line_of(text: &str, begins: usize, field: &str) -> usize {
-    let name = field.rsplit('.').next().unwrap_or(field);
-    let lines = text.lines().enumerate().skip(begins.saturating_sub(1));
-    let is_it = |line: &str| {
-        let line = line.trim_start().trim_start_matches(['-', '{', ' ']);
-        let line = line.trim_start_matches(['"', '\'']);
-        let rest = line.strip_prefix(name).unwrap_or_default();
-        rest.trim_start_matches(['"', '\''])
-            .trim_start()
-            .starts_with(':')
-    };
-    let mut lines = lines.filter(|(_, line)| is_it(line));
-    lines.next().map_or(begins, |(index, _)| index + 1)
 }
 
 #[cfg(test)]
@@ -402,6 +392,11 @@ mod tests {
         assert_eq!(job("# é\ncommand: yes # comment").command, "yes");
         assert_eq!(job("command: [ls, 010, no]").command, "ls 010 no");
         assert_eq!(job("command: true\nafter: 17").after, ["17"]);
+        assert_eq!(job("command: true\ninputs: 17").inputs, ["17"]);
+        assert_eq!(
+            job("command: x\ninputs: [17, no, 007]").inputs,
+            ["17", "no", "007"]
+        );
         let second = parse("name: a\ncommand: on\n---\nname: b\ncommand: yes\n", "me").unwrap();
         assert_eq!(second[1].command, "yes");
     }

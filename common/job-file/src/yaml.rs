@@ -22,9 +22,11 @@ pub struct Mistake {
 /// Parses one job, a list of jobs, or documents separated by `---`. Returns each job with its first
 /// line.
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<(usize, T)>, Mistake> {
-    // Ignore parse errors here, because the pass that parses typed jobs reports them.
-    let quoted = literals::quote(text, &documents(text).unwrap_or_default());
-    let jobs: Vec<Spanned<T>> = documents(&quoted).map_err(|error| explain(text, &error))?;
+    let untyped = documents::<literals::Untyped>(text);
+    let quoted = literals::quote(text, untyped.as_deref().unwrap_or_default());
+    // If the first pass has failed, the second may only stumble over a value that lacks its quotes.
+    let jobs = documents(&quoted).map_err(|error| untyped.err().unwrap_or(error));
+    let jobs: Vec<Spanned<T>> = jobs.map_err(|error| explain(text, &error))?;
     Ok(jobs
         .into_iter()
         .map(|job| (line(&job), job.value))
