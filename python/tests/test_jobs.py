@@ -54,6 +54,10 @@ def test_batch_jobs_succeed_fail_and_time_out(cluster: Cluster) -> None:
         assert jobs.cancel("huge") == third
         assert first in [job["id"] for job in jobs.summaries(finished=True)]
         jobs.delete_secret("python/word")
+        made = jobs.submit({"name": "make", "command": "touch out", "results": ["out"]})
+        reader: Job = {"name": "read", "command": "test -e inputs/make/out"}
+        (status,) = jobs.deploy({**reader, "after": [first], "inputs": made}, timeout_seconds=60)
+        assert [it["job"] for it in status["inputs"]] == made
         with pytest.raises(Refused, match="number of CPUs"):
             jobs.submit({"name": "wrong", "command": "true", "cpus": "many"})
         with pytest.raises(CaprockError, match="invalid name"):

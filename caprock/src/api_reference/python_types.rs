@@ -13,6 +13,7 @@ A job has the fields of a job file. Responses of a newer cluster may have more f
 # ruff: noqa: E501
 # fmt: off
 
+from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypedDict
 
 # A number with a unit, such as "90s" or "1h30m".
@@ -133,7 +134,11 @@ impl<'a> Module<'a> {
             (Some("number"), _) => "float".to_owned(),
             (Some("boolean"), _) => "bool".to_owned(),
             (Some("null"), _) => "None".to_owned(),
-            (Some("array"), _) => format!("list[{}]", inner("items")),
+            (Some("array"), _) => match inner("items").as_str() {
+                // A list of this union would take neither a list of names nor one of IDs.
+                "str | int" => "Sequence[str | int]".to_owned(),
+                items => format!("list[{items}]"),
+            },
             (Some("object"), _) => format!("dict[str, {}]", inner("additionalProperties")),
             _ => "Any".to_owned(),
         }

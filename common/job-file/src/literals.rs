@@ -17,6 +17,7 @@ use crate::yaml;
 pub(super) struct Untyped {
     command: Option<Spanned<Node>>,
     after: Option<Spanned<Node>>,
+    inputs: Option<Spanned<Node>>,
     fetch: Option<Spanned<Node>>,
     env: Option<Node>,
     args: Option<Node>,
@@ -71,11 +72,13 @@ impl Untyped {
 
     /// Returns the places in the file that need quotes.
     fn literals<'a>(&'a self, text: &'a str) -> impl Iterator<Item = Range<usize>> + 'a {
-        let fields = [&self.command, &self.after, &self.fetch]
+        let fields = [&self.command, &self.after, &self.inputs, &self.fetch]
             .into_iter()
             .flatten();
         let fields = fields.filter(|it| matches!(it.value, Node::Literal(_)));
         let lists = (self.args.iter().chain(&self.values)).chain(self.of_sidecars("args"));
+        let jobs = self.after.iter().chain(&self.inputs);
+        let lists = lists.chain(jobs.map(|it| &it.value));
         let variables = self
             .variables()
             .chain(lists.flat_map(Node::elements))

@@ -39,7 +39,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::ids::Index;
 pub use count::Omitted;
 use fields::{
-    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text, Words,
+    Command, Cpus, Form, JobList, List, NameOrNumber, Number, Pairs, Section, ShortList, Text,
+    Words,
 };
 pub use fields::{Megabytes, Span};
 pub use file::{Contents, File, FileMode};
@@ -134,7 +135,7 @@ pub struct Spec {
     pub lost_after: Option<Span>,
     /// Jobs that must succeed first, and services that must be ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[serde(with = "List::<String>")]
+    #[serde(with = "JobList")]
     pub after: Vec<String>,
     /// A cron expression, such as `0 3 * * *`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -269,8 +270,8 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
     pub results: Vec<String>,
     /// Jobs that must succeed first, and whose `results` are unpacked into `inputs/JOB`. Each task
-    /// of an array has a subdirectory there, named after its index.
-    #[serde(default, skip_serializing_if = "is_default", with = "List::<String>")]
+    /// has a subdirectory there, named after its index. A schedule means its newest run.
+    #[serde(default, skip_serializing_if = "is_default", with = "JobList")]
     pub inputs: Vec<String>,
     /// Runs one task for each of these values, which it finds in `$CAPROCK_JOB_VALUE` exactly as it
     /// is written. It sets `count`, and `array` may give the tasks their indexes. The HTTP API

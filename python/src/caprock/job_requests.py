@@ -412,7 +412,7 @@ class JobRequests:
         if team is None and any(not job.get("user") and not job.get("team") for job in jobs):
             team = yield from self._usual_team()
         complete = []
-        for job in map(_with_text_values, jobs):
+        for job in map(_with_text_ids, map(_with_text_values, jobs)):
             if job.get("user") or job.get("team", team) != DEFAULT_TEAM:
                 complete.append(job)
                 continue
@@ -571,6 +571,16 @@ def _with_text_values(job: Job) -> Job:
         **job,
         "values": [json.dumps(it) if isinstance(it, (int, float)) else it for it in values],
     }
+
+
+def _with_text_ids(job: Job) -> Job:
+    """Writes the IDs in `after` and `inputs` as text, which masters of 0.9.0 need."""
+    fields: dict[str, Any] = dict(job)
+    for name in ("after", "inputs"):
+        if isinstance(jobs := fields.get(name), (int, list, tuple)):
+            listed = [jobs] if isinstance(jobs, int) else jobs
+            fields[name] = [str(it) if isinstance(it, int) else it for it in listed]
+    return cast("Job", fields)
 
 
 def _text(indexes: Indexes) -> str:

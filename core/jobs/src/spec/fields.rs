@@ -11,6 +11,6 @@ pub use amounts::Megabytes;
 pub use duration::Span;
 pub use forms::Either;
 pub(crate) use forms::{
-    Command, Cpus, Form, List, NameOrNumber, Number, Pairs, Section, ShortList, Text, Words,
-    or_text,
+    Command, Cpus, Form, JobList, List, NameOrNumber, Number, Pairs, Section, ShortList, Text,
+    Words, or_text,
 };

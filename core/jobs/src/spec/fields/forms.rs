@@ -128,6 +128,14 @@ schema!(Words, Vec<String>, None, |_| json_schema!({
     "minItems": 1,
 }));
 
+/// A list of names or IDs of jobs, or one of them.
+pub(crate) struct JobList;
+parser!(JobList, Vec<String>, words::jobs);
+schema!(JobList, Vec<String>, None, |generator| {
+    let list = generator.subschema_for::<Vec<Either<String, u64>>>();
+    or_shorthand(&list, generator.subschema_for::<Either<String, u64>>())
+});
+
 /// A [`List`] of maps, each of which may also be written as text.
 pub(crate) type ShortList<T> = List<T, Either<String, T>>;
 

@@ -1,4 +1,4 @@
-//! Parses a list of texts that may be written as numbers or booleans.
+//! Parses lists of texts that may be written as numbers or booleans.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,6 +8,38 @@ use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Visitor};
 /// Deserializes the list. A job file has quoted each element whose spelling would get lost.
 pub(crate) fn list<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<[String]>, D::Error> {
     deserializer.deserialize_any(ListVisitor)
+}
+
+/// Deserializes names or IDs of jobs. An ID is a number in every response.
+pub(crate) fn jobs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    deserializer.deserialize_any(JobsVisitor)
+}
+
+struct JobsVisitor;
+
+impl<'de> Visitor<'de> for JobsVisitor {
+    type Value = Vec<String>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a job, or a list such as [first, second]")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<Self::Value, E> {
+        Ok(Vec::new())
+    }
+
+    fn visit_u64<E: Error>(self, id: u64) -> Result<Self::Value, E> {
+        Ok(vec![id.to_string()])
+    }
+
+    fn visit_str<E: Error>(self, name: &str) -> Result<Self::Value, E> {
+        Ok(vec![name.to_owned()])
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+        let words = std::iter::from_fn(|| list.next_element::<Word>().transpose());
+        words.map(|word| Ok(word?.0)).collect()
+    }
 }
 
 struct ListVisitor;
