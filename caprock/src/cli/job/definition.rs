@@ -53,8 +53,8 @@ pub struct FieldFlags {
     /// Container image to run it in, such as debian:13
     #[arg(long)]
     pub image: Option<String>,
-    /// Directory to upload and unpack where each task starts, without the files that .gitignore and
-    /// .caprockignore name
+    /// Directory to upload and unpack where each task starts, without the files that Git ignores
+    /// or .caprockignore names
     #[arg(long, value_name = "DIRECTORY")]
     pub workspace: Option<String>,
     /// File or directory of the sandbox to store when a task exits; repeatable
@@ -101,6 +101,9 @@ pub struct FieldFlags {
     )]
     #[arg(allow_hyphen_values = true)]
     pub values: Vec<String>,
+    /// Run one task for each line of this file that is not blank (- is standard input)
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["count", "values"])]
+    pub values_file: Option<PathBuf>,
     /// Start no further task once this many have failed
     #[arg(long, value_name = "N")]
     pub max_failures: Option<u32>,

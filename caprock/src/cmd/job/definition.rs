@@ -1,6 +1,8 @@
 //! The jobs that `caprock job submit` and `plan` send: files with their variables, scripts, and
 //! flags.
 
+mod values;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -30,6 +32,15 @@ fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<(Vec<Spec>, Credentia
         script.is_some() || flags.fields.typed.export.is_none(),
         "--export applies only to scripts: pass --env NAME=VALUE"
     );
+    // The words after a script are its arguments.
+    let count = if script.is_some() { 1 } else { usize::MAX };
+    let paths = flags.files.iter().take(count).chain(&flags.variable_files);
+    let paths = paths.chain(&flags.fields.typed.environment_files);
+    let paths = paths.chain(&flags.fields.typed.values_file);
+    ensure!(
+        paths.filter(|path| path.as_os_str() == "-").count() < 2,
+        "standard input can be read only once: pass the other file by its name"
+    );
     if flags.files.is_empty() {
         ensure!(
             flags.variables.is_empty() && flags.variable_files.is_empty(),
@@ -48,12 +59,6 @@ fn read_sources(flags: &DefinitionFlags) -> anyhow::Result<(Vec<Spec>, Credentia
         user.clone_into(&mut spec.user);
         return Ok((vec![spec], credentials));
     }
-    let paths = flags.files.iter().chain(&flags.variable_files);
-    let paths = paths.chain(&flags.fields.typed.environment_files);
-    ensure!(
-        paths.filter(|path| path.as_os_str() == "-").count() < 2,
-        "standard input can be read only once: pass the other file by its name"
-    );
     let settings = Settings::read(&flags.variable_files, &flags.variables)?;
     let Parsed {
         mut specs,
@@ -113,16 +118,13 @@ fn apply(flags: &FieldFlags, spec: &mut Spec) -> anyhow::Result<()> {
     if let Some(warning) = flags.ports.and_then(file::ports_warning) {
         eprintln!("warning: --ports: {warning}");
     }
-    if !flags.values.is_empty() {
-        ensure!(
-            flags.values != [""],
-            "--values: the list is empty: add a value"
-        );
+    let values = values::read(flags)?;
+    if !values.is_empty() {
         // A definition that was read from the cluster has the count of its own values.
         if !spec.values.is_empty() {
             spec.count = 1;
         }
-        spec.values = flags.values.as_slice().into();
+        spec.values = values.into();
     }
     if let Some(count) = flags.count {
         ensure!(

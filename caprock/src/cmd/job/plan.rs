@@ -64,6 +64,7 @@ fn describe(dry_run: &DryRun) -> Vec<String> {
     };
     let mut lines = vec![format!("{name}: {action}{kind}")];
     lines.extend(dry_run.changes.iter().flat_map(change));
+    lines.extend(dry_run.inputs.iter().map(|it| format!("  reads {it}")));
     for (verb, agents) in [("starts", &dry_run.starts), ("stops", &dry_run.stops)] {
         lines.extend((!agents.is_empty()).then(|| format!("  {verb} {}", tasks_on(agents))));
     }
@@ -112,7 +113,7 @@ fn change(
         .collect()
 }
 
-fn tasks(count: usize) -> String {
+pub fn tasks(count: usize) -> String {
     format!("{count} task{}", if count == 1 { "" } else { "s" })
 }
 

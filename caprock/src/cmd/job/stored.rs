@@ -18,7 +18,12 @@ pub(super) fn facts(detail: &Detail) -> Vec<Fact> {
             .iter()
             .map(|it| Fact::new("commit", &format!("{it}{changes}"))),
     );
-    for (name, values) in [("inputs", &spec.inputs), ("results", &spec.results)] {
+    let mut inputs = Vec::from_iter(detail.inputs.iter().map(ToString::to_string));
+    // A leader of the previous release does not name the jobs.
+    if inputs.is_empty() {
+        inputs.clone_from(&spec.inputs);
+    }
+    for (name, values) in [("inputs", &inputs), ("results", &spec.results)] {
         facts.extend((!values.is_empty()).then(|| Fact::new(name, &values.join(", "))));
     }
     facts.extend(stored(detail).map(|text| Fact::new("stored", &text)));

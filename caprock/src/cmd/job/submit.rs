@@ -7,6 +7,7 @@ use anyhow::bail;
 use caprock_jobs::api::Submitted;
 use caprock_jobs::spec::Awaited;
 use caprock_jobs::spec::slurm::PARTITION_VARIABLE;
+use caprock_jobs::view::State;
 use caprock_jobs::{JobId, Spec};
 use caprock_model::team;
 use http::Method;
@@ -70,11 +71,19 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
             for (id, spec) in ids.iter().zip(&specs) {
                 let name = team::qualify(&spec.name, owner::team_of(spec, current));
                 output::write_out(format!("job {id} ({name})\n").as_bytes())?;
-                // A schedule that waits for other jobs has no times yet, or still its old ones.
-                if spec.schedule.is_some() && spec.awaited().next().is_none() {
+                if spec.schedule.is_some() && spec.after.is_empty() {
                     report_next_runs(&client, *id)?;
                 }
             }
+        }
+    }
+    // It shows a mistyped array or list. It goes to stderr because scripts parse stdout.
+    for (id, spec) in ids.iter().zip(&specs) {
+        if spec.service.is_none() && (spec.is_array() || spec.gang) {
+            let name = team::qualify(&spec.name, owner::team_of(spec, current));
+            let tasks = plan::tasks(spec.task_count() as usize);
+            let each = spec.schedule.as_ref().map_or("", |_| " in each run");
+            eprintln!("job {id} ({name}): {tasks}{each}");
         }
     }
     for change in &count_changes {
@@ -120,7 +129,9 @@ fn check_wait_can_end(specs: &[Spec]) -> anyhow::Result<()> {
 /// Shows how the cron expression was understood. It goes to stderr because scripts parse stdout.
 fn report_next_runs(client: &Client, id: JobId) -> anyhow::Result<()> {
     // The job is submitted at this point, so a failed query must not fail the command.
-    match block_on(client.detail(&id.to_string()))?.map(|detail| detail.schedule) {
+    let detail = block_on(client.detail(&id.to_string()))?;
+    // A schedule that waits for an input has no times yet.
+    match detail.map(|it| it.schedule.filter(|_| it.summary.state != State::Blocked)) {
         Ok(Some(schedule)) if schedule.paused => {
             eprintln!("the schedule is paused: 'caprock job resume {id}' resumes it");
         }

@@ -25,6 +25,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("array", "3-5", ""), ("command", "other", ""), ("var", "v=2", ""), ("var-file", "values", ""),
     ("env-file", "dotenv", ""), ("workspace", ".", ""), ("result", "out", ""),
     ("input-from", "b", ""), ("values", "x,y", ""), ("max-failures", "2", ""),
+    ("values-file", "lines", ""),
 ];
 
 const BATCH: &str = "name: a\ncommand: x\n";
@@ -43,6 +44,7 @@ service: {parallel: 2, keep_count: true, health: {http: /, interval: 3s}}"),
     ("values", "v: 3"),
     ("dotenv", "export A='a b'\nB=$PATH\nD=file"),
     ("empty", "\n"),
+    ("lines", "\u{feff}a, b.csv\r\n\r\n 0.10 \r-1\n#2"),
 ];
 
 struct Files {
@@ -161,6 +163,18 @@ fn env_file_overrides_the_job_file_and_is_overridden_by_env() {
 }
 
 #[test]
+fn values_come_from_the_lines_of_a_file_and_not_of_a_flag() {
+    let jobs = Files::new().jobs("submit batch --values-file lines");
+    assert_eq!(*jobs.unwrap()[0].values, ["a, b.csv", "0.10", "-1", "#2"]);
+    let flags = FieldFlags {
+        values: vec!["a\nb".to_owned()],
+        ..FieldFlags::default()
+    };
+    let error = values::read(&flags).unwrap_err().to_string();
+    assert!(error.contains("--values-file"), "{error}");
+}
+
+#[test]
 fn ambiguous_flags_are_refused_with_a_remedy() {
     let files = Files::new();
     for (line, remedy) in [
@@ -184,6 +198,16 @@ fn ambiguous_flags_are_refused_with_a_remedy() {
         ("submit --image a --var v=1", "only to job files"),
         ("submit - --var-file -", "only once"),
         ("submit - --env-file -", "only once"),
+        ("submit - --values-file -", "only once"),
+        (
+            "submit --command x --env-file - --values-file -",
+            "only once",
+        ),
+        ("submit batch --values-file empty", "is empty"),
+        (
+            "submit batch --values a --values-file lines",
+            "cannot be used with",
+        ),
         ("submit batch --env-file empty", "is empty"),
         ("submit batch --env-file values", ":1: expected `=`"),
     ] {
