@@ -376,6 +376,7 @@ interface JobDetail extends Job {
   cancelled_by?: string;
   framework_id: string;
   after?: number[];
+  inputs?: ResolvedInput[];
   version: number;
   volumes?: {
     index: number;
@@ -567,6 +568,13 @@ interface Change {
   new: unknown;
   diff?: string[];
 }
+interface ResolvedInput {
+  input: string;
+  job?: number;
+  name?: string;
+  follows_schedule?: boolean;
+}
+
 interface Plan extends Owned {
   name: string;
   id?: number;
@@ -574,6 +582,7 @@ interface Plan extends Owned {
   kind?: string;
   revision?: string;
   changes: Change[];
+  inputs?: ResolvedInput[];
   starts: { tasks: number }[];
   stops: { tasks: number }[];
   evicts?: { job: number; tasks: number }[];

@@ -40,6 +40,7 @@ import { instanceName } from "../lib/task-names.js";
 import { qualified, selectedTeam, teamOf } from "../lib/teams.js";
 import { actionsOf, retryTask } from "./job/actions.js";
 import { addresses, instancesOf, portLinks } from "./job/endpoints.js";
+import { inputList } from "./job/inputs.js";
 import { jobLogsTab } from "./job/logs.js";
 import { expectedStart, obstacleOf } from "./job/queue.js";
 import { resultsTab } from "./job/results.js";
@@ -284,6 +285,7 @@ function details(job, source) {
               job.after.map((id) => link(`#${id}`, ["jobs", id])),
             ),
         ],
+        ["Inputs", job.inputs && inputList(job.inputs)],
         ["Image", spec.image && code(spec.image)],
         ["Workspace", spec.workspace && code(clipped(spec.workspace))],
         ["Command", spec.command && code(clipped(spec.command))],

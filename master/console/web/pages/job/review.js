@@ -10,6 +10,7 @@ import { plural } from "../../lib/format.js";
 import { href, withQuery } from "../../lib/router.js";
 import { qualified } from "../../lib/teams.js";
 import { toYaml, withoutVariables } from "../../lib/yaml.js";
+import { inputList } from "./inputs.js";
 
 const ACTIONS = { create: "is created", update: "is updated", unchanged: "is unchanged" };
 /** @type {Record<string, string>} */
@@ -34,6 +35,7 @@ function describe(plan) {
       null,
       h("strong", null, qualified(plan)),
       ` ${ACTIONS[action]}${action === "create" ? (KINDS[kind] ?? "") : ""}.`,
+      plan.inputs && [" Reads ", inputList(plan.inputs), "."],
       placement("Starts", starts),
       placement("Stops", stops),
     ),
