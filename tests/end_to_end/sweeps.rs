@@ -16,8 +16,8 @@ async fn sweep_gives_up_and_one_retry_finishes_its_pipeline() -> Result<()> {
         .await;
     let script = r#"caprock job submit --name sweep --user $ME --max-running 1 --max-failures 2 \
         --values -0.10,1e-3 --values 007,no \
-        --command "echo got \$CAPROCK_JOB_VALUE; test -e $PWD/repaired""#;
-    cluster.output(script).await?;
+        --command "echo got \$CAPROCK_JOB_VALUE; test -e $PWD/repaired" 2>&1"#;
+    cluster.prints(script, "job 2 (sweep): 4 tasks").await?;
     let script = "caprock job submit --name report --user $ME --after sweep --command true && \
                   caprock job submit --name mail --user $ME --after report --command true && \
                   touch open && ! caprock job wait mail";

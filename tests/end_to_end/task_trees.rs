@@ -195,17 +195,36 @@ async fn task_at_its_time_limit_leaves_its_checkpoint_to_the_next_attempt() -> R
 }
 
 #[tokio::test]
-async fn empty_directory_of_a_failed_attempt_does_not_erase_a_checkpoint() -> Result<()> {
+async fn tasks_get_their_fullest_checkpoint_and_the_newest_run_of_a_schedule() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
-    let command = "mkdir model; mkdir host/first && echo 7 > model/epoch && exit 1; \
-                   mkdir host/second && exit 1; test -e inputs/train/model/epoch";
+    let command = "mkdir model; mkdir host/first && touch model/epoch model/rate && exit 1; \
+                   mkdir host/second && exit 1; mkdir host/third && touch model/rate && exit 1; \
+                   test -e inputs/train/model/epoch";
     let spec = json!({
-        "name": "train", "results": ["model"], "retries": 2, "backoff": "1s", "command": command,
+        "name": "train", "results": ["model"], "retries": 3, "backoff": "200ms", "command": command,
         "volumes": {"host_path": cluster.dir.path(), "path": "host"},
     });
     submit(&cluster, &spec)?;
     succeeds(&cluster, "train")?;
     assert_eq!(copy(&cluster, "train", "model")?.read_dir()?.count(), 0);
+
+    // One file has both schedules. The first has a single task, and the second copies its input.
+    let yearly = "0 0 1 1 *";
+    let command =
+        "cp -r inputs/count out; cat inputs/count/*/rows > out/total; test -d inputs/train/model";
+    let pipeline = json!([
+        {"name": "count", "schedule": yearly, "results": "rows", "command": "echo $CAPROCK_JOB_ID > rows"},
+        {"name": "total", "schedule": yearly, "inputs": ["count", 1], "results": "out", "command": command},
+    ]);
+    submit(&cluster, &pipeline)?;
+    for run in ["4\n", "6\n"] {
+        job(&cluster, &["run", "count"]);
+        job(&cluster, &["run", "total"]);
+        succeeds(&cluster, "total")?;
+        let out = copy(&cluster, "total", "out")?;
+        assert_eq!(fs::read_to_string(out.join("total"))?, run);
+        assert_eq!(out.read_dir()?.count(), 2, "the link '0' is no result");
+    }
     Ok(())
 }
 
