@@ -59,7 +59,7 @@ mod tests;
 
 pub use backup::file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
 pub use caprock_quorum::ReplicationState;
-pub use caprock_quorum::seats::{Eviction, Intent, Move, Part, Reason, Step};
+pub use caprock_quorum::seats::{Eviction, Intent, Move, Part, Reason, Step, Waiting};
 pub use caprock_quorum::{Finding, HeldKeys, Key, KeyId, MemberId, MissingKey, Purpose, Remedy};
 pub use caprock_quorum::{Leader, Leadership, LeadershipId};
 pub use disk::free_space::wait_for_free_space;

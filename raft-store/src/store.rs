@@ -22,6 +22,7 @@ use crate::node::writes::{Applied, Author};
 use crate::{
     Enrollment, Finding, Leadership, LeadershipId, LogIndex, MemberError, MemberId, NotReady,
     OpenError, Options, ProposeError, Resignation, StateMachine, Status, Step, TransferError,
+    Waiting,
 };
 
 /// A proposal that is committed, and applied on this leader.
@@ -133,14 +134,30 @@ impl<S> Store<S> {
     }
 
     /// Succeeds if this member leads a majority that stores entries, or stores them and has a
-    /// current state. It may still lack a key: see [`Store::why_not_ready`].
+    /// current state. It may still lack a key: see [`Store::why_not_usable`].
     pub fn readiness(&self) -> Result<(), NotReady> {
         self.node.readiness()
     }
 
     /// Returns the error of [`Store::readiness`], or else the key that this member lacks.
+    pub fn why_not_usable(&self) -> Option<String> {
+        self.node.why_not_usable()
+    }
+
+    /// Returns [`Store::why_not_usable`], or else the reason in [`Store::hold_readiness`].
     pub fn why_not_ready(&self) -> Option<String> {
-        self.node.why_not_ready()
+        let unusable = self.node.why_not_usable();
+        unusable.or_else(|| self.node.readiness_hold.lock().clone())
+    }
+
+    /// Sets or clears a further reason for [`Store::why_not_ready`]. It has no other effect.
+    pub fn hold_readiness(&self, reason: Option<String>) {
+        *self.node.readiness_hold.lock() = reason;
+    }
+
+    /// Succeeds if the seats of the quorum allow this member to be ready for the first time.
+    pub fn check_seats(&self) -> Result<(), Waiting> {
+        self.node.check_seats()
     }
 
     /// Returns the members that are not usable only because they lack a key. Empty on followers.
@@ -359,6 +376,12 @@ impl<S> Store<S> {
         boxed_calls::retire(&self.node).await
     }
 
+    /// Offers this member's vote to a spare before `shutdown`, if [`Store::set_takes_offers`] allows
+    /// that. It waits a few seconds at most, and not at all while this member leads.
+    pub async fn offer_vote(&self) {
+        boxed_calls::offer_vote(&self.node).await;
+    }
+
     /// Transfers leadership to the given member, or to the most up-to-date voter, if it is usable.
     /// Returns the new leader.
     pub async fn transfer_leadership(
@@ -389,6 +412,14 @@ impl<S> Store<S> {
     /// first.
     pub fn set_evicts(&self, evicts: bool) {
         self.node.evicts.store(evicts, Ordering::Relaxed);
+    }
+
+    /// Sets whether a voter that stops in order offers its vote, and whether this member, while it
+    /// leads, takes such offers. It does not at first.
+    pub fn set_takes_offers(&self, takes_offers: bool) {
+        self.node
+            .takes_offers
+            .store(takes_offers, Ordering::Relaxed);
     }
 
     /// Replaces [`Options::spare_delay_ms`]. It also applies to outages that have begun.

@@ -26,4 +26,8 @@ caprock_model::declare_faults! {
     SeatForgotten,
     /// The spare that votes stays a spare when the voter is evicted.
     SeatNotInherited,
+    /// A new spare is ready although a voter that has left still has its vote.
+    NewcomerReadyAtOnce,
+    /// A voter that has stopped in order keeps its vote for the delay.
+    OfferIgnored,
 }

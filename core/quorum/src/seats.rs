@@ -3,9 +3,12 @@
 //! The membership in the log has an [`Intent`] for each member. There is one *seat* for each
 //! intended voter, and a spare occupies the seat of a voter that is unusable. A step depends only
 //! on the membership and on what the leader has observed, so any leader can finish a change that
-//! another one has begun. Without intents there is no step.
+//! another one has begun. Without intents there is no step, unless a voter `offers` its vote.
+//! `newcomer` keeps a cloud group from replacing the masters faster than these steps can follow.
 
 mod eviction;
+mod newcomer;
+mod offers;
 mod replacement;
 mod spells;
 #[cfg(test)]
@@ -18,6 +21,7 @@ use caprock_model::DurationMs;
 use crate::faults::{self, Fault};
 use crate::{MemberId, Members, Survey, is_majority};
 pub use eviction::Eviction;
+pub use newcomer::{Lineup, Waiting};
 pub use replacement::{NoReplacement, replacement};
 pub use spells::Spells;
 
@@ -49,6 +53,18 @@ pub struct Intent {
     /// The member that is removed once this one has taken its place. IDs are never reused, so this
     /// has no effect after that removal.
     pub replaces: Option<MemberId>,
+    /// Whether it has stopped in order while it had a vote, and has not been usable since. Its vote
+    /// then moves to a spare, and back, without the delay.
+    pub offers_vote: bool,
+}
+
+impl From<Part> for Intent {
+    fn from(part: Part) -> Self {
+        Self {
+            part,
+            ..Self::default()
+        }
+    }
 }
 
 /// Why a vote moves.
@@ -58,7 +74,9 @@ pub enum Reason {
     Join,
     /// A voter has been unusable for the delay, or its seat is vacant.
     Takeover,
-    /// An intended voter has been usable again for the delay.
+    /// A voter has stopped in order.
+    Offer,
+    /// An intended voter has been usable again for the delay, or is back after its offer.
     Return,
     /// The operator's changes have left a member with a vote that no seat needs.
     Surplus,
@@ -82,16 +100,22 @@ impl Move {
         others.chain(self.to).collect()
     }
 
-    /// Returns a member's part after this move. It is stored in the same entry as the new voters,
+    /// Returns a member's intent after this move. It is stored in the same entry as the new voters,
     /// so that the next leader knows whose seat is vacant.
-    pub fn part_after(self, id: MemberId, part: Part) -> Part {
-        match part {
-            Part::Manual if self.from == Some(id) && !faults::is(Fault::SeatForgotten) => {
-                Part::Voter
+    pub fn intent_after(self, id: MemberId, mut intent: Intent) -> Intent {
+        if self.from == Some(id) {
+            intent.offers_vote |= self.reason == Reason::Offer;
+            if intent.part == Part::Manual && !faults::is(Fault::SeatForgotten) {
+                intent.part = Part::Voter;
             }
-            Part::Joining if self.to == Some(id) => Part::Voter,
-            _ => part,
         }
+        if self.to == Some(id) {
+            intent.offers_vote = false;
+            if intent.part == Part::Joining {
+                intent.part = Part::Voter;
+            }
+        }
+        intent
     }
 }
 
@@ -100,6 +124,10 @@ impl Move {
 pub enum Step {
     /// Changes the voters.
     Move(Move),
+    /// Records the offer of a voter that stops while no spare can take its vote.
+    KeepOffer(MemberId),
+    /// Records that a member is back, and needs no vote back.
+    EndOffer(MemberId),
     /// Gives up a failed member.
     Evict(Eviction),
     /// Removes a member without a vote that has been replaced or evicted.
@@ -117,12 +145,16 @@ pub struct Seats<'a> {
     pub intents: &'a BTreeMap<MemberId, Intent>,
     /// Members without a vote that must not get one, because the log does not name their disk yet.
     pub barred: &'a Members,
+    /// Members whose last answer has reported that they are stopping in order.
+    pub stopping: &'a Members,
     /// For how long each member has been eligible, or has not.
     pub spells: &'a Spells,
     /// How long a voter is unusable before it loses its vote, and usable before it gets it back.
     pub delay: DurationMs,
     /// Whether failed members are evicted, because new masters can join without an operator.
     pub evicts: bool,
+    /// Whether a spare gets the vote of a member that stops in order.
+    pub takes_offers: bool,
     /// Members that must not be removed yet, because they may have the last copy of stored data.
     /// Their votes move like any other.
     pub kept: &'a Members,
@@ -139,12 +171,15 @@ impl Seats<'_> {
         if let Some(id) = leaving.find(|id| !self.votes(*id) && !self.kept.contains(id)) {
             return Some(Step::Remove(id));
         }
-        self.move_vote().or_else(|| self.evict().map(Step::Evict))
+        self.move_vote()
+            .or_else(|| self.record_offer())
+            .or_else(|| self.evict().map(Step::Evict))
     }
 
     fn move_vote(&self) -> Option<Step> {
         let due = self.seat_own_members();
-        let due = due.chain(self.fill_vacancy()).chain(self.take_over());
+        let due = due.chain(self.fill_vacancy()).chain(self.take_offer());
+        let due = due.chain(self.take_over());
         // The leader's own vote moves last. Otherwise two members that are both to lose their votes
         // could transfer leadership to each other without end.
         let takes_own_vote = |it: &Move| it.from == Some(self.survey.leader);
@@ -181,7 +216,8 @@ impl Seats<'_> {
                     // at its start. The vote of an unusable spare is of no use in the meantime.
                     let is_urgent = |spare| spare == self.survey.leader || !self.is_eligible(spare);
                     let has_recovered = self.has_lasted(id, self.delay) && self.is_steady(id);
-                    let is_due = has_recovered || spare.is_some_and(is_urgent);
+                    let is_due =
+                        has_recovered || intent.offers_vote || spare.is_some_and(is_urgent);
                     (is_due.then_some(spare)?, Reason::Return)
                 }
                 (_, Part::Manual | Part::Spare | Part::Evicted) => return None,
@@ -307,7 +343,7 @@ impl Seats<'_> {
     }
 
     fn is_eligible(&self, id: MemberId) -> bool {
-        self.survey.check(id).is_ok() && !self.barred.contains(&id)
+        self.survey.check(id).is_ok() && !self.barred.contains(&id) && !self.stopping.contains(&id)
     }
 
     /// Returns whether the member is down, and has been for the delay: without a break, or in

@@ -94,6 +94,7 @@ fn intent_to_proto(intent: Intent) -> pb::Intent {
     pb::Intent {
         part: part.into(),
         replaces: intent.replaces.unwrap_or(0),
+        offers_vote: intent.offers_vote,
     }
 }
 
@@ -107,6 +108,7 @@ fn intent_from_proto(intent: &pb::Intent) -> Intent {
             pb::intent::Part::Evicted => Part::Evicted,
         },
         replaces: Some(intent.replaces).filter(|id| *id != 0),
+        offers_vote: intent.offers_vote,
     }
 }
 
@@ -212,6 +214,7 @@ mod tests {
             intent: Intent {
                 part: Part::Spare,
                 replaces: Some(1),
+                offers_vote: true,
             },
         };
         let nodes = BTreeMap::from([(1, MemberRecord::new("a:1")), (2, spare)]);

@@ -58,7 +58,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn why_not_ready(&self) -> Option<String> {
+    pub(crate) fn why_not_usable(&self) -> Option<String> {
         if let Err(reason) = self.readiness() {
             return Some(reason.to_string());
         }

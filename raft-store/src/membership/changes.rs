@@ -120,9 +120,12 @@ impl Node {
         if member.intent.part == Part::Evicted {
             return refuse("it has failed, and the leader is removing it".to_owned());
         }
-        let seated = |id, part| match part {
-            Part::Joining | Part::Spare if id == member_id => Part::Voter,
-            _ => part,
+        let seated = |id, intent: Intent| match intent.part {
+            Part::Joining | Part::Spare if id == member_id => Intent {
+                part: Part::Voter,
+                ..intent
+            },
+            _ => intent,
         };
         if !voters.insert(member_id) {
             return match member.intent.part {
@@ -181,7 +184,14 @@ impl Node {
         }
         if voters.remove(&member_id) {
             // It loses its seat too, or the next leader might give the vote back.
-            let unseated = |id, part| if id == member_id { Part::Manual } else { part };
+            let unseated = |id, intent: Intent| {
+                let part = if id == member_id {
+                    Part::Manual
+                } else {
+                    intent.part
+                };
+                Intent { part, ..intent }
+            };
             self.change_voters(voters, unseated).await?;
         }
         let still_listed = self
@@ -197,23 +207,30 @@ impl Node {
         Ok(())
     }
 
-    /// Changes the voters and the members' parts in the same entry.
+    /// Changes the voters and the members' intents in the same entry.
     pub(super) async fn change_voters(
         &self,
         voters: BTreeSet<MemberId>,
-        new_part: impl Fn(MemberId, Part) -> Part,
+        new_intent: impl Fn(MemberId, Intent) -> Intent,
     ) -> Result<(), MemberError> {
-        let membership = self.metrics().membership_config;
-        let records = membership.nodes().map(|(id, record)| {
-            let mut record = record.clone();
-            record.intent.part = new_part(*id, record.intent.part);
-            (*id, record)
-        });
         let change = ChangeMembers::Batch(vec![
-            ChangeMembers::SetNodes(records.collect()),
+            self.change_of_intents(new_intent),
             ChangeMembers::ReplaceAllVoters(voters),
         ]);
         self.change_members(change).await
+    }
+
+    pub(super) fn change_of_intents(
+        &self,
+        new_intent: impl Fn(MemberId, Intent) -> Intent,
+    ) -> ChangeMembers<MemberId, MemberRecord> {
+        let membership = self.metrics().membership_config;
+        let records = membership.nodes().map(|(id, record)| {
+            let mut record = record.clone();
+            record.intent = new_intent(*id, record.intent);
+            (*id, record)
+        });
+        ChangeMembers::SetNodes(records.collect())
     }
 
     pub(super) fn voters(&self) -> BTreeSet<MemberId> {

@@ -46,13 +46,9 @@ impl Node {
         if self.is_added(member_id, &address)? {
             return Ok(());
         }
-        let new = |part| Intent {
-            part,
-            replaces: None,
-        };
         let (intent, superseded) = match enrollment {
-            Enrollment::Voter => (new(Part::Joining), None),
-            Enrollment::Spare => (new(Part::Spare), None),
+            Enrollment::Voter => (Part::Joining.into(), None),
+            Enrollment::Spare => (Part::Spare.into(), None),
             Enrollment::Replace(old) => match replacement(&self.intents(), &self.voters(), old) {
                 Ok(found) => found,
                 Err(NoReplacement::Finishing) => return Err(MemberError::InProgress),
@@ -102,9 +98,11 @@ impl Node {
             survey,
             intents: &self.intents(),
             barred: &self.barred(),
+            stopping: &self.followers.stops.in_term(self.metrics().current_term),
             spells,
             delay: self.spare_delay(),
             evicts: self.evicts.load(Ordering::Relaxed),
+            takes_offers: self.takes_offers.load(Ordering::Relaxed),
         };
         seats.next()
     }
@@ -121,19 +119,28 @@ impl Node {
         match step {
             Step::Move(change) => {
                 let voters = change.applied_to(&self.voters());
-                let part = |id, part| change.part_after(id, part);
-                self.change_voters(voters, part).await?;
+                let intent = |id, intent| change.intent_after(id, intent);
+                self.change_voters(voters, intent).await?;
+                marks::reach_if(
+                    "spare_takes_an_offered_vote",
+                    change.reason == Reason::Offer,
+                );
                 marks::reach_if("spare_takes_over", change.reason == Reason::Takeover);
                 marks::reach_if("voter_gets_its_vote_back", change.reason == Reason::Return);
             }
-            Step::Evict(eviction) => {
-                let membership = self.metrics().membership_config;
-                let records = membership.nodes().map(|(id, record)| {
-                    let mut record = record.clone();
-                    record.intent = eviction.intent_after(*id, record.intent);
-                    (*id, record)
+            Step::KeepOffer(member) | Step::EndOffer(member) => {
+                let stands = step == Step::KeepOffer(member);
+                let change = self.change_of_intents(|id, mut intent| {
+                    if id == member {
+                        intent.offers_vote = stands;
+                    }
+                    intent
                 });
-                let change = ChangeMembers::SetNodes(records.collect());
+                self.change_members(change).await?;
+                marks::reach_if("offer_waits_for_a_spare", stands);
+            }
+            Step::Evict(eviction) => {
+                let change = self.change_of_intents(|id, intent| eviction.intent_after(id, intent));
                 self.change_members(change).await?;
                 marks::reach_if("voter_is_evicted", eviction.heir.is_some());
                 marks::reach_if("spare_is_evicted", eviction.heir.is_none());
@@ -160,11 +167,19 @@ impl Node {
 pub(crate) async fn run(node: Arc<Node>) {
     let mut status = node.published.watch_status();
     loop {
-        let has_work = status.wait_for(|status| {
-            let mut members = status.members.iter();
-            status.is_leader() && members.any(|it| it.intent != Intent::default())
-        });
-        let Ok(term) = has_work.await.map(|status| status.term) else {
+        let has_intents = async {
+            let has_work = status.wait_for(|status| {
+                let mut members = status.members.iter();
+                status.is_leader() && members.any(|it| it.intent != Intent::default())
+            });
+            has_work.await.map(|status| status.term).ok()
+        };
+        let term = tokio::select! {
+            biased;
+            term = has_intents => term,
+            () = node.followers.stops.reported.notified() => Some(node.metrics().current_term),
+        };
+        let Some(term) = term else {
             return;
         };
         lead(&node, term).await;

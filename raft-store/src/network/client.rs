@@ -41,6 +41,7 @@ use crate::health::replication::{Heartbeat, Replicas};
 use crate::lease::acks::Acks;
 use crate::peers::addresses::Addresses;
 use crate::peers::keys::KeyReports;
+use crate::peers::stops::Stops;
 use crate::snapshot::Generation;
 use pb::raft_client::RaftClient;
 
@@ -70,6 +71,7 @@ pub(crate) struct Network {
     pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) keys: Arc<KeyReports>,
+    pub(crate) stops: Arc<Stops>,
     pub(crate) rollback: Arc<Rollback>,
     pub(crate) differing: Arc<Differing>,
     pub(crate) uplink: Uplink,
@@ -364,6 +366,9 @@ impl Peer {
         network
             .acks
             .note(stamp.term, self.target, stamp.sent_at, lease);
+        network
+            .stops
+            .note(self.target, stamp.term, stamp.sent_at, response.is_stopping);
         self.note_vote(stamp.term);
         Ok(outcome)
     }

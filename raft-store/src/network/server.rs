@@ -34,6 +34,7 @@ use crate::faults::{self, Fault};
 use crate::health::divergence::Differing;
 use crate::log::{LogView, Syncs};
 use crate::peers::keys::KeyReports;
+use crate::peers::stops::Stops;
 use crate::snapshot::{Generation, SnapshotStore};
 use crate::{Departure, LogIndex, MemberId, ProposeError};
 
@@ -68,6 +69,7 @@ pub(crate) struct Service {
     pub(crate) rollback: Arc<Rollback>,
     pub(crate) differing: Arc<Differing>,
     pub(crate) keys: Arc<KeyReports>,
+    pub(crate) stops: Arc<Stops>,
     pub(crate) syncs: Syncs,
     pub(crate) log: LogView,
     pub(crate) cluster: watch::Receiver<ClusterState>,
@@ -441,13 +443,14 @@ impl pb::raft_server::Raft for Service {
         let receipts = arrivals.receipts();
         let requests = decode_stream(first, messages, arrivals.clone(), self);
         let guaranteed_ms = self.timeouts.guaranteed_ms();
-        let syncs = self.syncs.clone();
+        let (syncs, stops) = (self.syncs.clone(), self.stops.clone());
         let results = self.raft.stream_append(requests).map(move |result| {
             Ok(pb::AppendResponse {
                 guaranteed_ms,
                 received_messages: arrivals.count(),
                 is_syncing: !wants_receipts && syncs.in_flight().is_some(),
                 keys: keys.take(),
+                is_stopping: stops.is_announced(),
                 ..append_response(result.map_err(stopped)?)
             })
         });

@@ -45,6 +45,10 @@ pub(crate) fn retire(node: &Node) -> Call<'_, MemberId, TransferError> {
     Box::pin(node.retire())
 }
 
+pub(crate) fn offer_vote(node: &Node) -> BoxFuture<'_, ()> {
+    Box::pin(node.offer_vote())
+}
+
 pub(crate) fn transfer_leadership(
     node: &Node,
     to: Option<MemberId>,

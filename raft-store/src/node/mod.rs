@@ -61,9 +61,13 @@ pub(crate) struct Node {
     pub(crate) steps: broadcast::Sender<Step>,
     /// Whether this member evicts failed members while it leads.
     pub(crate) evicts: AtomicBool,
+    /// Whether a member that stops in order offers its vote, and a leader takes the offer.
+    pub(crate) takes_offers: AtomicBool,
     /// The current value of `Options::spare_delay_ms`.
     pub(crate) spare_delay_ms: AtomicU64,
     pub(crate) removal_guard: Mutex<Option<RemovalGuard>>,
+    /// Why the application reports this member as not ready, although it may be usable.
+    pub(crate) readiness_hold: Mutex<Option<String>>,
     pub(crate) followers: Followers,
     pub(crate) contact: Arc<Contact>,
     pub(crate) timeouts: Arc<Timeouts>,

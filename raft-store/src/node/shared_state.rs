@@ -21,6 +21,7 @@ use crate::network::{Channels, Lane};
 use crate::peers::addresses::Addresses;
 use crate::peers::keys::KeyReports;
 use crate::peers::revisions::Revisions;
+use crate::peers::stops::Stops;
 use crate::snapshot::SnapshotStore;
 
 /// How the other members are reached, and which entries they understand.
@@ -56,6 +57,7 @@ pub(crate) struct Followers {
     pub(crate) acks: Arc<Acks>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) keys: Arc<KeyReports>,
+    pub(crate) stops: Arc<Stops>,
 }
 
 impl Followers {
@@ -65,6 +67,7 @@ impl Followers {
             acks: Arc::default(),
             replicas: Arc::new(Replicas::new(options.recently())),
             keys: Arc::new(KeyReports::new(options.keys.clone())),
+            stops: Arc::default(),
         }
     }
 }

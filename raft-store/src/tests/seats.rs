@@ -128,3 +128,30 @@ async fn eviction_is_remembered_after_a_snapshot_and_differs_from_a_removal() {
     drop(store);
     cluster.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn offer_reaches_a_later_spare_and_the_vote_returns_after_all_have_stopped() {
+    let mut cluster = Cluster::started(3, |_| ()).await;
+    for member in cluster.members.values() {
+        member.store.set_takes_offers(true);
+    }
+    let leader = cluster.leader().await;
+    let old = if leader == 3 { 2 } else { 3 };
+    let other = 6 - leader - old;
+    cluster.members[&old].store.offer_vote().await;
+    cluster.stop(old).await;
+
+    enroll(&mut cluster, 4, free_address().await, Enrollment::Spare).await;
+    let store = cluster.members[&4].store.clone();
+    until("a seat", || store.check_seats().is_ok()).await;
+    drop(store);
+    let voters = [leader.min(other), leader.max(other), 4];
+    wait_for(&cluster.members[&4], &voters, &[old]).await;
+
+    cluster.stop_all().await;
+    for id in 1..=4 {
+        cluster.start(id).await;
+    }
+    wait_for(&cluster.members[&4], &[1, 2, 3], &[4]).await;
+    cluster.stop_all().await;
+}

@@ -26,15 +26,13 @@ pub struct Eviction {
 impl Eviction {
     /// Returns a member's intent after this eviction.
     pub fn intent_after(self, id: MemberId, intent: Intent) -> Intent {
-        let part = if id == self.member {
-            Part::Evicted
+        if id == self.member {
+            Part::Evicted.into()
         } else if self.heir == Some(id) && !faults::is(Fault::SeatNotInherited) {
-            Part::Voter
+            Part::Voter.into()
         } else {
-            return intent;
-        };
-        let replaces = None;
-        Intent { part, replaces }
+            intent
+        }
     }
 }
 
@@ -73,8 +71,10 @@ impl Seats<'_> {
     }
 
     fn may_evict(&self, id: MemberId) -> bool {
+        // An offer skips the delay of a takeover, which must not shorten the time for a reboot.
+        let delays = 1 + i64::from(self.intent(id).offers_vote);
         !self.votes(id)
-            && self.spells.tenure(id, false) >= self.delay
+            && self.spells.tenure(id, false).0 >= self.delay.0.saturating_mul(delays)
             && self.has_failed(id)
             && !self.is_being_replaced(id)
             && !self.survey.may_have_last_key(id)

@@ -37,6 +37,9 @@ pub fn replacement(
         Part::Manual if !voters.contains(&old) => Part::Manual,
         Part::Manual | Part::Joining | Part::Voter => Part::Joining,
     };
-    let replaces = Some(old);
-    Ok((Intent { part, replaces }, superseded))
+    let intent = Intent {
+        replaces: Some(old),
+        ..part.into()
+    };
+    Ok((intent, superseded))
 }

@@ -1,6 +1,7 @@
 //! Runs the leader's steps on a model of the membership.
 
 mod eviction;
+mod rolling;
 
 use caprock_model::Millis;
 
@@ -19,9 +20,11 @@ struct Cluster {
     /// Members that have stopped answering, and still count as usable.
     quiet: Members,
     barred: Members,
+    stopping: Members,
     spells: Spells,
     now: i64,
     evicts: bool,
+    takes_offers: bool,
     kept: Members,
     delay: DurationMs,
     /// The voters after each move.
@@ -32,13 +35,9 @@ impl Cluster {
     /// Has one letter for each member from 1 on: `v`oter, `l`earner or `s`pare.
     fn new(letters: &str) -> Self {
         let members = || (1..).zip(letters.bytes());
-        let intent = |letter| Intent {
-            part: if letter == b's' {
-                Part::Spare
-            } else {
-                Part::Manual
-            },
-            replaces: None,
+        let intent = |letter| match letter {
+            b's' => Intent::from(Part::Spare),
+            _ => Intent::default(),
         };
         let voters = members().filter(|(_, letter)| *letter == b'v');
         Self {
@@ -48,9 +47,11 @@ impl Cluster {
             down: Members::new(),
             quiet: Members::new(),
             barred: Members::new(),
+            stopping: Members::new(),
             spells: Spells::default(),
             now: 0,
             evicts: false,
+            takes_offers: false,
             kept: Members::new(),
             delay: DurationMs(DELAY * 1_000),
             history: Vec::new(),
@@ -68,7 +69,11 @@ impl Cluster {
     }
 
     fn enroll(&mut self, id: MemberId, part: Part, replaces: Option<MemberId>) {
-        self.intents.insert(id, Intent { part, replaces });
+        let intent = Intent {
+            replaces,
+            ..part.into()
+        };
+        self.intents.insert(id, intent);
     }
 
     fn survey(&self) -> Survey {
@@ -90,6 +95,7 @@ impl Cluster {
 
     fn elect(&mut self, leader: MemberId) {
         self.leader = leader;
+        self.stopping.retain(|id| !self.down.contains(id));
         self.spells = Spells::default();
     }
 
@@ -102,9 +108,11 @@ impl Cluster {
             survey: &survey,
             intents: &self.intents,
             barred: &self.barred,
+            stopping: &self.stopping,
             spells: &self.spells,
             delay,
             evicts: self.evicts,
+            takes_offers: self.takes_offers,
             kept: &self.kept,
         };
         let step = seats.next()?;
@@ -113,9 +121,11 @@ impl Cluster {
                 self.voters = change.applied_to(&self.voters);
                 self.history.push(self.voters.clone());
                 for (id, intent) in &mut self.intents {
-                    intent.part = change.part_after(*id, intent.part);
+                    *intent = change.intent_after(*id, *intent);
                 }
             }
+            Step::KeepOffer(id) => self.intents.get_mut(&id).unwrap().offers_vote = true,
+            Step::EndOffer(id) => self.intents.get_mut(&id).unwrap().offers_vote = false,
             Step::Evict(eviction) => {
                 for (id, intent) in &mut self.intents {
                     *intent = eviction.intent_after(*id, *intent);

@@ -98,6 +98,7 @@ fn describe_step(step: Step) -> Vec<Notice> {
         }
         // The next leader records its election.
         Step::Transfer => return Vec::new(),
+        Step::KeepOffer(_) | Step::EndOffer(_) => return Vec::new(),
     };
     let (cause, loss, gain) = match reason {
         Reason::Join => (
@@ -109,6 +110,11 @@ fn describe_step(step: Step) -> Vec<Notice> {
             "takeover",
             "lost its vote, because it has been unusable for --spare-delay",
             "took over the vote of a member that has failed",
+        ),
+        Reason::Offer => (
+            "offer",
+            "gave its vote to a spare, because it has shut down",
+            "took over the vote of a member that has shut down",
         ),
         Reason::Return => (
             "return",
