@@ -213,6 +213,11 @@ async fn run_until_disk_full(
     {
         transfer_leadership(&master).await;
     }
+    if failure.is_none() && !master.store.status().is_leader() {
+        master.store.offer_vote().await;
+        // Another master that is stopping may have chosen this one as its successor meanwhile.
+        transfer_leadership(&master).await;
+    }
     // Resign before the frameworks' streams close, because a leader would treat them as
     // disconnected.
     master.store.resign();

@@ -23,6 +23,10 @@ pub(crate) struct Attempt {
     /// The previous ID of this machine, if it has returned after an eviction instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evicted: Option<MemberId>,
+    /// Whether this member has yet to be ready for the first time. One that an older release has
+    /// set up lacks the field, and counts as having been ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
 }
 
 /// What the leader has decided about this master.

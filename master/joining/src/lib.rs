@@ -6,6 +6,7 @@
 //!                                         ▼                        adds the member
 //!                                     assignment, on disk
 //!     progress: reports how far the join is
+//!     newcomer: decides when `/ready` first succeeds
 //! ```
 //!
 //! Every step can be repeated, so a crash on either side only delays the join. Once the member is
@@ -17,6 +18,7 @@
 mod address;
 mod admission;
 mod assignment;
+mod newcomer;
 mod permit;
 mod progress;
 mod request;

@@ -86,7 +86,7 @@ fn progress(parts: &Pki) -> Progress {
             parts.config.advertised_address()
         ));
     }
-    if let Some(reason) = parts.store.why_not_ready() {
+    if let Some(reason) = parts.store.why_not_usable() {
         return waiting(&format!("not ready: {reason}"));
     }
     let status = parts.store.status();

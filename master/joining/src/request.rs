@@ -35,6 +35,7 @@ pub async fn join(config: &mut MasterConfig, tls: &Tls) -> anyhow::Result<()> {
         claim: uuid::Uuid::new_v4().to_string(),
         assignment: None,
         evicted: None,
+        is_new: true,
     });
     attempt.store(&config.data_dir)?;
     // A service manager may have started this master under its old ID, on the new disk.
@@ -72,6 +73,7 @@ pub async fn join(config: &mut MasterConfig, tls: &Tls) -> anyhow::Result<()> {
         voters,
     };
     attempt.assignment = Some(assignment.clone());
+    attempt.is_new = true;
     attempt.store(&config.data_dir)?;
     assignment.apply_to(config);
     tracing::info!(member = member_id, "the leader has assigned an ID");

@@ -104,6 +104,7 @@ impl Return {
             claim: String::new(),
             assignment: Some(assignment),
             evicted: Some(config.id),
+            is_new: true,
         };
         attempt.store(&config.data_dir)?;
         resume(&attempt, config).map(drop)

@@ -9,12 +9,13 @@ use caprock_master_keys::secrets::SecretStore;
 use caprock_process::supervise;
 use caprock_proto::caprock::identity::{CreateTokenRequest, JoinQuorumRequest, JoinQuorumResponse};
 use caprock_proto::caprock::registry::QuorumPlace;
+use caprock_registry::Feature;
 use caprock_tls::Peer;
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::{admission, permit, progress};
+use crate::{admission, newcomer, permit, progress};
 
 /// The interval between checks whether a reusable token is valid.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -24,10 +25,16 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub struct Joining {
     pub pki: Arc<Pki>,
     pub secrets: Arc<SecretStore>,
+    pub trees: Arc<caprock_master_store::Store>,
 }
 
 /// Adds the tasks that follow this master's own join and the reusable tokens to `chores`.
-pub fn start(chores: &mut JoinSet<()>, joining: &Joining) {
+pub fn start(chores: &mut JoinSet<()>, joining: &Arc<Joining>) {
+    if newcomer::begin(joining) {
+        let joining = Arc::clone(joining);
+        let wait = move || newcomer::run(Arc::clone(&joining));
+        chores.spawn(supervise::restarting("first readiness", wait));
+    }
     let pki = Arc::clone(&joining.pki);
     let follow = move || progress::run(Arc::clone(&pki));
     chores.spawn(supervise::restarting("joining", follow));
@@ -36,11 +43,15 @@ pub fn start(chores: &mut JoinSet<()>, joining: &Joining) {
     chores.spawn(supervise::restarting("evictions", allow));
 }
 
-/// Lets the leader evict failed members only while new masters can join without an operator.
+/// Lets the leader evict failed members, and take offered votes, only while new masters can join
+/// without an operator.
 async fn allow_evictions(pki: Arc<Pki>) {
     loop {
         let tokens = permit::reusable_tokens(pki.published.registry_to_keep().pki());
-        pki.store.set_evicts(!tokens.is_empty());
+        let has_template = !tokens.is_empty();
+        let has_offers = Feature::VoteOffers.is_in(pki.store.common_revision());
+        pki.store.set_evicts(has_template);
+        pki.store.set_takes_offers(has_template && has_offers);
         tokio::time::sleep(PAUSE).await;
     }
 }

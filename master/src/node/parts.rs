@@ -191,7 +191,7 @@ pub(super) async fn assemble(
     };
 
     // These parts answer requests.
-    let joining = part! { Joining: pki, secrets };
+    let joining = part! { Joining: pki, secrets, trees };
     let access_service = part! { AccessService: store, published, access, session_log };
     let agent_service = part! {
         AgentService: store, published, driver, access, agent_versions, requests, takeover, witness,
