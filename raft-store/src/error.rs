@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use caprock_model::DurationMs;
 use caprock_model::release::PREVIOUS;
+use caprock_proto::caprock::raft as pb;
 use caprock_quorum::Members;
 
 use crate::{Leader, MemberId};
@@ -160,6 +161,29 @@ pub enum OpenError {
         path.display()
     )]
     RecoveredTwice { path: PathBuf },
+    /// The cluster was recovered from an older log than this member's.
+    #[error(
+        "the cluster was recovered without this member, whose log is newer, so {} may have the \
+         only copy of changes that the cluster has lost. Its log ends at {} (term {}), and that of \
+         the recovered member {member} ended at {} (term {}). To keep these changes, stop the \
+         cluster's masters, run `caprock quorum recover --yes` with this --data-dir, and start this \
+         master; that loses what the cluster has accepted since its recovery. To continue without \
+         them, move this directory aside, and join with a token from `caprock token create --voter`",
+        path.display(),
+        own.index,
+        own.term,
+        recovered.index,
+        recovered.term
+    )]
+    NewerSurvivor {
+        path: PathBuf,
+        /// The end of this member's log.
+        own: pb::LogId,
+        /// The member that was recovered instead.
+        member: MemberId,
+        /// The end of that member's log.
+        recovered: pb::LogId,
+    },
     /// An operator removed this member.
     #[error(
         "member {member_id} was removed from its cluster, and ids are never reused; to rejoin, \
@@ -266,6 +290,15 @@ impl OpenError {
         }
     }
 
+    pub(crate) fn newer_survivor(path: PathBuf, log: pb::NewerLog) -> Self {
+        Self::NewerSurvivor {
+            path,
+            own: log.own_end.unwrap_or_default(),
+            member: log.recovered_member,
+            recovered: log.recovered_end.unwrap_or_default(),
+        }
+    }
+
     /// Returns whether this member can never take part in its cluster with this data directory, so
     /// that restarting it is useless.
     pub fn is_permanent(&self) -> bool {
@@ -273,6 +306,7 @@ impl OpenError {
             Self::OldEpoch { .. }
             | Self::NeedlessRecovery { .. }
             | Self::RecoveredTwice { .. }
+            | Self::NewerSurvivor { .. }
             | Self::Removed { .. }
             | Self::Damaged { .. }
             | Self::RolledBack { .. }

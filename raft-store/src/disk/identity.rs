@@ -113,9 +113,10 @@ impl MemberIdentity {
             return Err(OpenError::Removed { member_id });
         }
         let identity = Self::of(db, value)?;
-        match identity.with_epoch_record(|it| it.gave_way_to) {
-            0 => Ok(identity),
-            other => Err(OpenError::gave_way(path, identity.epoch(), other)),
+        match identity.with_epoch_record(|it| (it.gave_way_to, it.newer_log)) {
+            (0, _) => Ok(identity),
+            (_, Some(log)) => Err(OpenError::newer_survivor(path, log)),
+            (other, None) => Err(OpenError::gave_way(path, identity.epoch(), other)),
         }
     }
 

@@ -65,6 +65,7 @@ impl NewEpoch {
             takes_over: self.takes_over,
             previous_members: previous.map(|(id, at, _)| (*id, at.clone())).collect(),
             gave_way_to: 0,
+            newer_log: None,
         }
     }
 }

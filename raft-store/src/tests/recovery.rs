@@ -100,6 +100,33 @@ async fn of_survivors_recovered_in_the_same_second_the_newest_log_continues() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn late_survivor_with_the_newer_log_says_so_and_can_be_kept() {
+    let mut cluster = stopped(&["a"]).await;
+    cluster.start(1).await;
+    cluster.start(2).await;
+    cluster.propose("b").await;
+    cluster.stop_all().await;
+    recover(cluster.dirs[&1].path());
+    recover(cluster.dirs[&3].path());
+    cluster.start(3).await;
+    cluster.propose("c").await;
+    let says_so = |error| matches!(error, OpenError::NewerSurvivor { member: 3, .. });
+    // Member 2 was not recovered, and reads the reason from its disk the second time.
+    for late in [1, 2] {
+        assert!(says_so(refusal(&cluster.options(late)).await), "{late}");
+    }
+    cluster.stop_all().await;
+    assert!(says_so(refusal(&cluster.options(2)).await));
+
+    let epoch = NewEpoch::numbered(EPOCH + 1);
+    offline::recover(cluster.dirs[&1].path(), epoch, Lines::default()).unwrap();
+    cluster.start(1).await;
+    cluster.propose("d").await;
+    cluster.all_have(&["a", "b", "d"].map(str::to_owned)).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn recovered_cluster_accepts_new_members_but_no_old_id() {
     let mut cluster = stopped(&["a"]).await;
     recover(cluster.dirs[&1].path());

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Activity, BadClaim, Claim};
+use super::{Activity, BadClaim, Claim, Testimony};
 use crate::faults::{self, Fault};
 
 /// The end of a log. A newer one is greater.
@@ -24,6 +24,20 @@ pub struct Origin {
     pub member: u64,
     /// The log that was recovered, or `None` after a restore from a snapshot file.
     pub log: Option<LogEnd>,
+}
+
+impl Testimony {
+    /// Returns the member from which `epoch` was recovered and the end of its log, if that was an
+    /// older copy of the log that ends at `own`.
+    pub fn older_origin(&self, epoch: u64, own: LogEnd) -> Option<(u64, LogEnd)> {
+        let masters = self.masters.iter().filter(|it| it.epoch == epoch);
+        let best = masters
+            .filter(|it| it.origin.is_some())
+            .max_by_key(|it| it.rank())?;
+        let Origin { member, log } = best.origin?;
+        let older = log.filter(|it| it.epoch == own.epoch && *it < own)?;
+        Some((member, older))
+    }
 }
 
 impl Claim {

@@ -223,3 +223,28 @@ fn test_of_a_backup_invites_no_agents() {
     };
     assert!(may_invite_agents(ordered, 0, 4));
 }
+
+#[test]
+fn origin_is_older_only_if_it_is_a_shorter_copy_of_the_same_log() {
+    let own = LogEnd {
+        epoch: 5,
+        term: 3,
+        index: 90,
+    };
+    for (masters, member) in [
+        (&["9 led from=2.5.3.89"][..], Some(2)),
+        (&["9 led", "9 led from=2.5.2.95"], Some(2)),
+        (&["9 led from=2.5.3.90"], None),
+        (&["9 led from=2.1.3.10"], None),
+        (&["9 led from=2"], None),
+        (&["8 led from=2.5.3.89"], None),
+        (&["9 new from=3.5.3.10", "9 new from=2.5.3.95"], None),
+    ] {
+        let heard = Testimony {
+            masters: masters.iter().map(|it| it.parse().unwrap()).collect(),
+            ..Testimony::default()
+        };
+        let found = heard.older_origin(9, own).map(|(member, _)| member);
+        assert_eq!(found, member, "{masters:?}");
+    }
+}

@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use caprock_proto::caprock::raft as pb;
-use caprock_quorum::epochs::{Activity, Claim, Ruling, Testimony, rule};
+use caprock_quorum::epochs::{Activity, Claim, LogEnd, Ruling, Testimony, rule};
 use futures::future::{BoxFuture, join_all};
 
 use crate::disk::blocking::blocking;
 use crate::disk::identity::FIRST_EPOCH;
+use crate::engine::convert::log_id_to_proto;
 use crate::network::Lane;
 use crate::node::Node;
 use crate::peers::polling::{self, Peers};
@@ -173,14 +174,38 @@ async fn judge(node: &Node, mut heard: Testimony) -> Result<Ruling, OpenError> {
         node.standing.set_gives_way_to(other);
         polling::query_all(node).await;
     }
-    if let Err(error) = store(node, move |record| record.gave_way_to = other).await {
+    let newer_log = newer_log(node, own, &heard, other);
+    let stored = store(node, move |record| {
+        record.gave_way_to = other;
+        record.newer_log = newer_log;
+    });
+    if let Err(error) = stored.await {
         tracing::error!(%error, "cannot store that this member has given way");
     }
     let path = node.options.data_dir.clone();
-    match heard.better_rival(own) {
-        Some(_) => Err(OpenError::RecoveredTwice { path }),
-        None => Err(OpenError::gave_way(path, own.epoch, other)),
-    }
+    Err(match (newer_log, heard.better_rival(own)) {
+        (Some(log), _) => OpenError::newer_survivor(path, log),
+        (None, Some(_)) => OpenError::RecoveredTwice { path },
+        (None, None) => OpenError::gave_way(path, own.epoch, other),
+    })
+}
+
+/// Describes both logs, if the epoch `other` was recovered from an older one than this member's.
+fn newer_log(node: &Node, own: Claim, heard: &Testimony, other: u64) -> Option<pb::NewerLog> {
+    let own_end = if own.has_served {
+        let pb::LogId { term, index } = log_id_to_proto(&node.storage.log.bounds().last?);
+        let epoch = own.epoch;
+        LogEnd { epoch, term, index }
+    } else {
+        own.origin?.log?
+    };
+    let (recovered_member, recovered_end) = heard.older_origin(other, own_end)?;
+    let id = |LogEnd { term, index, .. }: LogEnd| Some(pb::LogId { term, index });
+    Some(pb::NewerLog {
+        own_end: id(own_end),
+        recovered_member,
+        recovered_end: id(recovered_end),
+    })
 }
 
 /// Collects the claims of the members, and optionally of the members before a recovery. Also
