@@ -39,7 +39,7 @@ groups:
           runbook: docs/operating/troubleshooting.md#a-master-does-not-start-or-is-not-ready
 
       - alert: CaprockNoFailureTolerance
-        expr: sum without (kind) (caprock_health_problems{kind="no_failure_tolerance"})
+        expr: sum without (kind) (caprock_health_problems{kind=~"no_failure_tolerance|spares_unused"})
         for: 10m
         labels:
           severity: critical

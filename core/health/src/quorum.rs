@@ -116,7 +116,10 @@ impl Quorum {
         // One or two voters never tolerate a failure. A voter that lags for a moment is no problem.
         if tolerance == 0 && count > 2 {
             let status = if up < count { Warning } else { Ok };
-            let message = "the cluster stops if one more master fails";
+            let mut message = "the cluster stops if one more master fails".to_owned();
+            if let Some(advice) = seats::advise_takeover(members) {
+                message += &format!("; {advice}");
+            }
             check.add(Problem::new("no_failure_tolerance", status, message));
         }
         for (id, finding) in &self.differing {

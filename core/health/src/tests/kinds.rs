@@ -88,6 +88,11 @@ pub const WARNINGS: &[Kind] = &[
          The vote then returns by itself.",
     ),
     kind(
+        "spares_unused",
+        "One or two voters tolerate no failure, and there are enough spares for three.",
+        "Run the `caprock quorum promote` that the message names.",
+    ),
+    kind(
         "member_not_ready",
         "The master that answered has no contact with the leader, or has not caught up.",
         "Read the reason at its `/ready`. Check that the leader can resolve and reach its address.",

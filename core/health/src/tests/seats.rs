@@ -67,3 +67,32 @@ fn each_member_of_a_replacement_names_the_other() {
     ];
     assert_eq!(phrases, expected);
 }
+
+#[test]
+fn spares_that_could_give_a_failure_tolerance_are_named_with_their_command() {
+    let advice = |voters: usize, usable_spares: u64| {
+        let mut facts = healthy();
+        facts.quorum.own.failure_tolerance = Some(0);
+        facts.quorum.own.members.truncate(voters);
+        for id in 4..7 {
+            let spare = add(&mut facts, MemberIntent::Spare).last_mut().unwrap();
+            spare.member_id = id;
+            spare.usable = Some(id < 4 + usable_spares);
+        }
+        let problems = facts.quorum.check().problems;
+        let found = problems.into_iter().find(|it| it.kind == "spares_unused");
+        found.map(|it| it.message.split_once(": run ").unwrap().1.to_owned())
+    };
+    let (first, second) = ("`caprock quorum promote 4`", "`caprock quorum promote 5`");
+    assert_eq!(advice(1, 3), Some(format!("{first} and {second}")));
+    assert_eq!(advice(2, 3), Some(first.to_owned()));
+    for (voters, usable_spares) in [(1, 1), (2, 0), (3, 3)] {
+        assert_eq!(advice(voters, usable_spares), None);
+    }
+
+    let mut facts = healthy();
+    let members = add(&mut facts, MemberIntent::Spare);
+    members[2].usable = Some(false);
+    let advice = crate::seats::advise_takeover(members).unwrap();
+    assert!(advice.ends_with(&format!("{first} and `caprock quorum remove 3`")));
+}
