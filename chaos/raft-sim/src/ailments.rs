@@ -42,7 +42,8 @@ pub async fn run(world: World) -> turmoil::Result {
         | Scenario::SlowLinks
         | Scenario::Calm
         | Scenario::Outage
-        | Scenario::Recovery => {}
+        | Scenario::Recovery
+        | Scenario::RollingUpdate => {}
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use crate::call::{Operation, Request, Response, ask};
 use crate::event::{Answer, What};
 use crate::plan::{MEMBERS_MAX, Scenario};
 use crate::rng::Rng;
+use crate::rolling::Fleet;
 use crate::workload::Workload;
 use crate::world::World;
 
@@ -25,16 +26,21 @@ pub async fn run(client: u64, world: World) -> turmoil::Result {
     let mut workload = Workload::new(client, rng.fork(1));
     let mut target = 1 + client % plan.members;
     // Acknowledged entries renew a lease too, so only a light load depends on heartbeats.
-    let is_light = plan.scenario == Scenario::LongRoundTrips;
+    let is_light = matches!(
+        plan.scenario,
+        Scenario::LongRoundTrips | Scenario::RollingUpdate
+    );
     let pause_max_ms = if is_light { 1_500 } else { 40 };
-    while world.now_ms() < plan.workload_end_ms {
+    let is_rolling = || plan.scenario == Scenario::RollingUpdate && world.idle_clients() == 0;
+    let fleet = world.fleet();
+    while world.now_ms() < plan.workload_end_ms || is_rolling() {
         let operation = workload.next(world.now_ms());
         world.record(What::Invoked(operation.clone()));
         // A deposed leader gets few reads from clients that follow redirects.
         if operation.role.is_some() && rng.chance(50) {
-            target = rng.between(1, plan.members);
+            target = any_member(&fleet, plan.members, &mut rng);
         }
-        let answer = until_known(&operation, &mut target, &mut rng).await;
+        let answer = until_known(&operation, &fleet, &mut target, &mut rng).await;
         workload.ended(&answer);
         world.record(What::Answered {
             key: operation.key,
@@ -60,7 +66,18 @@ async fn ask_concurrently(id: MemberId, request: &Request, times: u64) -> io::Re
     last
 }
 
-async fn until_known(operation: &Operation, target: &mut MemberId, rng: &mut Rng) -> Answer {
+/// Picks a machine of the group, or one of the first IDs if there is no group to ask.
+fn any_member(fleet: &Fleet, last: MemberId, rng: &mut Rng) -> MemberId {
+    rng.pick(&fleet.ids())
+        .unwrap_or_else(|| rng.between(1, last))
+}
+
+async fn until_known(
+    operation: &Operation,
+    fleet: &Fleet,
+    target: &mut MemberId,
+    rng: &mut Rng,
+) -> Answer {
     let times = if rng.chance(DUPLICATED_PERCENT) {
         rng.between(2, 6)
     } else {
@@ -81,7 +98,7 @@ async fn until_known(operation: &Operation, target: &mut MemberId, rng: &mut Rng
             }
             Ok(Response::Read { applied, weight }) => return Answer::Read { applied, weight },
             Ok(Response::NotLeader(Some(leader))) if leader != *target => *target = leader,
-            Ok(_) | Err(_) => *target = rng.between(1, MEMBERS_MAX),
+            Ok(_) | Err(_) => *target = any_member(fleet, MEMBERS_MAX, rng),
         }
         tokio::time::sleep(Duration::from_millis(rng.between(5, 60))).await;
     }

@@ -21,7 +21,8 @@
 //!
 //! Reading order: `run`, `plan`, `world`, `member`, `leading`, `machine`, `disks`, `nemesis` with
 //! `network`, `uplink`, `narrow` and `aim`, `ailments`, `client`, `workload`, `operator`, `event`,
-//! then `oracles`, one file for each promise. `recovery` is a scenario with a script of its own.
+//! then `oracles`, one file for each promise. `recovery` is a scenario with a script of its own,
+//! and `rolling` has the machines of a rolling update.
 
 mod ailments;
 mod aim;
@@ -43,6 +44,7 @@ mod oracles;
 mod plan;
 mod recovery;
 mod rng;
+mod rolling;
 mod run;
 mod timers;
 mod uplink;

@@ -24,6 +24,8 @@ use crate::event::{View, What};
 use crate::large_entries;
 use crate::leading::{self, STAMP_BYTES};
 use crate::machine::{Machine, Shared, first_of, rejection_of};
+use crate::plan::Scenario;
+use crate::rolling;
 use crate::world::World;
 
 /// The interval between comparisons of the members' digests.
@@ -60,6 +62,9 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     tokio::spawn(leading::watch_lease(store.clone(), world.clone()));
     tokio::spawn(watch_status(id, life, store.clone(), world.clone()));
     tokio::spawn(compare_digests(store.clone(), world.clone()));
+    if world.plan().scenario == Scenario::RollingUpdate {
+        tokio::spawn(rolling::attend(store.clone(), world.fleet()));
+    }
     let reason = store.failed().await;
     world.set_lease(id, false);
     world.note_stopped(id, without_path(&reason));

@@ -159,6 +159,12 @@ impl Nemesis {
             match wish {
                 OperatorRequest::Start(id) => self.start(sim, id)?,
                 OperatorRequest::Retire(id) => self.retire(sim, id)?,
+                OperatorRequest::PowerOff(id) => {
+                    let end = |sim: &mut Sim<'_>| sim.crash(host(id));
+                    self.network.silently(sim, &self.present, id, end);
+                    self.world.set_lease(id, false);
+                    self.retired.insert(id);
+                }
                 OperatorRequest::Delay { one_way_ms } => {
                     Network::delay(sim, &self.present, Duration::from_millis(one_way_ms));
                 }

@@ -3,6 +3,7 @@
 
 mod group;
 mod joins;
+mod update;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use caprock_raft_store::MemberId;
 
 use crate::call::{Request, Response, ask};
 use crate::event::What;
-use crate::plan::MEMBERS_MAX;
+use crate::plan::{MEMBERS_MAX, Scenario};
 use crate::rng::Rng;
 use crate::world::{OperatorRequest, World};
 
@@ -37,6 +38,9 @@ pub async fn run(world: World) -> turmoil::Result {
         next_id: plan.members + 1,
         world,
     };
+    if plan.scenario == Scenario::RollingUpdate {
+        return Box::pin(update::Update::run(operator)).await;
+    }
     if plan.is_group {
         return Box::pin(group::Group::run(operator)).await;
     }

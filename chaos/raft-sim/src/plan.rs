@@ -37,6 +37,8 @@ pub enum Scenario {
     LostSpare,
     /// A member is recovered, rightly or by mistake; no seed chooses this by itself
     Recovery,
+    /// A cloud group replaces the members as fast as they are ready; no seed chooses this by itself
+    RollingUpdate,
 }
 
 impl Scenario {
@@ -254,6 +256,15 @@ impl Plan {
             Scenario::LargePacketsLost => self.undisturbed(),
             Scenario::Recovery => Self {
                 latency_ms: (1, 8),
+                ..self.undisturbed()
+            },
+            // Its operator decides when the clients stop, so the run ends with the update.
+            Scenario::RollingUpdate => Self {
+                spares: u64::from(rng.chance(25)),
+                is_group: true,
+                heal_at_ms: 0,
+                workload_end_ms: 0,
+                rest_by_ms: 90_000,
                 ..self.undisturbed()
             },
             Scenario::HungDisk | Scenario::DifferingMember => Self {

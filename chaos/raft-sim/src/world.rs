@@ -17,6 +17,7 @@ use crate::event::{Event, What};
 use crate::narrow::Narrow;
 use crate::plan::Plan;
 use crate::rng::Rng;
+use crate::rolling::Fleet;
 use crate::timers::MemberTimers;
 use crate::uplink::Queued;
 
@@ -27,6 +28,8 @@ pub enum OperatorRequest {
     Start(MemberId),
     /// Stop this removed member permanently.
     Retire(MemberId),
+    /// Stop this member permanently, without closing its connections.
+    PowerOff(MemberId),
     /// Kill this member's process, and start it again after this time.
     Restart { id: MemberId, down_ms: u64 },
     /// Delay every message between members by this time.
@@ -62,6 +65,7 @@ struct Inner {
     digests: BTreeMap<MemberId, u64>,
     found_differing: BTreeSet<MemberId>,
     are_votes_moving: bool,
+    fleet: Fleet,
     idle_clients: u64,
     proposals: u64,
 }
@@ -97,6 +101,7 @@ impl World {
             digests: BTreeMap::new(),
             found_differing: BTreeSet::new(),
             are_votes_moving: false,
+            fleet: Fleet::default(),
             idle_clients: 0,
             proposals: 0,
         })))
@@ -105,6 +110,11 @@ impl World {
     /// Returns the plan of this run.
     pub fn plan(&self) -> Plan {
         self.0.lock().plan.clone()
+    }
+
+    /// Returns the machines of a rolling update.
+    pub fn fleet(&self) -> Fleet {
+        self.0.lock().fleet.clone()
     }
 
     /// Returns the virtual time since the start, in milliseconds.

@@ -111,6 +111,18 @@ fn evictions_violate_no_property() {
     assert!(text.contains("voter_is_evicted"), "{text}");
 }
 
+#[test]
+fn rolling_updates_keep_the_quorum() {
+    let mut command = Command::new(PROGRAM);
+    command.args(["run", "--seeds=8", "--scenario=rolling-update"]);
+    let output = command.output().expect("the simulator can be started");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+    for mark in ["spare_takes_over", "spare_takes_an_offered_vote"] {
+        assert!(text.contains(mark), "{text}");
+    }
+}
+
 /// Runs seeds with these timers until one fails, and returns the output.
 fn run_with_timers(timers: &str, seeds: &str) -> (bool, String) {
     let mut command = Command::new(PROGRAM);

@@ -101,7 +101,7 @@ impl Group {
         self.lost = Some(id);
         self.retire(id);
         if self.operator.rng.chance(25)
-            && let Some(first) = self.enroll(Purpose::Replace(id)).await
+            && let Some(first) = self.operator.enroll(Purpose::Replace(id)).await
         {
             let named = if self.operator.rng.chance(50) {
                 id
@@ -123,22 +123,24 @@ impl Group {
 
     /// Starts a machine. Returns false if the member that it should replace is gone.
     async fn start(&mut self, purpose: Purpose) -> bool {
-        let Some(id) = self.enroll(purpose).await else {
+        let Some(id) = self.operator.enroll(purpose).await else {
             return false;
         };
         self.operator.voters.insert(id);
         self.operator.world.wish(OperatorRequest::Start(id));
         true
     }
+}
 
-    async fn enroll(&mut self, purpose: Purpose) -> Option<MemberId> {
-        let id = self.operator.next_id;
-        self.operator.next_id += 1;
-        self.operator
-            .note(format!("operator: m{id} joins as {purpose:?}"));
+impl Operator {
+    /// Adds a member from the template. Returns `None` if the one that it should replace is gone.
+    pub(super) async fn enroll(&mut self, purpose: Purpose) -> Option<MemberId> {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.note(format!("operator: m{id} joins as {purpose:?}"));
         let request = Request::Enroll { id, purpose };
         loop {
-            match self.operator.insist(&request, 20).await {
+            match self.insist(&request, 20).await {
                 Some(Response::Refused(reason)) if reason.contains("not a member") => return None,
                 // It may also have been evicted already, while the first response was lost.
                 Some(_) => return Some(id),

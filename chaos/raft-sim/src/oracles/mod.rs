@@ -29,6 +29,7 @@ mod one_leader;
 mod progress;
 mod proposals;
 mod replaced;
+mod rolling;
 mod seats;
 mod sound;
 mod stable_leader;
@@ -42,7 +43,7 @@ use anyhow::{Result, anyhow, bail};
 use caprock_raft_store::MemberId;
 
 use crate::event::{Event, What};
-use crate::plan::Plan;
+use crate::plan::{Plan, Scenario};
 use history::History;
 
 /// The final state, once the cluster is idle.
@@ -109,7 +110,11 @@ impl Oracles {
                 Box::new(proposals::Proposals::default()),
             ],
         };
-        if !plan.has_random_faults() {
+        if plan.scenario == Scenario::RollingUpdate {
+            oracles.others.push(Box::new(rolling::Rolling::default()));
+            let progress = progress::Progress::until(plan.rest_by_ms);
+            oracles.others.push(Box::new(progress));
+        } else if !plan.has_random_faults() {
             let progress = progress::Progress::until(plan.workload_end_ms);
             oracles.others.push(Box::new(progress));
         }

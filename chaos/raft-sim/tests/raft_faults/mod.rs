@@ -6,6 +6,7 @@ use std::process::Command;
 
 const PROGRESS: &str = "a usable majority commits";
 const WHOLE_LOG: &str = "a leadership knows its whole log";
+const ROLLING: &str = "--scenario=rolling-update";
 const WITH_SPARES: &str = "--spares --scenario=faults";
 
 /// Runs seeds with the fault until one fails, which must violate the given property.
@@ -134,6 +135,20 @@ fn voter_that_never_gets_its_vote_back_is_found() {
 #[test]
 fn eviction_that_shrinks_the_quorum_is_found() {
     finds("SeatNotInherited", "--group", "has lost a seat");
+}
+
+#[test]
+fn newcomer_that_is_ready_beside_a_dead_voter_is_found() {
+    finds(
+        "NewcomerReadyAtOnce",
+        ROLLING,
+        "a rolling update keeps the quorum",
+    );
+}
+
+#[test]
+fn offered_vote_that_waits_for_the_delay_is_found() {
+    finds("OfferIgnored", ROLLING, "the update stalls");
 }
 
 #[test]
