@@ -21,6 +21,8 @@ use crate::{ClientError, Failover, Masters, sandbox};
 const PROXY_ERROR: &str = "caprock-proxy-error";
 /// This is longer than the proxy's own timeout, so that the client receives the proxy's error.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// Another download would begin again, so a master gets more time than that of a stream.
+const DOWNLOAD_SILENCE: Duration = Duration::from_secs(2);
 
 /// A client of one agent.
 #[derive(Debug, Clone)]
@@ -57,6 +59,8 @@ pub struct Download {
     body: Incoming,
     /// How long the sender may be silent.
     timeout: Duration,
+    /// The masters, if the sender is one whose silence ends the download.
+    failover: Option<Failover>,
 }
 
 impl Agent {
@@ -281,7 +285,14 @@ impl Download {
             address,
             body,
             timeout,
+            failover: None,
         }
+    }
+
+    /// Makes the download fail soon if its master's machine falls silent while another is ready.
+    pub(crate) fn watched_by(mut self, failover: Failover) -> Self {
+        self.failover = Some(failover);
+        self
     }
 
     /// Returns the next bytes, or `None` at the end of the file.
@@ -290,7 +301,19 @@ impl Download {
     /// Fails if the connection breaks before the file is complete.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let piece = next_piece(&self.address, &mut self.body);
-        in_time(&self.address, self.timeout, piece).await
+        let piece = in_time(&self.address, self.timeout, piece);
+        let Some(failover) = &self.failover else {
+            return piece.await;
+        };
+        let silence = async {
+            tokio::time::sleep(DOWNLOAD_SILENCE).await;
+            Box::pin(failover.silent_for(&self.address, DOWNLOAD_SILENCE)).await
+        };
+        tokio::select! {
+            biased;
+            piece = piece => piece,
+            error = silence => Err(error),
+        }
     }
 }
 

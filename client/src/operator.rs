@@ -177,7 +177,8 @@ impl Operator {
         };
         let (address, response) = self.failover.ask(retries, attempt).await??;
         let (head, body) = response.into_parts();
-        Ok((head.headers, Download::new(address, body, DOWNLOAD_TIMEOUT)))
+        let download = Download::new(address, body, DOWNLOAD_TIMEOUT);
+        Ok((head.headers, download.watched_by(self.failover.clone())))
     }
 
     /// Fetches an endpoint like [`Self::get_path`], and also returns its entity tag. The body is

@@ -82,9 +82,10 @@ pub enum JobCommand {
     Logs(LogsFlags),
     /// Copy a file or a directory from a job's tasks
     ///
-    /// It reads stored results, and otherwise the sandbox, and writes like 'cp -r'. The files of a
+    /// It reads stored results, and otherwise the sandbox, and writes like 'cp -r', with times.
+    /// The path '.' means the results, or without any what the tasks have written. The files of a
     /// job with several tasks go to DESTINATION/INDEX. If some are unavailable, it copies the
-    /// others and exits with 1.
+    /// others and exits with 1. If its master fails, it continues at another one.
     Cp(CopyFlags),
     /// Connect a local port to a port of a job's task, such as that of a notebook
     ///
@@ -531,6 +532,9 @@ pub struct CopyFlags {
     /// Copy only from the task with this index, without a directory for it
     #[arg(long, value_name = "N")]
     pub index: Option<u32>,
+    /// Let the files of a failed or cancelled task replace different local files
+    #[arg(long)]
+    pub force: bool,
     /// Output format; json says what was written
     #[arg(id = DATA_FORMAT, short = 'o', long = "output", value_name = "OUTPUT")]
     #[arg(value_enum, default_value_t)]

@@ -1,15 +1,22 @@
 //! Decides where the files of a job's tasks are read: in the store, or in their sandboxes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use caprock_model::tree::TreeId;
 
-use super::{Detail, NoLog, StoredResult, Task};
+use super::{Detail, NoLog, RunState, State, StoredResult, Task};
 use crate::ids::Index;
+use crate::spec::IndexSet;
 
 /// The response header which says that an archive has a directory for each index.
 pub const INDEXED: &str = "caprock-indexed";
+/// The response header with the result of [`failed`].
+pub const FAILED: &str = "caprock-failed";
+/// The response header with the ID of the job.
+pub const JOB_ID: &str = "caprock-job-id";
+/// Proxies limit the headers of a response to 4 kB together.
+const FAILED_BYTES_MAX: usize = 2 << 10;
 
 /// A place that may have the files of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +86,37 @@ pub fn places(
     };
     let tasks = tasks.into_iter();
     Ok(tasks.map(|(index, task)| (index, of_task(task))).collect())
+}
+
+/// Returns the indexes whose files come from an attempt that has failed or was cancelled, or `*`
+/// for the whole archive. A command that fails often leaves empty or partial files, but its logs
+/// are as complete as they can be.
+pub fn failed(
+    detail: &Detail,
+    tasks: &BTreeMap<Index, Vec<Place>>,
+    path: &str,
+    is_indexed: bool,
+) -> Option<String> {
+    let is_log = matches!(path.trim_start_matches("./"), "stdout" | "stderr");
+    if is_log || detail.spec.service.is_some() || detail.summary.state == State::Succeeded {
+        return None;
+    }
+    let runs = BTreeMap::from_iter(detail.runs.iter().map(|run| (run.index, run)));
+    let has_failed = |index: &Index, first: &Place| match runs.get(index) {
+        Some(run) if run.state == RunState::Succeeded => false,
+        Some(run) if matches!(run.state, RunState::Failed | RunState::Cancelled) => true,
+        // While a retry runs, only its sandbox has newer files than the failed attempt's.
+        Some(run) => {
+            run.failures > 0 && (run.ended_at.is_some() || matches!(first, Place::Store { .. }))
+        }
+        None => detail.summary.state.is_finished(),
+    };
+    let tasks = tasks.iter();
+    let tasks =
+        tasks.filter(|(index, places)| places.iter().take(1).any(|it| has_failed(index, it)));
+    let indexes = IndexSet::of(BTreeSet::from_iter(tasks.map(|(index, _)| index.0)))?.to_string();
+    let is_listed = is_indexed && indexes.len() <= FAILED_BYTES_MAX;
+    Some(if is_listed { indexes } else { "*".to_owned() })
 }
 
 /// Returns the sandbox of the latest attempt.

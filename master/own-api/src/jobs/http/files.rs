@@ -10,7 +10,7 @@ use std::time::Duration;
 use caprock_http::download::{self, Sink, TAR};
 use caprock_http::{Reply, reply};
 use caprock_jobs::Index;
-use caprock_jobs::view::files::{self, INDEXED, Place};
+use caprock_jobs::view::files::{self, FAILED, INDEXED, JOB_ID, Place};
 use caprock_master_access::admission::{Admission, Kind};
 use caprock_master_state::audit::Requester;
 use caprock_master_store::Store;
@@ -59,7 +59,11 @@ impl Output for Archive {
     fn describe(operation: Operation<'_>) -> Operation<'_> {
         let text = "Present if the archive has a directory for each index.";
         let operation = operation.returns_binary(TAR);
-        operation.returns_header("Caprock-Indexed", text)
+        let failed = "Present if files come from failed or cancelled tasks, and so may be \
+                      incomplete. It has their indexes, as in `1,4-8:2`, or `*` for all.";
+        (operation.returns_header("Caprock-Indexed", text))
+            .returns_header("Caprock-Failed", failed)
+            .returns_header("Caprock-Job-Id", "The ID of the job.")
     }
 }
 
@@ -94,6 +98,8 @@ impl Request {
         let tasks = tasks.map_err(|error| reply::text(StatusCode::NOT_FOUND, error.to_string()))?;
         let has_several = detail.spec.has_task_directories() || tasks.len() > 1;
         let is_indexed = query.index.is_none() && has_several;
+        let failed = files::failed(&detail, &tasks, &path, is_indexed);
+        let failed = failed.and_then(|it| HeaderValue::try_from(it).ok());
         let mut copy = Copier {
             request: self,
             requester: Requester::current(),
@@ -109,6 +115,10 @@ impl Request {
         let mut reply = download::start(&principal.unwrap_or_default(), work).await?;
         let headers = reply.headers_mut();
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        headers.insert(JOB_ID, detail.summary.id.0.into());
+        if let Some(failed) = failed {
+            headers.insert(FAILED, failed);
+        }
         if is_indexed {
             headers.insert(INDEXED, HeaderValue::from_static("true"));
         }
