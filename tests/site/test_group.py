@@ -1,16 +1,24 @@
 """Masters that a cloud group replaces from one template, without an operator."""
 
+import json
+import sys
 import time
 from pathlib import Path
 
 import pytest
 
-from harness.host import wait_until
+from harness.host import DEADLINE_SECONDS, wait_until
 from harness.machine import Machine
 from harness.site import Site, full_name, site_with_cluster
+from reader import Runbook, as_reader
 from workload import Workload
 
 GROUP = full_name("masters")
+RUNBOOK = Runbook("cloud-group.md")
+# A failover takes less than a second, but the site's machines share a few busy CPUs.
+CALL_SECONDS = 10
+# The default of spare-delay, for which only a loss of power may hold the group back.
+SPARE_DELAY_SECONDS = 180
 
 
 def shorten_delay(machine: Machine) -> None:
@@ -21,7 +29,6 @@ def boot_from_template(site: Site, name: str, token: str, group: list[Machine]) 
     machine = site.add_machine(name)
     # This stands in for the record that a cloud keeps of the machines of a group.
     machine.run("cat >>/etc/hosts", stdin="".join(f"{it.address} {GROUP}\n" for it in group))
-    shorten_delay(machine)
     machine.run(["caprock-setup", "master", "--join", GROUP], stdin=token)
     return machine
 
@@ -68,6 +75,59 @@ def test_all_masters_are_replaced_twice_from_one_template(package: Path) -> None
             server.run("systemctl restart caprock-agent")
         work.wait_for_new_work(time.time(), site.servers)
         work.check(restarted=None)
+
+
+@pytest.mark.long
+def test_group_replaces_all_masters_twice_as_fast_as_they_are_ready(package: Path) -> None:
+    """It starts a machine first in one update, and stops one first in the next."""
+    with site_with_cluster(package) as site:
+        images = [site.add_machine(name) for name in list(site.reserve)]
+        group = list(site.servers)
+        token = site.laptop.run("caprock token create --role operator --name ops")
+        (site.shared / "ops.token").write_text(token)
+        as_reader(site.laptop, f"caprock context set prod --masters {full_name('m1')}:5050")
+        as_reader(site.laptop, "caprock login --join-token-file ops.token")
+        RUNBOOK.follow(site, 1)
+        script = Path(__file__).resolve().with_name("laptop") / "results.py"
+        stream = site.laptop.start([sys.executable, script], site.directory / "results.log")
+        runs = site.shared / "runs"
+        wait_until("the first job", runs.exists)
+
+        def boot() -> float:
+            machine, started = images.pop(0), time.monotonic()
+            machine.run(
+                "cat >>/etc/hosts", stdin="".join(f"{it.address} masters\n" for it in group)
+            )
+            for step in 2, 3:
+                as_reader(machine, RUNBOOK.steps[step].script)
+            group.append(machine)
+            seconds = time.monotonic() - started
+            print(f"{machine.name} is ready after {seconds:.1f} s")
+            return seconds
+
+        def shut_down() -> None:
+            machine = group.pop(0)
+            as_reader(machine, RUNBOOK.steps[4].script)
+            # The first servers keep their agents.
+            if machine not in site.servers:
+                machine.power_off()
+
+        for _ in range(3):
+            assert boot() < SPARE_DELAY_SECONDS / 2
+            shut_down()
+        for _ in range(2):
+            shut_down()
+            assert boot() < SPARE_DELAY_SECONDS / 2
+        group.pop(0).power_off()
+        boot()
+        assert site.working_voters() == {it.address for it in group}
+
+        (site.shared / "stop").touch()
+        assert stream.wait(2 * DEADLINE_SECONDS) == 0, "a call has failed; see results.log"
+        measured = json.loads((site.shared / "results.json").read_text())
+        print(measured)
+        assert runs.read_text().split() == [str(it) for it in range(measured.pop("jobs"))]
+        assert max(measured.values()) < CALL_SECONDS
 
 
 @pytest.mark.long

@@ -17,6 +17,7 @@ LOST_MASTER = Runbook("lost-master.md")
 LOST_QUORUM = Runbook("lost-quorum.md")
 RESTORE = Runbook("restore.md")
 UPGRADE = Runbook("upgrading.md")
+CLOUD_GROUP = Runbook("cloud-group.md")
 LINES_OF_A_SCREEN = 45
 # Each instance records its starts, so the checks do not rely on what the cluster reports.
 SERVICE = """\
@@ -129,8 +130,8 @@ def stop_masters(*machines: Machine) -> None:
 
 @pytest.mark.parametrize(
     ("runbook", "steps"),
-    [(LOST_MASTER, 6), (LOST_QUORUM, 6), (RESTORE, 7), (UPGRADE, 6)],
-    ids=["lost-master", "lost-quorum", "restore", "upgrading"],
+    [(LOST_MASTER, 6), (LOST_QUORUM, 6), (RESTORE, 7), (UPGRADE, 6), (CLOUD_GROUP, 4)],
+    ids=["lost-master", "lost-quorum", "restore", "upgrading", "cloud-group"],
 )
 def test_page_fits_on_a_screen_and_has_only_tested_steps(runbook: Runbook, steps: int) -> None:
     assert len(runbook.text.splitlines()) <= LINES_OF_A_SCREEN
