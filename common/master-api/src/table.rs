@@ -234,6 +234,7 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.identity.Identities/Join", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/JoinQuorum", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/Renew", ANYONE, Public, Open),
+    grpc("/caprock.identity.Identities/Appoint", MASTERS, Public, Open),
     grpc("/caprock.identity.Identities/UnlockKey", MASTERS, Public, Open),
     // A token for a place in the quorum also needs `manage_members`.
     grpc("/caprock.identity.Identities/CreateToken", OPERATORS, Identity, Require(ManageTokens)),

@@ -154,6 +154,23 @@ impl Authority {
         now: SystemTime,
         lifetime: Duration,
     ) -> Result<Signed, IdentityError> {
+        self.sign_after(&[], request, identity, names, now, lifetime)
+    }
+
+    /// Works like [`Self::sign`]. The serial number continues the [`series`] of `earlier`, unless
+    /// that is empty.
+    ///
+    /// # Errors
+    /// Fails like [`Self::sign`].
+    pub fn sign_after(
+        &self,
+        earlier: &[u8],
+        request: &[u8],
+        identity: &Identity,
+        names: &[String],
+        now: SystemTime,
+        lifetime: Duration,
+    ) -> Result<Signed, IdentityError> {
         if names.len() > NAMES_MAX {
             let text = format!(
                 "a certificate can have at most {NAMES_MAX} host names, not {}",
@@ -163,6 +180,9 @@ impl Authority {
         }
         let key = PublicKey::read(request)?;
         let mut serial: [u8; 16] = random()?;
+        if let Some(series) = series(earlier) {
+            serial[..series.len()].copy_from_slice(series);
+        }
         // A serial number must be positive and have no leading zeros.
         serial[0] = serial[0] & 0x3f | 0x40;
         let ends = now + lifetime;
@@ -199,6 +219,12 @@ impl Authority {
             ends,
         })
     }
+}
+
+/// Returns the part of a serial number that all certificates of a login share. It identifies a
+/// renewal whose record was lost in a restore.
+pub fn series(serial: &[u8]) -> Option<&[u8]> {
+    serial.get(..8)
 }
 
 /// Returns when the CA with this certificate was created, to the second.
@@ -275,6 +301,11 @@ mod tests {
             .sign(again.as_bytes(), &identity, &[], now, HOUR)
             .unwrap();
         assert_eq!(again.key_hash, signed.key_hash);
+        let next =
+            authority.sign_after(&again.serial, request.as_bytes(), &identity, &[], now, HOUR);
+        let next = next.unwrap().serial;
+        assert!(next != again.serial && series(&next) == series(&again.serial));
+        assert_ne!(series(&next), series(&signed.serial));
         for bad in [&b""[..], b"request"] {
             assert!(authority.sign(bad, &identity, &[], now, HOUR).is_err());
         }

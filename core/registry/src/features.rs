@@ -45,6 +45,8 @@ features! {
     13 => {
         /// The usage totals have the memory that tasks have used on their GPUs.
         GpuMemory,
+        /// The certificate that renews a login names that login.
+        LoginRenewals,
         /// The membership records that a voter has stopped in order, and offers its vote.
         VoteOffers,
         /// The name of a workspace may have a second digest, that of its content without times.

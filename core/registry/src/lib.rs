@@ -99,7 +99,7 @@ pub use migration::{IMPORTED_REGISTRATION, MESOS_REGISTRATION};
 pub use operation::{Operation, OperationUuid};
 pub use outcome::{Outcome, Rejection};
 pub use owners::{Accounts, OwnerUsage};
-pub use pki::{PkiState, claimed_id, is_reusable};
+pub use pki::{PkiState, claimed_id, is_reusable, login_of};
 pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
 pub use registry::{Registry, entry};
 pub use removed::RemovedAgent;

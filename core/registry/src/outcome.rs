@@ -199,6 +199,8 @@ pub enum Rejection {
     IdentityTaken(&'static str, String),
     #[error("The certificates of {0}/{1} are revoked: it joins with a new token")]
     IdentityRevoked(&'static str, String),
+    #[error("This login has ended with a logout or a revocation: log in again")]
+    LoginEnded,
     #[error("No certificate fits")]
     UnknownCertificate,
 

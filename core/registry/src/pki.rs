@@ -128,6 +128,7 @@ impl PkiState {
             &mut record.serial,
             &mut record.authority,
             &mut record.key_hash,
+            &mut record.login,
         ] {
             *bytes = Bytes::copy_from_slice(bytes);
         }
@@ -289,8 +290,8 @@ impl Registry {
         self.revoke_certificates(IdentityRole::Agent, id.as_str(), &[], why, now);
     }
 
-    /// Revokes the certificates of an identity, or the one with the serial number. Returns how many
-    /// there were.
+    /// Revokes the certificates of an identity, or the one with the serial number and the others of
+    /// its login. Returns how many there were.
     pub(crate) fn revoke_certificates(
         &mut self,
         role: IdentityRole,
@@ -299,14 +300,17 @@ impl Registry {
         cause: &str,
         now: Millis,
     ) -> usize {
-        let fits = |record: &&Arc<CertificateRecord>| serial.is_empty() || record.serial == serial;
-        let found: Vec<_> = match id.is_empty() {
-            true => self.pki.certificates().filter(fits).cloned().collect(),
-            false => {
-                let own = self.pki.certificates_of(role, id);
-                own.filter(fits).cloned().collect()
-            }
+        let mut found: Vec<_> = if id.is_empty() {
+            self.pki.certificates().cloned().collect()
+        } else {
+            self.pki.certificates_of(role, id).cloned().collect()
         };
+        if !serial.is_empty() {
+            // The first certificate of a login may be forgotten, while its renewals still name it.
+            let named = found.iter().find(|it| it.serial == serial);
+            let login = named.map_or(serial, |it| &login_of(it)[..]).to_vec();
+            found.retain(|it| *login_of(it) == login);
+        }
         let valid = found.iter().filter(|record| record.revoked_ms.is_none());
         let revoked: Vec<_> = valid
             .map(|record| CertificateRecord {
@@ -322,6 +326,15 @@ impl Registry {
             }
         }
         found.len()
+    }
+}
+
+/// Returns what a certificate shares with the renewals of its login: the first serial number.
+pub fn login_of(record: &CertificateRecord) -> &Bytes {
+    if record.login.is_empty() {
+        &record.serial
+    } else {
+        &record.login
     }
 }
 

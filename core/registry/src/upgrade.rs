@@ -4,7 +4,7 @@
 
 use caprock_proto::caprock::registry::{Entry, entry::Command};
 
-use crate::{FORMAT, REVISION};
+use crate::{FORMAT, Feature, REVISION};
 
 /// An entry that this build cannot apply. The member must stop, because others may have applied it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,8 +61,15 @@ pub fn to_revision(_entry: &mut Entry, _revision: u32) {}
 ///
 /// Jobs, certificates, secrets, teams and users have their own proposers, which check their
 /// features themselves.
-pub fn needed_revision(_entry: &Entry) -> u32 {
-    0
+pub fn needed_revision(entry: &Entry) -> u32 {
+    match &entry.command {
+        Some(Command::IssueCertificate(issue))
+            if issue.certificate.iter().any(|it| !it.login.is_empty()) =>
+        {
+            Feature::LoginRenewals.revision()
+        }
+        _ => 0,
+    }
 }
 
 #[cfg(test)]

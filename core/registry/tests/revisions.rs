@@ -18,7 +18,7 @@ const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");
 const OLDEST_FIELDS: &str = include_str!("oldest_revision.txt");
 
 /// The later additions, each with its feature, such as `(Feature::Name, "Entry.name = 210")`.
-const ADDED: &[(Feature, &str)] = &[];
+const ADDED: &[(Feature, &str)] = &[(Feature::LoginRenewals, "CertificateRecord.login = 250")];
 
 /// A field of a message, or a value of an enum.
 struct Field<'a> {

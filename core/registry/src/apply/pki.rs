@@ -12,7 +12,7 @@ use caprock_proto::caprock::registry::{
 use super::agent::check_not_gone;
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
-use crate::pki::{claimed_id, is_reusable, role_name};
+use crate::pki::{claimed_id, is_reusable, login_of, role_name};
 
 /// How long expired records are kept, to allow for clock skew.
 const REMEMBERED: DurationMs = DurationMs::from_secs(24 * 60 * 60);
@@ -137,9 +137,12 @@ pub(super) fn issue(
     if record.role() == IdentityRole::Agent {
         check_not_gone(registry, &AgentId::from(record.id.as_str()))?;
     }
-    let token = match record.token.is_empty() {
-        true => check_not_revoked(registry, &record).map(|()| None)?,
-        false => use_token(registry, now, &record)?,
+    let token = if !record.login.is_empty() {
+        check_login_continues(registry, &record).map(|()| None)?
+    } else if record.token.is_empty() {
+        check_not_revoked(registry, &record).map(|()| None)?
+    } else {
+        use_token(registry, now, &record)?
     };
     let pki = registry.pki_mut();
     if let Some(token) = token {
@@ -148,6 +151,17 @@ pub(super) fn issue(
     pki.forget_ended_of(record.role(), &record.id, now - REMEMBERED);
     pki.put_certificate(record);
     Ok(Outcome::Applied)
+}
+
+/// Checks that a login has not ended while its renewal was in flight. Other logins of the same name
+/// do not count.
+fn check_login_continues(registry: &Registry, record: &CertificateRecord) -> Result<(), Rejection> {
+    let own = registry.pki().certificates_of(record.role(), &record.id);
+    let mut own = own.filter(|it| *login_of(it) == record.login).peekable();
+    if own.peek().is_none() || own.any(|it| it.revoked_ms.is_some()) {
+        return Err(Rejection::LoginEnded);
+    }
+    Ok(())
 }
 
 /// Checks that the certificate presented for a renewal was not revoked while the command was in

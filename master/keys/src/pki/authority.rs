@@ -17,12 +17,12 @@ use caprock_proto::caprock::registry::{
     AuthorityRecord, CertificateRecord, IdentityRole, ReplaceAuthorities,
 };
 use caprock_raft_store::Purpose;
-use caprock_registry::Registry;
+use caprock_registry::{Registry, login_of};
 use tonic::Status;
 
 use super::issue::{propose, refused};
 use super::unlock::status_of;
-use super::{Keystore, Pki};
+use super::{Keystore, Pki, logins};
 use crate::keyring::Holders;
 
 impl Keystore {
@@ -199,9 +199,15 @@ fn all_use_signing_ca(registry: &Registry, members: &[String], now: Millis) -> b
     };
     let signs = sha256(&signs.certificate);
     let is_new = |record: &CertificateRecord| record.authority == signs[..];
-    let has_new = |role, id: &str| {
-        let mut own = logged.certificates_of(role, id);
+    let has_new = |role, id: &str, login: Option<&Bytes>| {
+        let own = logged.certificates_of(role, id);
+        let mut own = own.filter(|record| login.is_none_or(|it| it == login_of(record)));
         own.any(|record| is_new(record) && !record.unconfirmed)
+    };
+    // A person's login on one machine must not end because that on another has been renewed.
+    let is_replaced = |record: &CertificateRecord| {
+        let login = logins::is_renewable(record).then(|| login_of(record));
+        has_new(record.role(), &record.id, login)
     };
     let is_alive = |record: &CertificateRecord| match record.role() {
         IdentityRole::Master => members.contains(&record.id),
@@ -215,8 +221,10 @@ fn all_use_signing_ca(registry: &Registry, members: &[String], now: Millis) -> b
         record.revoked_ms.is_none() && record.ends_ms > now.0 && is_alive(record)
     };
     let mut old = logged.certificates().filter(|it| !is_new(it) && counts(it));
-    members.iter().all(|id| has_new(IdentityRole::Master, id))
-        && old.all(|record| has_new(record.role(), &record.id))
+    members
+        .iter()
+        .all(|id| has_new(IdentityRole::Master, id, None))
+        && old.all(|record| is_replaced(record))
 }
 
 /// Converts a gRPC status to an `anyhow` error.

@@ -17,13 +17,13 @@ use caprock_proto::caprock::registry::remove_agent::Removal;
 use caprock_proto::caprock::registry::{
     CertificateRecord, IdentityRole, IssueCertificate, JoinTokenRecord, RevokeCertificates,
 };
-use caprock_registry::Registry;
+use caprock_registry::{Feature, Registry, login_of};
 use caprock_tls::{Certificate, Identity, Role};
 use serde_json::Value;
 use tonic::Status;
 
-use super::Pki;
 use super::issue::propose;
+use super::{Pki, logins};
 
 /// Names that have rights through `--acls`, `--credentials` or `--operators`. Logging in under one
 /// requires a token that is bound to it.
@@ -295,22 +295,29 @@ pub(crate) async fn adopt(
     pki: &Pki,
     identity: &Identity,
     certificate: &Certificate,
-) -> Result<(), Status> {
+) -> Result<CertificateRecord, Status> {
+    let (registry, serial) = (
+        pki.published.registry_to_keep(),
+        certificate.serial.as_bytes(),
+    );
+    let earlier = logins::earlier_of(registry.pki(), identity.id(), serial);
+    let earlier = earlier.filter(|_| {
+        identity.role() == Role::Operator
+            && Feature::LoginRenewals.is_in(pki.store.common_revision())
+    });
     let record = CertificateRecord {
-        serial: Bytes::copy_from_slice(certificate.serial.as_bytes()),
+        serial: Bytes::copy_from_slice(serial),
+        login: earlier.map(login_of).cloned().unwrap_or_default(),
+        token: earlier.map(|it| it.token.clone()).unwrap_or_default(),
         role: role_to_proto(identity.role()).into(),
         id: identity.id().to_owned(),
         issued_ms: clock::millis(certificate.not_before).0,
         ends_ms: clock::millis(certificate.not_after).0,
         ..CertificateRecord::default()
     };
-    let certificate = Some(record);
-    propose(
-        pki,
-        "",
-        Command::IssueCertificate(IssueCertificate { certificate }),
-    )
-    .await
+    let certificate = Some(record.clone());
+    let command = Command::IssueCertificate(IssueCertificate { certificate });
+    propose(pki, "", command).await.map(|()| record)
 }
 
 /// Revokes one certificate of an identity, or all of them if `serial` is empty.

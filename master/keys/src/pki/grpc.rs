@@ -11,17 +11,17 @@ use caprock_process::clock;
 use caprock_proto::caprock::identity::identities_server;
 use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::identity::{
-    CreateTokenRequest, CreateTokenResponse, Issued, JoinQuorumRequest, JoinQuorumResponse,
-    JoinRequest, ListCertificatesRequest, ListCertificatesResponse, ListTokensRequest,
-    ListTokensResponse, RenewRequest, RevokeCertificatesRequest, RevokeCertificatesResponse,
-    RevokeTokenRequest, RevokeTokenResponse, RotateAuthorityRequest, RotateAuthorityResponse,
-    SnapshotKeyRequest, SnapshotKeyResponse, TrustBundle, TrustRequest, UnlockKeyRequest,
-    UnlockKeyResponse,
+    AppointRequest, AppointResponse, CreateTokenRequest, CreateTokenResponse, Issued,
+    JoinQuorumRequest, JoinQuorumResponse, JoinRequest, ListCertificatesRequest,
+    ListCertificatesResponse, ListTokensRequest, ListTokensResponse, RenewRequest,
+    RevokeCertificatesRequest, RevokeCertificatesResponse, RevokeTokenRequest, RevokeTokenResponse,
+    RotateAuthorityRequest, RotateAuthorityResponse, SnapshotKeyRequest, SnapshotKeyResponse,
+    TrustBundle, TrustRequest, UnlockKeyRequest, UnlockKeyResponse,
 };
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
-    AuthorityRecord, CreateJoinToken, JoinTokenRecord, QuorumPlace, RevokeCertificates,
-    RevokeJoinToken,
+    AuthorityRecord, CertificateRecord, CreateJoinToken, JoinTokenRecord, QuorumPlace,
+    RevokeCertificates, RevokeJoinToken,
 };
 use caprock_raft_store::Purpose;
 use caprock_tls::{Identity, Peer, Role};
@@ -31,8 +31,9 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+use crate::pki::administrators::{self, Condition};
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
-use crate::pki::{Pki, enrollment, names, open_join, tokens};
+use crate::pki::{Pki, enrollment, logins, names, open_join, tokens};
 use crate::secrets::{self, SecretError, SecretStore};
 
 /// The maximum lifetime of a join token.
@@ -236,12 +237,12 @@ impl identities_server::Identities for CertificateService {
         let registry = pki.published.registry_to_keep();
         let serial = certificate.serial.as_bytes();
         let record = registry.pki().certificate(role_to_proto(role), id, serial);
-        match record {
-            Some(record) if record.revoked_ms.is_none() => {}
+        let present = match record {
+            Some(record) if record.revoked_ms.is_none() => CertificateRecord::clone(record),
             // Masters sign their first certificates themselves.
-            None if role == Role::Master => {}
+            None if role == Role::Master => CertificateRecord::default(),
             None if caprock_master_access::is_own(&pki.published, identity) => {
-                enrollment::adopt(pki, identity, certificate).await?;
+                enrollment::adopt(pki, identity, certificate).await?
             }
             _ => {
                 return Err(Status::permission_denied(format!(
@@ -249,38 +250,56 @@ impl identities_server::Identities for CertificateService {
                      with a token from `caprock token create --role {role}`"
                 )));
             }
-        }
-        let request = request.into_inner();
-        let (new_role, new_id) = match (role, request.operator.as_str()) {
-            (Role::Master, "") => (role, id.to_owned()),
-            (Role::Master, operator) => (Role::Operator, operator.to_owned()),
-            (Role::Agent, _) if request.as_new_agent => {
-                (role, enrollment::successor_of(&registry, id)?)
-            }
-            _ => (role, id.to_owned()),
         };
-        let names = names::granted(pki, new_role, &request.names, peer.address.ip()).await;
-        let previous_ca = record.map(|it| it.authority.clone()).unwrap_or_default();
+        let (request, by) = (request.into_inner(), principal(identity));
+        if role == Role::Operator {
+            let issued = logins::renew(pki, &present, &request.request).await?;
+            return Ok(Response::new(issued));
+        }
+        if role == Role::Master && !request.operator.is_empty() {
+            let name = &request.operator;
+            let issued = logins::start(pki, &by, name, &request.request).await?;
+            administrators::appoint(&self.secrets, &by, name, Condition::WithoutAclFile).await?;
+            return Ok(Response::new(issued));
+        }
+        let new_id = if role == Role::Agent && request.as_new_agent {
+            enrollment::successor_of(&registry, id)?
+        } else {
+            id.to_owned()
+        };
+        let names = names::granted(pki, role, &request.names, peer.address.ip()).await;
         let wanted = IssueRequest {
-            role: new_role,
+            role,
             id: &new_id,
             names: &names,
             request: &request.request,
             token: "",
-            // Operators renew manually and see whether it worked.
-            renews: (new_role != Role::Operator).then_some(previous_ca),
-            principal: &principal(identity),
+            renews: Some(&present),
+            principal: &by,
         };
         let issued = issue(pki, wanted).await?;
-        if role == Role::Master && new_role == Role::Operator {
-            super::administrators::appoint(&self.secrets, &principal(identity), &new_id).await?;
-        }
         if role == Role::Agent && new_id != id {
             // One certificate must not be used to create a second new agent.
             let cause = format!("succeeded by agent {new_id}");
             enrollment::revoke(pki, role_to_proto(role), id, Bytes::new(), &cause).await?;
         }
         Ok(Response::new(issued))
+    }
+
+    async fn appoint(
+        &self,
+        request: Request<AppointRequest>,
+    ) -> Result<Response<AppointResponse>, Status> {
+        // The access table also admits a peer of the wide opening that has no certificate.
+        let identity = peer(&request)?.identity();
+        let master = identity.filter(|it| it.role() == Role::Master);
+        let by = master.map(principal).ok_or_else(|| {
+            Status::permission_denied("only the holder of a master's certificate may do this")
+        })?;
+        check_leads(&self.pki)?;
+        let name = &request.get_ref().principal;
+        administrators::appoint(&self.secrets, &by, name, Condition::Always).await?;
+        Ok(Response::new(AppointResponse {}))
     }
 
     async fn unlock_key(

@@ -12,7 +12,7 @@ use caprock_proto::caprock::identity::{Issued, TrustBundle};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{CertificateRecord, IssueCertificate};
 use caprock_raft_store::{Leadership, ProposeError};
-use caprock_registry::Outcome;
+use caprock_registry::{Outcome, login_of};
 use caprock_tls::{Identity, Role};
 use tonic::Status;
 
@@ -26,10 +26,10 @@ pub struct IssueRequest<'a> {
     pub names: &'a [String],
     /// The encoded certificate request; see `caprock_pki::Request`.
     pub request: &'a [u8],
-    /// The ID of the join token, or empty for a renewal.
+    /// The ID of the join token. It is empty for a password, and for the renewal of a process.
     pub token: &'a str,
-    /// The CA of the certificate that is being renewed.
-    pub renews: Option<Bytes>,
+    /// The certificate that is being renewed.
+    pub renews: Option<&'a CertificateRecord>,
     /// The requesting principal.
     pub principal: &'a str,
 }
@@ -43,7 +43,10 @@ pub async fn issue(pki: &Pki, wanted: IssueRequest<'_>) -> Result<Issued, Status
         .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let now = SystemTime::now();
     let lifetime = pki.lifetime();
-    let signed = authority.sign(wanted.request, &identity, wanted.names, now, lifetime);
+    let of_login = wanted.renews.filter(|_| wanted.role == Role::Operator);
+    let login = of_login.map(login_of).cloned().unwrap_or_default();
+    let (request, names) = (wanted.request, wanted.names);
+    let signed = authority.sign_after(&login, request, &identity, names, now, lifetime);
     let signed = signed.map_err(|error| Status::invalid_argument(error.to_string()))?;
     let issued = clock::wall();
     let signer = Bytes::from(sha256(authority.certificate()).to_vec());
@@ -51,12 +54,13 @@ pub async fn issue(pki: &Pki, wanted: IssueRequest<'_>) -> Result<Issued, Status
         serial: signed.serial.clone().into(),
         role: role_to_proto(wanted.role).into(),
         id: wanted.id.to_owned(),
-        unconfirmed: wanted.renews.is_some_and(|previous| previous != signer),
+        unconfirmed: wanted.renews.is_some_and(|it| it.authority != signer),
         authority: signer,
         key_hash: signed.key_hash.to_vec().into(),
         issued_ms: issued.0,
         ends_ms: issued.0 + i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX / 2),
         token: wanted.token.to_owned(),
+        login,
         ..CertificateRecord::default()
     };
     let certificate = Some(record);

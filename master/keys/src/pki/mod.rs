@@ -16,6 +16,7 @@ pub(crate) mod enrollment;
 pub mod grpc;
 pub mod issue;
 mod keep;
+mod logins;
 pub mod names;
 mod open_join;
 pub mod removed;

@@ -8,6 +8,7 @@ use caprock_pki::sha256;
 use caprock_process::clock;
 use caprock_proto::caprock::registry::{AuthorityRecord, JoinTokenRecord};
 use caprock_registry::PkiState;
+use caprock_tls::is_master_principal;
 
 /// Returns the tokens that have not expired and whose CA is trusted. `ends_ms` is no later than the
 /// end of that trust.
@@ -20,10 +21,13 @@ pub fn valid(logged: &PkiState) -> Vec<JoinTokenRecord> {
             ..token.clone()
         })
     };
-    logged.tokens().filter_map(|it| with_real_end(it)).collect()
+    // The token with which a master vouches for a login is of no use to anybody else.
+    let tokens = logged.tokens().filter(|it| !is_master_principal(&it.id));
+    tokens.filter_map(|it| with_real_end(it)).collect()
 }
 
-fn end_of(token: &JoinTokenRecord, authorities: &[AuthorityRecord]) -> Option<i64> {
+/// Returns when a token stops working, or `None` if its CA is retired.
+pub fn end_of(token: &JoinTokenRecord, authorities: &[AuthorityRecord]) -> Option<i64> {
     if authorities.is_empty() {
         return Some(token.ends_ms);
     }

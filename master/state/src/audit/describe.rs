@@ -15,6 +15,7 @@ use caprock_proto::caprock::registry::{
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::{FrameworkInfo, MachineId, Resource, WeightInfo, value};
+use caprock_tls::is_master_principal;
 
 use crate::secret_names::is_environment;
 
@@ -68,6 +69,10 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             Kind::Certificate,
             format!("changed the authorities: {} trusted", it.authorities.len()),
         ),
+        // The record of the certificate stands for the token with which a master vouches for it.
+        Command::CreateJoinToken(it) if it.token.iter().any(|it| is_master_principal(&it.id)) => {
+            return Vec::new();
+        }
         Command::CreateJoinToken(it) => join_token(it),
         Command::ClaimJoinToken(it) => (Kind::Token, format!("a new master has used {}", it.id)),
         Command::RevokeJoinToken(revoke) => (Kind::Token, format!("revoked {}", revoke.id)),
@@ -161,15 +166,17 @@ fn join_token(create: &CreateJoinToken) -> Change {
 
 fn certificate(issue: &IssueCertificate) -> Change {
     let it = issue.certificate.clone().unwrap_or_default();
-    let how = if it.token.is_empty() {
-        ""
+    let how = if !it.login.is_empty() {
+        format!(" to renew the login {:x}", it.login)
+    } else if is_master_principal(&it.token) {
+        " to the holder of a master's directory".to_owned()
+    } else if it.token.is_empty() {
+        String::new()
     } else {
-        " with token "
+        format!(" with token {}", it.token)
     };
-    (
-        Kind::Certificate,
-        format!("issued {}/{}{how}{}", role(it.role()), it.id, it.token),
-    )
+    let text = format!("issued {}/{}{how}", role(it.role()), it.id);
+    (Kind::Certificate, text)
 }
 
 fn import(import: &Import) -> Change {

@@ -93,6 +93,40 @@ fn marking_an_agent_gone_revokes_only_its_certificates() {
 }
 
 #[test]
+fn logout_or_revocation_of_any_certificate_ends_its_login_and_no_other() {
+    const OPERATOR: IdentityRole = IdentityRole::Operator;
+    let renew = |login: &'static str, serial: &[u8]| {
+        let certificate = Some(CertificateRecord {
+            login: login.into(),
+            ..certificate_record(OPERATOR, "ann", serial, "t")
+        });
+        Command::IssueCertificate(IssueCertificate { certificate })
+    };
+    let log_out = |serial: &'static str| {
+        Command::EndLogin(caprock_proto::caprock::registry::EndLogin {
+            principal: "ann".to_owned(),
+            certificate: serial.into(),
+            tokens: Vec::new(),
+        })
+    };
+    let revoke = |serial| revoke_certificates(IdentityRole::UnknownRole, "", serial);
+    for end in [log_out("a1"), log_out("a3"), revoke(b"a1"), revoke(b"a2")] {
+        let mut cluster = Cluster::new();
+        cluster.done(create_token("t", OPERATOR, 2));
+        cluster.done(join(OPERATOR, "ann", b"a1", "t"));
+        cluster.done(join(OPERATOR, "ann", b"b1", "t"));
+        // A renewal needs no use of the token, and two copies of a login may both renew it.
+        cluster.done(renew("a1", b"a2"));
+        cluster.done(renew("a1", b"a3"));
+        cluster.done(end);
+        assert_eq!(revoked(&cluster), [b"a1", b"a2", b"a3"]);
+        assert_eq!(cluster.rejected(renew("a1", b"a4")), Rejection::LoginEnded);
+        assert_eq!(cluster.rejected(renew("c1", b"c2")), Rejection::LoginEnded);
+        cluster.done(renew("b1", b"b2"));
+    }
+}
+
+#[test]
 fn concurrent_ca_changes_do_not_overwrite_each_other() {
     let mut cluster = Cluster::new();
     let replace =
