@@ -257,7 +257,7 @@ groups:
             kind=~"member_stalled|member_lacks_key|ca_locked|snapshot_damaged|secrets_unreadable"}
           or caprock_health_problems{kind=~"volumes_unusable|certificates_overdue|agents_unconfined"}
           or caprock_health_problems{kind="reload_refused"}
-          or caprock_health_problems{kind="certificates_expiring"}
+          or caprock_health_problems{kind=~"certificates_expiring|token_expiring"}
           or caprock_health_problems{kind=~"file_doubtful|setting_kept|agents_limited"}
           or caprock_health_problems{kind=~"mesos_masters_running|issuer_unusable|dns_unavailable"})
         for: 15m

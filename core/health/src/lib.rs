@@ -15,6 +15,7 @@ mod settings;
 mod store;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod upkeep;
 mod verdict;
 mod work;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::sizes;
 use caprock_proto::caprock::admin::Validity;
-use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
+use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole, JoinTokenRecord};
 use jiff::Timestamp;
 
 use crate::Status::{Critical, Ok, Warning};
@@ -116,7 +116,7 @@ impl StateSize {
     }
 }
 
-/// A summary of the newest certificate of each process. Operators renew theirs by logging in.
+/// A summary of the newest certificate of each process. A login is renewed only while it is in use.
 #[derive(Clone, Debug, Default)]
 pub struct Certificates {
     pub in_use: usize,
@@ -131,6 +131,8 @@ pub struct Certificates {
     /// The holders of those that expire soon, the most urgent first.
     expiring: Vec<String>,
     has_expired_file: bool,
+    /// The warnings about the join tokens of templates.
+    tokens: Vec<String>,
 }
 
 impl Certificates {
@@ -182,6 +184,19 @@ impl Certificates {
         }
     }
 
+    /// Adds the join tokens, each with the time at which it stops working, or with `None` if its CA
+    /// is retired.
+    #[must_use]
+    pub fn with_tokens<'a>(
+        self,
+        all: impl Iterator<Item = (&'a JoinTokenRecord, Option<i64>)>,
+        now_ms: i64,
+    ) -> Self {
+        let warnings = all.filter_map(|(it, ends_ms)| crate::tokens::warning(it, ends_ms, now_ms));
+        let tokens = warnings.collect();
+        Self { tokens, ..self }
+    }
+
     pub(crate) fn check(&self) -> Check {
         let (in_use, overdue) = (self.in_use, self.overdue);
         let detail = match self.first_end_ms.map(utc) {
@@ -211,6 +226,10 @@ impl Certificates {
             let message = format!("renew the {state} --tls-cert, or its CA, of {holders}");
             let problem = Problem::new("certificates_expiring", Warning, message);
             check.report(problem.times(count).with_alarm());
+        }
+        if let Some(first) = self.tokens.first() {
+            let problem = Problem::new("token_expiring", Warning, first.clone());
+            check.report(problem.times(self.tokens.len()).with_alarm());
         }
         if let Some(first) = &self.first_overdue {
             let message = format!("certificates overdue for renewal: {overdue}, first {first}");

@@ -141,7 +141,16 @@ impl HealthSources {
         let now_ms = clock::wall().0;
         let registry = self.published.registry_to_keep();
         let all = registry.pki().certificates();
-        Certificates::of(all.map(|it| &**it), now_ms).with_files(files, now_ms)
+        let (joins, authorities) = (registry.pki().tokens(), registry.pki().authorities());
+        let joins = joins.map(|it| {
+            (
+                &**it,
+                caprock_master_keys::pki::tokens::end_of(it, authorities),
+            )
+        });
+        Certificates::of(all.map(|it| &**it), now_ms)
+            .with_files(files, now_ms)
+            .with_tokens(joins, now_ms)
     }
 
     /// Asks the other members about themselves until it is dropped. Only the leader runs it.

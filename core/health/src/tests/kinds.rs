@@ -136,6 +136,12 @@ pub const WARNINGS: &[Kind] = &[
         "[Renew the files](../operating/security.md#using-your-own-pki). No restart is needed.",
     ),
     kind(
+        "token_expiring",
+        "A join token for a group of machines has less than a quarter of its lifetime and less \
+         than 14 days left, or no longer works.",
+        "Put a new token into the group's template, and revoke the old one.",
+    ),
+    kind(
         "dns_unavailable",
         "A master cannot listen on an address of the setting `dns-listen`, and keeps trying.",
         "Free the port on that master, or choose another one.",
