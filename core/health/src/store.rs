@@ -9,6 +9,10 @@ use crate::{Check, Problem};
 pub struct StoreFacts {
     pub used: u64,
     pub limit: u64,
+    /// The number of tasks whose results wait for space.
+    pub waiting_results: usize,
+    /// The members that cannot delete files, each with the reason.
+    pub deletion_failures: Vec<(u64, String)>,
     /// The members whose disks have reached their floor of free space.
     pub full_members: Vec<u64>,
     /// The members that lack chunks, each with the number of these.
@@ -41,6 +45,11 @@ impl StoreFacts {
             check.mention(&format!("{left} left to move"));
         }
         self.check_space(&mut check, percent);
+        if let Some((id, reason)) = self.deletion_failures.first() {
+            let message = format!("member {id} cannot delete files of its store: {reason}");
+            let problem = Problem::new("store_undeletable", Warning, message);
+            check.report(problem.times(self.deletion_failures.len()));
+        }
         self.check_copies(&mut check);
         if let Some((id, reason)) = self.bucket_failures.first() {
             let message = format!("member {id} cannot use the bucket: {reason}");
@@ -51,12 +60,21 @@ impl StoreFacts {
     }
 
     fn check_space(&self, check: &mut Check, percent: f64) {
-        let message = if let Some(id) = self.full_members.first() {
-            format!("the disk of member {id} is too full for more workspaces and results")
+        let remedy = match self.full_members.first() {
+            Some(id) => format!("free space on the disk of member {id}"),
+            None => "raise max-store-size".to_owned(),
+        };
+        let remedy = format!("see 'caprock job storage' and run 'caprock job clean', or {remedy}");
+        let message = if self.waiting_results > 0 {
+            let tasks = counted(self.waiting_results, "task", "tasks");
+            format!("the results of {tasks} wait for space in the store: {remedy}")
+        } else if let Some(id) = self.full_members.first() {
+            format!("the disk of member {id} is too full for more workspaces and results: {remedy}")
         } else if percent >= 90.0 {
-            "the store has reached 90% of its limit, so uploads may be refused and results may \
-             wait: run 'caprock job clean', or raise max-store-size"
-                .to_owned()
+            format!(
+                "the store has reached 90% of its limit, so uploads may be refused and results \
+                 may wait: {remedy}"
+            )
         } else {
             return;
         };

@@ -64,7 +64,8 @@ impl StoreError {
     pub(crate) fn disk_full() -> Self {
         Self::Full(
             "the store is full, because a master must keep the rest of its disk for the log: \
-             release files with `caprock job clean`, or free space on the masters"
+             release files with `caprock job clean JOB` (`caprock job storage` lists them), or \
+             free space on the masters"
                 .into(),
         )
     }
@@ -103,7 +104,8 @@ impl From<Full> for StoreError {
         Self::Full(format!(
             "the store is full: {more} more would exceed the share of this team or user, which \
              has {own}; max-store-size is {limit}, and a share shrinks as others use the store: \
-             release files with `caprock job clean`, or ask an administrator to raise that setting"
+             release files with `caprock job clean JOB` (`caprock job storage` lists them), or ask \
+             an administrator to raise that setting"
         ))
     }
 }

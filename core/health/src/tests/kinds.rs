@@ -204,9 +204,15 @@ pub const WARNINGS: &[Kind] = &[
     ),
     kind(
         "store_full",
-        "Workspaces and results have reached 90% of `max-store-size`, or a master's disk is \
-         nearly full. Uploads may be refused, and results may wait in their sandboxes.",
-        "Run `caprock job clean`, shorten `store-retention`, or raise the limit.",
+        "Results wait for space, the store has reached 90% of `max-store-size`, or a master's \
+         disk is nearly full.",
+        "`caprock job storage` shows what to clean. Or shorten `store-retention`, or raise the \
+         limit.",
+    ),
+    kind(
+        "store_undeletable",
+        "A master cannot delete files in its `--store-dir`.",
+        "Repair the directory's permissions or file system.",
     ),
     kind(
         "store_few_copies",

@@ -20,6 +20,18 @@ fn store_is_full_near_its_limit_or_the_floor_of_a_disk() {
 }
 
 #[test]
+fn store_is_full_whenever_results_wait() {
+    let waiting = with(|it| (it.used, it.waiting_results) = (0, 1));
+    expect(Warning, "store_full!", waiting);
+}
+
+#[test]
+fn member_that_cannot_delete_files_is_a_warning() {
+    let failing = with(|it| it.deletion_failures.push((3, "read-only".to_owned())));
+    expect(Warning, "store_undeletable", failing);
+}
+
+#[test]
 fn missing_chunks_are_a_warning_only_without_enough_copies() {
     let copying = with(|it| it.missing_chunks.push((2, 5)));
     expect(Ok, "store_chunks_missing", copying);
