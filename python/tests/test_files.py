@@ -2,34 +2,79 @@
 
 import io
 import os
-import subprocess
 import tarfile
+import time
 from pathlib import Path
 
 import pytest
-from projects import tricky_project, write
+from projects import files_of_git, generated_project, git, tricky_project, write
 
-from caprock import BadAnswer, CaprockError, IncompleteCopy, copying, workspace
+from caprock import BadAnswer, CaprockError, IncompleteCopy, copying, times, workspace
 from caprock.workspace import Workspace
 
 
-def selected(directory: Path, *excluded: str) -> set[str]:
-    entries = Workspace.select(directory, frozenset(excluded)).entries
+def selected(directory: Path, *results: str) -> set[str]:
+    entries = Workspace.select(directory, frozenset(results)).entries
     return {name for name, entry in entries.items() if not entry.isdir()}
 
 
-def test_selection_is_that_of_git(tmp_path: Path) -> None:
-    project = tricky_project(tmp_path)
-    (project / ".caprockignore").unlink()
-    command = ["git", "ls-files", "-z", "--others", "--exclude-per-directory=.gitignore"]
-    listed = os.fsdecode(subprocess.check_output(command, cwd=project))
-    assert selected(project) == set(listed.split("\0")[:-1])
+@pytest.mark.parametrize("seed", range(4))
+def test_selection_is_that_of_git(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    project = generated_project(tmp_path, seed, 40)
+    assert selected(project) == files_of_git(project)
+    assert selected(project / "part-1") == files_of_git(project / "part-1")
+
+
+def test_commit_is_read_without_running_programs_of_the_repository(tmp_path: Path) -> None:
+    def checkout() -> tuple[str | None, bool]:
+        files = Workspace.select(tmp_path, frozenset())
+        return files.commit, files.is_dirty
+
+    write(tmp_path, {"a": "1", ".gitattributes": "* filter=own", ".gitignore": "dist"})
+    git(tmp_path, "init", "--quiet")
+    assert checkout() == (None, False)
+    git(tmp_path, "add", ".")
+    git(tmp_path, "commit", "--quiet", "--message", "first")
+    commit = git(tmp_path, "rev-parse", "HEAD")[0].strip()
+    for key in ("core.fsmonitor", "filter.own.clean", "filter.own.process"):
+        git(tmp_path, "config", key, f"touch {tmp_path}/.git/ran; false")
+    write(tmp_path, {"a": "1", "dist/a.js": ""})
+    assert checkout() == (commit, False)
+    assert Workspace.select(tmp_path / "dist", frozenset()).commit is None
+    write(tmp_path, {"a": "2"})
+    assert checkout() == (commit, True)
+    assert not (tmp_path / ".git/ran").exists()
+
+
+def test_owner_decides_about_a_result_or_a_link_to_an_ignored_file(tmp_path: Path) -> None:
+    write(tmp_path, {"ledger": "", "out/a.log": "", ".gitignore": "*.log"})
+    assert "out" not in Workspace.select(tmp_path, frozenset({"out"})).entries
+    with pytest.raises(CaprockError, match="or !/ledger to send it"):
+        selected(tmp_path, "ledger")
+    (tmp_path / "latest").symlink_to("out/a.log")
+    with pytest.raises(CaprockError, match=r"add the line !/out/a\.log"):
+        selected(tmp_path)
+    write(tmp_path, {".caprockignore": "!/ledger\n!/out/a.log"})
+    assert {"ledger", "latest", "out/a.log"} <= selected(tmp_path, "ledger")
+
+
+def test_task_submits_its_workspace_without_the_files_of_its_agent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = ["stdout", "stderr.1", "inputs/a/b", "key", "kept.csv", "new.csv", "new.txt"]
+    write(tmp_path, {".gitignore": "*.csv", **dict.fromkeys(names, "")})
+    monkeypatch.setenv("MESOS_SANDBOX", str(tmp_path))
+    monkeypatch.setenv("CAPROCK_SANDBOX_IGNORE", "!/kept.csv:/inputs:/key")
+    assert selected(tmp_path) == {".gitignore", "kept.csv", "new.txt"}
 
 
 def test_caprockignore_includes_a_directory_but_not_what_is_ignored_in_it(tmp_path: Path) -> None:
-    names = selected(tricky_project(tmp_path), "model")
+    names = selected(tricky_project(tmp_path))
     assert {"data/rows", "keep.log"} <= names
-    assert not {"data/debug.log", "notes.md", "model/old"} & names
+    assert not {"data/debug.log", "notes.md"} & names
 
 
 @pytest.mark.parametrize("patterns", [b"key\ntoken\n", b"key\r\ntoken\r\n", b"key\rtoken\r"])
@@ -117,3 +162,25 @@ def test_archive_that_was_cut_short_is_incomplete(tmp_path: Path) -> None:
         with pytest.raises(IncompleteCopy, match="ended early"):
             copying.unpack(io.BytesIO(whole[:length]), None, tmp_path / str(length))
         assert all(it.read_text() == "text" for it in tmp_path.glob(f"{length}/*/loss"))
+
+
+def test_names_that_the_file_system_confuses_replace_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def exists_in_any_case(path: Path) -> bool:
+        return path.name.lower() in {it.name.lower() for it in path.parent.glob("*")}
+
+    monkeypatch.setattr(os.path, "lexists", exists_in_any_case)
+    write(tmp_path, {"mine": "edited"})
+    data = archive("Loss", "MINE", "Out/a", "loss", "out/a")
+    with pytest.raises(IncompleteCopy, match=r"(?s)'MINE'.*'loss'.*'out'"):
+        copying.unpack(io.BytesIO(data), None, tmp_path)
+    assert sorted(it.name for it in tmp_path.iterdir()) == ["Loss", "Out", "mine"]
+
+
+def test_future_times_move_into_the_past_in_their_order(tmp_path: Path) -> None:
+    write(tmp_path, dict.fromkeys("abc", ""))
+    now, paths = time.time_ns(), [tmp_path / it for it in "abc"]
+    times.set_all(dict(zip(paths, [7, now + 10**12, now + 10**12 + 1], strict=True)))
+    old, near, far = (it.stat().st_mtime_ns for it in paths)
+    assert 7 == old < near < far < time.time_ns()

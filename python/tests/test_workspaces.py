@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from cluster import Cluster
-from projects import tricky_project, write
+from projects import describe, files_of_git, generated_project, git, tricky_project, write
 
 from caprock import AsyncJobs, IncompleteCopy, Job, Jobs, Refused
 from caprock.steps import FileBody
@@ -17,14 +17,42 @@ from caprock.steps import FileBody
 
 def test_directory_has_the_same_name_as_with_the_cli(cluster: Cluster, tmp_path: Path) -> None:
     project = tricky_project(tmp_path)
-    flags = ["--name", "of-cli", "--command", "mkdir model", "--result", "model"]
+    flags = ["--name", "of-cli", "--command", "true"]
     command = [os.environ["CAPROCK"], "job", "submit", "--masters", cluster.masters[0], *flags]
     subprocess.run([*command, "--workspace", project], check=True)
     with Jobs(cluster.masters) as jobs:
-        job: Job = {"name": "of-python", "command": "mkdir model", "results": ["model"]}
+        job: Job = {"name": "of-python", "command": "true"}
         jobs.submit({**job, "workspace": str(project)})
         names = [jobs.wait(it, 60)["spec"]["workspace"] for it in ("of-cli", "of-python")]
     assert names[0] == names[1]
+
+
+@pytest.mark.parametrize("seed", [10, 11])
+def test_generated_repository_comes_back_as_git_sees_it(
+    cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
+) -> None:
+    def cli(*arguments: str | Path) -> None:
+        command = [os.environ["CAPROCK"], "job", *arguments, "--masters", cluster.masters[0]]
+        subprocess.run(command, check=True)
+
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    project = generated_project(tmp_path, seed, 60)
+    expected = {name: describe(project, name) for name in files_of_git(project)}
+    command = "mkdir out; tar -c --posix --exclude=./std* --exclude=./out . | tar -xp -C out"
+    flags = ["--command", command, "--result", "out", "--workspace", str(project), "--wait"]
+    cli("submit", "--name", f"cli-{seed}", *flags)
+    cli("cp", f"cli-{seed}", "out", tmp_path / "of-cli")
+    with Jobs(cluster.masters) as jobs:
+        job: Job = {"name": f"python-{seed}", "command": command, "results": ["out"]}
+        jobs.deploy({**job, "workspace": str(project)}, timeout_seconds=60)
+        jobs.copy(f"python-{seed}", "out", tmp_path / "of-python")
+        specs = [jobs.status(f"{it}-{seed}")["spec"] for it in ("cli", "python")]
+    commit = git(project, "rev-parse", "HEAD")[0].strip()
+    assert [(it["commit"], it["dirty"]) for it in specs] == [(commit, True)] * 2
+    assert specs[0]["workspace"] == specs[1]["workspace"]
+    for copy in (tmp_path / "of-cli", tmp_path / "of-python"):
+        names = [str(it.relative_to(copy)) for it in copy.rglob("*") if not it.is_dir()]
+        assert {name: describe(copy, name) for name in names} == expected
 
 
 def test_project_runs_and_its_results_are_copied(cluster: Cluster, tmp_path: Path) -> None:

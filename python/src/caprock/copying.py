@@ -2,9 +2,10 @@
 
 import os
 import tarfile
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import IO
 
+from . import times
 from .errors import BadAnswer, IncompleteCopy
 
 # The owner of the last entry of an incomplete archive, whose content says what is missing.
@@ -38,18 +39,53 @@ def unpack(file: IO[bytes], top: str | None, destination: Path) -> Path:
         else:
             root, names = destination.parent, [destination.name]
     file.seek(0)
+    is_new = not root.exists()
     if entries or not problems:
         root.mkdir(exist_ok=True)
     if entries:
+        spellings, known_times = _Spellings(root), dict[Path, int]()
         with tarfile.open(fileobj=file, mode="r:", encoding="utf-8") as archive:
             for entry, name in zip(entries, names, strict=True):
                 try:
-                    archive.extract(entry.replace(name=name), root, filter="data")
+                    spellings.claim(name)
+                    # A directory of the user keeps its time.
+                    is_own = is_new if name == "." else not (root / name).is_dir()
+                    renamed = entry.replace(name=name, mtime=None)  # type: ignore[arg-type]
+                    archive.extract(renamed, root, filter="data")
+                    if is_own and times.time_in(entry):
+                        known_times[root / name] = times.time_in(entry)
                 except (OSError, tarfile.TarError) as error:
                     problems.append(f"cannot write {root / name}: {error}")
+        try:
+            times.set_all(known_times)
+        except OSError as error:
+            problems.append(f"cannot set the times in {root}: {error}")
     if problems:
         raise IncompleteCopy(problems)
     return written
+
+
+class _Spellings:
+    """Notices when a file system takes a name for another, as one that ignores case does."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._listings: dict[Path, set[str]] = {}
+
+    def claim(self, name: str) -> None:
+        """Fails if writing to this relative path would replace a file of another name."""
+        directory = self._root
+        for part in PurePosixPath(name).parts:
+            names = self._listings.setdefault(directory, set())
+            if part not in names and os.path.lexists(directory / part):
+                names.update(os.listdir(directory))
+                if part not in names and part != "..":
+                    raise FileExistsError(
+                        f"this file system takes '{part}' for another name in {directory}: copy "
+                        "it to a different directory"
+                    )
+            names.add(part)
+            directory /= part
 
 
 def _read(file: IO[bytes]) -> tuple[list[tarfile.TarInfo], list[str]]:

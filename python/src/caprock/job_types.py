@@ -294,6 +294,8 @@ class Job(TypedDict):
     """The signal for `warn_before`: any of `stop_signal`. Default: `SIGUSR1`."""
     work_dir: NotRequired[str]
     """The directory in which the command starts. Default: the sandbox."""
+    commit: NotRequired[str]
+    dirty: NotRequired[bool]
     workspace: NotRequired[str]
     """A directory that is uploaded at submission, and unpacked where each task starts. In a job file it is relative to that file. The HTTP API takes the name that `POST /trees` returns."""
 
