@@ -131,13 +131,26 @@ async fn result_waits_for_a_full_store_until_it_fits_or_is_cancelled() -> Result
         )?;
         wait_for_status(&cluster, name, "max-store-size").await;
     }
+    let command = "truncate -s 1T model";
+    submit(
+        &cluster,
+        &json!({"name": "huge", "command": command, "results": ["model"]}),
+    )?;
+    wait_for_status(&cluster, "huge", "its results cannot be stored").await;
+    let masters = format!("--masters={}", cluster.addresses());
+    eventually("the status to warn", async || {
+        let status = String::from_utf8_lossy(&caprock(&["status", &masters]).stdout).into_owned();
+        let warns = status.contains("the results of 2 tasks wait");
+        warns.then_some(()).ok_or(status)
+    })
+    .await;
     job(&cluster, &["cancel", "dropped"]);
     eventually("the cancelled task to end", async || {
         let state = job(&cluster, &["status", "dropped"])["state"].clone();
         (state == "cancelled").then_some(()).ok_or(state)
     })
     .await;
-    let masters = format!("--masters={}", cluster.addresses());
+    assert!(status(&cluster, "dropped").contains("'caprock task cp dropped.2.0.1 model"));
     crate::command::output(&["settings", "set", "max-store-size", "100MB", &masters]).await?;
     succeeds(&cluster, "kept")?;
     assert_eq!(
@@ -159,7 +172,8 @@ async fn links_bring_nothing_from_outside_the_sandbox_into_a_result() -> Result<
     assert!(failure.contains("no result at 'away/private'"), "{failure}");
     let logs = caprock(&["job", "logs", "links", "--masters", &cluster.addresses()]);
     assert!(!String::from_utf8(logs.stdout)?.contains("sesame"));
-    let command = format!("ln -s {outside} away; mkdir out; ln -s ../away/private out/link");
+    // The project is in a temporary directory, and a link into one would fail the task.
+    let command = "ln -s /etc away; mkdir out; ln -s ../away/passwd out/link";
     submit(
         &cluster,
         &json!({"name": "first", "command": command, "results": ["out"]}),
@@ -307,6 +321,13 @@ fn command_of_an_image_starts_in_the_workspace_and_leaves_private_results() -> R
                 "7\n8\n"
             );
         }
+        // The link must lead to the sandbox as it is mounted in the image.
+        let reader = json!({
+            "name": "next", "image": image.as_str(), "image_user": true, "inputs": ["its"],
+            "command": "grep 8 inputs/its/0/model",
+        });
+        submit(&cluster, &reader)?;
+        succeeds(&cluster, "next")?;
         Ok(())
     })
 }

@@ -12,6 +12,7 @@ use anyhow::Result;
 use caprock_client::upload::{Owner, Selection, Uploader, Workspace};
 use caprock_model::SplitMix64;
 use caprock_tests::Cluster;
+use caprock_tests::process::binary;
 use serde_json::json;
 
 use crate::cli::{caprock, stderr};
@@ -78,7 +79,7 @@ async fn job_gets_the_files_that_were_submitted() -> Result<()> {
 
     let own = format!(
         "--command=echo 1 > made; {} job submit --dry-run --workspace . --command true 2>&1",
-        caprock_tests::binary().display()
+        binary().display()
     );
     job(&cluster, &["submit", "--name=own", &workspace, &own]);
     let report = output_of(&cluster, "own");
@@ -133,15 +134,14 @@ async fn only_a_changed_workspace_updates_a_service() -> Result<()> {
 async fn updates_displace_the_files_of_old_versions() -> Result<()> {
     let cluster = Cluster::start_with(1, 1, &["--max-store-size=4MB"]).await?;
     let project = tempfile::tempdir()?;
-    let workspace = format!("--workspace={}", project.path().display());
-    let service = ["--service", "--name=web", "--command=sleep 900"];
-    let flags = ["submit", "--wait", "--min-healthy-time=0s", &workspace];
-    let submit = [flags.as_slice(), &service].concat();
+    let file = project.path().join("web.yaml");
+    let service = "{name: web, command: sleep 900, workspace: ., service: {min_healthy_time: 0s}}";
+    fs::write(&file, service)?;
     for version in 1..=5 {
         let mut random = SplitMix64::new(version);
         let words = Vec::from_iter((0..1 << 17).map(|_| random.next_u64().to_le_bytes()));
         fs::write(project.path().join("data"), words.as_flattened())?;
-        job(&cluster, &submit);
+        job(&cluster, &["submit", "--wait", &file.to_string_lossy()]);
     }
     let history = job(&cluster, &["history", "web"]);
     let lacking = (0..5).map(|it| history[it].get("missing_files").is_some());
@@ -165,7 +165,7 @@ async fn copy_continues_at_another_master_and_keeps_files_from_a_failed_task() -
     let expected = String::from_iter((1..=4_000_000).map(|it| format!("{it}\n")));
 
     // The pipe holds the download back, so that it is incomplete when the leader is killed.
-    let mut copy = Command::new(caprock_tests::binary());
+    let mut copy = Command::new(caprock_tests::process::binary());
     copy.args([
         "job",
         "cp",
