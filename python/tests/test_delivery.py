@@ -1,5 +1,7 @@
 """How a call finds the leader, and which calls are repeated."""
 
+from pathlib import Path
+
 import pytest
 from play import Play
 
@@ -7,7 +9,7 @@ from caprock import Refused, Unreachable
 from caprock.delivery import Call, deliver
 from caprock.masters import Masters
 from caprock.routing import AnyMaster
-from caprock.steps import Answer, Lost
+from caprock.steps import Answer, Lost, Pending, Send, Steps, Wait
 
 DONE = Answer(202)
 REFUSED_CONNECTION = Lost("connection refused", sent=False)
@@ -49,6 +51,36 @@ def test_any_call_is_retried_after_429() -> None:
     play = Play([Answer(429, {"retry-after": "2"}), Answer(429, {"retry-after": "2"}), DONE])
     assert send(play, repeatable=False) == DONE
     assert play.now == 2
+
+
+def test_download_that_breaks_after_the_timeout_begins_again_a_few_times() -> None:
+    def download(breaks: int) -> Answer:
+        play = Play([BROKEN] * breaks + [DONE])
+        call = Call("/x", {}, is_read=True, download_to=Path())
+        steps = deliver(AnyMaster(Masters("a:1,b:2"), play.clock), call, play.clock, 10)
+        return play.run(slowly(steps, play))
+
+    def slowly(steps: Steps[Answer], play: Play) -> Steps[Answer]:
+        """Lets each request take a minute."""
+        result = outcome = None
+        pending = Pending()
+        try:
+            while True:
+                step = steps.send(result)
+                result = yield step
+                if isinstance(step, Send) and not step.request.is_probe:
+                    outcome = result.outcome
+                    result = pending = Pending()
+                elif isinstance(step, Wait) and pending in step.pending:
+                    play.now += 60
+                    pending.finish(outcome)
+        except StopIteration as end:
+            answer: Answer = end.value
+            return answer
+
+    assert download(5) == DONE
+    with pytest.raises(Unreachable):
+        download(6)
 
 
 def test_every_attempt_carries_the_same_key() -> None:

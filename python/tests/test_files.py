@@ -156,6 +156,16 @@ def test_nothing_is_written_outside_the_destination(tmp_path: Path) -> None:
     assert not list((tmp_path / "outside").iterdir())
 
 
+def test_files_of_failed_tasks_replace_no_different_local_ones(tmp_path: Path) -> None:
+    write(tmp_path, {"1/loss": "good", "2/loss": "good", "3/loss": "text"})
+    data = archive("1/loss", "2/loss", "3/loss", "5/loss")
+    with pytest.raises(IncompleteCopy) as raised:
+        copying.unpack(io.BytesIO(data), None, tmp_path, "1-5:2")
+    assert len(raised.value.problems) == 1
+    texts = [(tmp_path / f"{it}/loss").read_text() for it in (1, 2, 3, 5)]
+    assert texts == ["good", "text", "text", "text"]
+
+
 def test_archive_that_was_cut_short_is_incomplete(tmp_path: Path) -> None:
     whole = archive("0/loss", "1/loss")
     for length in [*range(0, len(whole), 256), 514]:

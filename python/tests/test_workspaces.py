@@ -11,7 +11,7 @@ import pytest
 from cluster import Cluster
 from projects import describe, files_of_git, generated_project, git, tricky_project, write
 
-from caprock import AsyncJobs, IncompleteCopy, Job, Jobs, Refused
+from caprock import AsyncJobs, IncompleteCopy, Job, JobFailed, Jobs, Refused
 from caprock.steps import FileBody
 
 
@@ -78,8 +78,18 @@ def test_project_runs_and_its_results_are_copied(cluster: Cluster, tmp_path: Pat
         with pytest.raises(Refused, match="there is no 'typo'"):
             jobs.copy("sweep", "typo", tmp_path)
         assert len(jobs.status("sweep")["results"]) == 2
+        stored = {it["name"]: it for it in jobs.storage()["jobs"]}["sweep"]
+        assert stored["workspace_bytes"] > 0 and stored["results_bytes"] > 0
         jobs.clean("sweep")
         assert "results" not in jobs.status("sweep")
+
+        jobs.submit({"name": "broken", "command": "false > loss", "results": ["loss"]})
+        with pytest.raises(JobFailed):
+            jobs.wait("broken", 60)
+        with pytest.raises(IncompleteCopy, match=r"kept .*loss"):
+            jobs.copy("broken", "loss", tmp_path)
+        assert (tmp_path / "loss").read_text() == "2\n"
+        assert jobs.copy("broken", "loss", tmp_path, force=True).read_text() == ""
 
 
 def test_large_workspace_is_refused_before_the_upload(

@@ -1,7 +1,9 @@
 """Unpacks the archive of `GET /jobs/JOB/files` where `cp -r` would put the files."""
 
 import os
+import re
 import tarfile
+from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 from typing import IO
 
@@ -11,6 +13,10 @@ from .errors import BadAnswer, IncompleteCopy
 # The owner of the last entry of an incomplete archive, whose content says what is missing.
 REPORT_OWNER = "caprock-error"
 END = bytes(2 * tarfile.BLOCKSIZE)
+KEPT = (
+    "because its task has failed or was cancelled, and has left a different version that may be "
+    "incomplete: copy to another place, or pass force=True"
+)
 
 
 def top_name(path: str) -> str | None:
@@ -19,14 +25,15 @@ def top_name(path: str) -> str | None:
     return None if name in ("", ".") else name
 
 
-def unpack(file: IO[bytes], top: str | None, destination: Path) -> Path:
+def unpack(file: IO[bytes], top: str | None, destination: Path, failed: str = "") -> Path:
     """Unpacks an archive that holds only `top`, or else the contents of a directory.
 
-    Returns the file or the directory that the copy has become.
+    Returns the file or the directory that the copy has become. `failed` is the header
+    Caprock-Failed, whose entries replace no different local file.
     """
     entries, problems = _read(file)
     root, names = destination, [it.name for it in entries]
-    written = destination
+    written, is_failed = destination, _selection(failed)
     if top is not None and entries:
         first, *others = names
         is_inside = all(entries[0].isdir() and it.startswith(f"{top}/") for it in others)
@@ -48,6 +55,9 @@ def unpack(file: IO[bytes], top: str | None, destination: Path) -> Path:
             for entry, name in zip(entries, names, strict=True):
                 try:
                     spellings.claim(name)
+                    if is_failed(entry.name) and _differs(root / name, entry, archive):
+                        problems.append(f"kept {root / name}, {KEPT}")
+                        continue
                     # A directory of the user keeps its time.
                     is_own = is_new if name == "." else not (root / name).is_dir()
                     renamed = entry.replace(name=name, mtime=None)  # type: ignore[arg-type]
@@ -86,6 +96,28 @@ class _Spellings:
                     )
             names.add(part)
             directory /= part
+
+
+def _selection(header: str) -> Callable[[str], bool]:
+    """Selects all entries for `*`, and else the directories of indexes such as `1,4-8:2`."""
+    indexes: set[str] = set()
+    for part in re.finditer(r"(\d+)(?:-(\d+)(?::(\d+))?)?", header):
+        first, last, step = int(part[1]), int(part[2] or part[1]), int(part[3] or 1)
+        indexes.update(map(str, range(first, last + 1, step)))
+    return lambda name: header == "*" or name.partition("/")[0] in indexes
+
+
+def _differs(local: Path, entry: tarfile.TarInfo, archive: tarfile.TarFile) -> bool:
+    """Returns whether an entry would replace a local file or link with another one."""
+    if entry.isdir() or not os.path.lexists(local):
+        return False
+    if entry.issym():
+        return not local.is_symlink() or os.readlink(local) != entry.linkname
+    content = archive.extractfile(entry)
+    if content is None or not local.is_file() or local.stat().st_size != entry.size:
+        return True
+    with local.open("rb") as own:
+        return any(own.read(len(it)) != it for it in iter(lambda: content.read(1 << 20), b""))
 
 
 def _read(file: IO[bytes]) -> tuple[list[tarfile.TarInfo], list[str]]:

@@ -18,6 +18,8 @@ from .steps import Answer, FileBody, Lost, Message, Open, Pause, Pending, Reques
 # A master redirects only to the leader, but the leader may change meanwhile.
 REDIRECTS_MAX = 5
 RETRY_SECONDS = 0.1
+# How often a download may begin again after it has outlasted the timeout.
+RESTARTS_MAX = 5
 # If the state behind an answer is older, its master may be cut off from the others.
 AGE_MS_MAX = 500
 PROBLEM = "application/problem+json"
@@ -149,12 +151,16 @@ class Delivery:
         # When each endpoint that has failed may be tried again.
         self._retry_at: dict[Endpoint, float] = {}
         self._has_seen_old = False
+        # When each attempt has started that counts as a running download.
+        self._transfers: set[float] = set()
         self._problem = "there is no connection to a master"
 
     def run(self, patience_seconds: float, since: float | None = None) -> Steps[Attempt]:
         deadline = (self._clock() if since is None else since) + patience_seconds
         try:
             while True:
+                if self._is_transferring():
+                    deadline = max(deadline, self._clock() + patience_seconds)
                 if done := next((it for it in self._in_flight if it.pending.is_done), None):
                     self._in_flight.remove(done)
                     if (yield from self._has_succeeded(done)):
@@ -169,6 +175,15 @@ class Delivery:
         finally:
             for attempt in self._in_flight:
                 attempt.pending.close()
+
+    def _is_transferring(self) -> bool:
+        """Returns whether a long download is in flight, whose time is no wait for a master."""
+        latest = self._latest
+        if latest is None or latest.call.download_to is None or latest not in self._in_flight:
+            return False
+        if self._clock() > latest.started_at + 1 and len(self._transfers) < RESTARTS_MAX:
+            self._transfers.add(latest.started_at)
+        return latest.started_at in self._transfers
 
     def _try_next(self, deadline: float) -> Steps[bool]:
         """Starts an attempt or pauses. Returns False if there is no time left."""

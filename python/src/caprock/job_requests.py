@@ -350,7 +350,9 @@ class JobRequests:
             text += more
         return text
 
-    def copy(self, job: JobRef, path: str, destination: Path, index: int | None) -> Steps[Path]:
+    def copy(
+        self, job: JobRef, path: str, destination: Path, index: int | None, force: bool = False
+    ) -> Steps[Path]:
         # The archive waits beside its files, because a temporary directory may be small.
         directory = destination if destination.is_dir() else destination.parent
         if not directory.is_dir():
@@ -359,8 +361,12 @@ class JobRequests:
         headers = {"Accept": f"application/x-tar, {PROBLEM}"}
         answer = yield from self._deliver("GET", route, headers=headers, download_to=directory)
         top = None if "caprock-indexed" in answer.headers else copying.top_name(path)
+        failed = answer.headers.get("caprock-failed", "")
+        if failed:
+            log.warning("the files of a failed or cancelled task of job %s may be incomplete", job)
+        failed = "" if force else failed
         with answer.stream as file:
-            written: Path = yield Work(lambda: copying.unpack(file, top, destination))
+            written: Path = yield Work(lambda: copying.unpack(file, top, destination, failed))
         return written
 
     def storage(self, limit: int | None) -> Steps[Storage]:
@@ -577,7 +583,7 @@ def _with_text_ids(job: Job) -> Job:
     """Writes the IDs in `after` and `inputs` as text, which masters of 0.9.0 need."""
     fields: dict[str, Any] = dict(job)
     for name in ("after", "inputs"):
-        if isinstance(jobs := fields.get(name), (int, list, tuple)):
+        if isinstance(jobs := fields.get(name), (int, list, tuple, range)):
             listed = [jobs] if isinstance(jobs, int) else jobs
             fields[name] = [str(it) if isinstance(it, int) else it for it in listed]
     return cast("Job", fields)

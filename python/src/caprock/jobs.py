@@ -184,13 +184,22 @@ class Jobs(_Blocking):
             )
         )
 
-    def copy(self, job: JobRef, path: str, destination: File, *, index: int | None = None) -> Path:
+    def copy(
+        self,
+        job: JobRef,
+        path: str,
+        destination: File,
+        *,
+        index: int | None = None,
+        force: bool = False,
+    ) -> Path:
         """Copies a file or a directory like `caprock job cp`, and returns its local path.
 
         Raises `IncompleteCopy` after copying what is available. A link that leaves the
-        destination is not copied.
+        destination is not copied. Without `force`, the files of a failed or cancelled task
+        replace no different local file.
         """
-        return self._caller.run(self._requests.copy(job, path, Path(destination), index))
+        return self._caller.run(self._requests.copy(job, path, Path(destination), index, force))
 
     def clean(self, job: JobRef, *, if_revision: Revision = None) -> int:
         """Deletes the stored files of a finished job, or those of a service's old versions."""
@@ -357,9 +366,16 @@ class AsyncJobs(_Async):
         )
 
     async def copy(
-        self, job: JobRef, path: str, destination: File, *, index: int | None = None
+        self,
+        job: JobRef,
+        path: str,
+        destination: File,
+        *,
+        index: int | None = None,
+        force: bool = False,
     ) -> Path:
-        return await self._caller.run(self._requests.copy(job, path, Path(destination), index))
+        steps = self._requests.copy(job, path, Path(destination), index, force)
+        return await self._caller.run(steps)
 
     async def clean(self, job: JobRef, *, if_revision: Revision = None) -> int:
         return await self._caller.run(self._requests.act(job, "clean", None, if_revision))
