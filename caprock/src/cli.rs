@@ -160,7 +160,8 @@ pub enum Command {
     ///
     /// By default, this uses the cluster's OpenID Connect provider. With a token from `caprock
     /// token create --role operator`, it obtains an operator certificate instead. On a master's
-    /// machine, read access to the data directory is sufficient for that.
+    /// machine, read access to the data directory is sufficient for that. Both kinds of certificate
+    /// renew themselves while they are in use, and this command without flags renews one now.
     Login(LoginFlags),
     /// End and delete the login that `caprock login` has stored
     ///

@@ -112,6 +112,7 @@ fn dispatch() -> ExitCode {
         Command::Cluster(ClusterCommand::Status(_)) | Command::Quorum(_)
     );
     let result = run(cli);
+    cmd::login::renewal::check();
     learned::store_epochs();
     match result {
         Ok(status) if is_report && status != ExitCode::SUCCESS => {

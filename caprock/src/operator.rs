@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::cli::Target;
+use crate::cmd::login::{expiry, renewal};
 use crate::cmd::retry::until_answered;
 use crate::connection::{self, Connection};
 use crate::{bearer, block_on, contexts};
@@ -60,17 +61,16 @@ pub fn existing_directory() -> Option<CertificateDir> {
 
 /// Returns the certificate that `caprock login` stored, unless it has expired.
 fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
+    static REPORTED: Once = Once::new();
     let Some(directory) = existing_directory() else {
         return Ok(None);
     };
     let own = directory.load()?;
-    let valid = own
-        .as_ref()
-        .is_some_and(|own| own.is_valid(SystemTime::now()));
-    if own.is_some() && !valid {
-        eprintln!("your certificate is expired or not valid yet: run `caprock login`");
+    if let Some(own) = own.as_ref().filter(|it| !it.is_valid(SystemTime::now())) {
+        REPORTED.call_once(|| eprintln!("{}", expiry::of_invalid(own)));
+        return Ok(None);
     }
-    Ok(own.filter(|_| valid))
+    Ok(own)
 }
 
 /// Returns the certificate of this machine's master, which token and certificate commands use if
@@ -137,7 +137,7 @@ pub fn share() -> anyhow::Result<()> {
     let tls = tls(own.as_ref())?;
     let shared = caprock_client::tls::share(tls.clone());
     shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))?;
-    crate::cmd::login::expiry::warn(own.as_ref().filter(|_| sends_certificate()), &tls);
+    expiry::warn_of_file(&tls);
     let principal = match Connection::current().password()? {
         Some((principal, secret)) => {
             caprock_client::credentials::share(principal, &secret);
@@ -151,6 +151,9 @@ pub fn share() -> anyhow::Result<()> {
     }
     if let Some(own) = own.filter(|_| sends_certificate()) {
         let directory = directory()?;
+        if Connection::current().login.client_cert.is_none() {
+            renewal::watch(&directory);
+        }
         let reloader = std::thread::Builder::new().name("login".to_owned());
         reloader.spawn(move || reload(&directory, &tls, own))?;
     }
@@ -161,23 +164,23 @@ fn sends_certificate() -> bool {
     Connection::current().login.principal.is_none() && !bearer::is_used()
 }
 
-/// Reloads the certificate whenever the same user logs in again. Masters close a connection when
-/// its certificate expires or its CA is retired, and a command such as `caprock run` then has to
-/// reconnect.
+/// Keeps the login valid, and reloads its certificate whenever a command has replaced it for the
+/// same user. Masters close a connection when its certificate expires or its CA is retired, and a
+/// command such as `caprock run` then has to reconnect.
 fn reload(directory: &CertificateDir, tls: &Tls, mut current: LocalCertificate) {
     loop {
-        std::thread::sleep(RELOAD_INTERVAL);
+        renewal::check();
         // The current certificate stays in use while the stored one is missing or unreadable.
-        let Ok(Some(stored)) = directory.load() else {
-            continue;
-        };
-        let is_new = stored.serial != current.serial || stored.authorities != current.authorities;
-        if is_new && stored.identity == current.identity {
+        if let Ok(Some(stored)) = directory.load()
+            && (stored.serial != current.serial || stored.authorities != current.authorities)
+            && stored.identity == current.identity
+        {
             if let Err(error) = tls.replace(stored.material()) {
                 eprintln!("warning: cannot use the new certificate: {error}");
             }
             current = stored;
         }
+        std::thread::sleep(RELOAD_INTERVAL);
     }
 }
 
@@ -264,7 +267,7 @@ where
                 Ok(()) if was_anonymous => return masters.ask_leader(request, &call).await,
                 Ok(()) => {}
                 Err(error) => {
-                    eprintln!("warning: cannot use the master's new certificate: {error}")
+                    eprintln!("warning: cannot use the master's new certificate: {error}");
                 }
             }
         }

@@ -231,13 +231,15 @@ fn warn(error: &anyhow::Error) {
     eprintln!("warning: {}", output::visible(&format!("{error:#}")));
 }
 
-fn lock(directory: &Path) -> anyhow::Result<File> {
+/// Waits until no other command changes the login in this directory.
+pub fn lock(directory: &Path) -> anyhow::Result<File> {
     let file = open(directory)?;
     file.lock().with_context(|| cannot_lock(directory))?;
     Ok(file)
 }
 
-fn open(directory: &Path) -> anyhow::Result<File> {
+/// Returns the file whose lock a command holds while it changes the login in this directory.
+pub fn open(directory: &Path) -> anyhow::Result<File> {
     let mut builder = std::fs::DirBuilder::new();
     let created = builder.recursive(true).mode(0o700).create(directory);
     let file = created.and_then(|()| File::open(directory));

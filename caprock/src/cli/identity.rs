@@ -124,7 +124,8 @@ pub enum CertCommand {
     },
     /// Revoke certificates and close their connections
     ///
-    /// The process can join again with a new token.
+    /// The process can join again with a new token. A serial number of a login stands for all
+    /// certificates of that login.
     Revoke {
         #[command(flatten)]
         query: QueryFlags,
@@ -152,6 +153,16 @@ pub enum CertCommand {
 
 /// The flags of the other ways to log in.
 const WITHOUT_PASSWORD: [&str; 4] = ["join_token", "join_token_file", "data_dir", "name"];
+/// The flags of the logins that do not use a master's certificate.
+const WITHOUT_MASTER: [&str; 7] = [
+    "join_token",
+    "join_token_file",
+    "principal",
+    "secret_file",
+    "authority",
+    "browser",
+    "device",
+];
 
 #[derive(Debug, Args)]
 pub struct LoginFlags {
@@ -165,6 +176,18 @@ pub struct LoginFlags {
     /// Log in with the data directory of a master on this machine instead of a token
     #[arg(long, value_name = "DIR", conflicts_with_all = ["join_token", "join_token_file"])]
     pub data_dir: Option<PathBuf>,
+    /// Make the name an administrator, even if the cluster has an ACL file. It needs the data
+    /// directory of a master, or --master-cert
+    #[arg(long, conflicts_with_all = WITHOUT_MASTER)]
+    pub admin: bool,
+    /// A master's --tls-cert, if you use your own PKI. --admin then stores no login
+    #[arg(long, value_name = "FILE", conflicts_with = "data_dir")]
+    #[arg(conflicts_with_all = WITHOUT_MASTER, requires_all = ["admin", "name", "master_key"])]
+    pub master_cert: Option<PathBuf>,
+    /// That master's --tls-key
+    #[arg(long, value_name = "FILE", requires = "master_cert")]
+    #[arg(conflicts_with = "data_dir", conflicts_with_all = WITHOUT_MASTER)]
+    pub master_key: Option<PathBuf>,
     /// Log in as this principal from the masters' --credentials instead of with a token
     #[arg(long, requires = "secret_file")]
     #[arg(conflicts_with_all = WITHOUT_PASSWORD)]

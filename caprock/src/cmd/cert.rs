@@ -181,6 +181,7 @@ fn rotate(query: &QueryFlags, keep_old: Duration) -> anyhow::Result<ExitCode> {
     let answer = operator::ask(&query.target, &request, |mut client, request| async move {
         client.rotate_authority(request).await
     })?;
+    super::login::renewal::check_now();
     if answer.unreadable_secrets > 0 {
         let warning = super::secret::unreadable(&answer.unreadable_secrets);
         eprintln!("warning: {warning}");
@@ -192,9 +193,10 @@ fn rotate(query: &QueryFlags, keep_old: Duration) -> anyhow::Result<ExitCode> {
         Format::Table => println!("{signer} signs from now on"),
     }
     eprintln!(
-        "Processes are renewing their certificates; `caprock cert list` shows the progress. Log \
-         in again and save a new snapshot: older snapshots contain the previous CA. Join tokens \
-         stop working when the previous CA is retired: put new ones into the templates of machines."
+        "Processes are renewing their certificates, and each login does when it is next used; \
+         `caprock cert list` shows the progress. Save a new snapshot: older snapshots contain the \
+         previous CA. Join tokens stop working when the previous CA is retired: put new ones into \
+         the templates of machines."
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -1,18 +1,20 @@
-//! `caprock login`: gets a certificate for this user, or tokens from the provider.
+//! `caprock login`: gets or renews a certificate for this user, or gets tokens from the provider.
 
 pub mod expiry;
+mod master;
 mod provider;
 mod redirect;
+pub mod renewal;
 
+use std::path::Path;
 use std::process::ExitCode;
+use std::time::SystemTime;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, ensure};
 use caprock_pki::client::{Proof, describe};
-use caprock_pki::{
-    AnyToken, Applicant, CertificateDir, IdentityError, LocalCertificate, Masters, Request,
-};
-use caprock_proto::caprock::identity::{ListTokensRequest, RenewRequest};
-use caprock_tls::{Mode, Role, Tls};
+use caprock_pki::{AnyToken, Applicant, IdentityError, LocalCertificate, Masters, Request};
+use caprock_proto::caprock::identity::ListTokensRequest;
+use caprock_tls::Role;
 
 use crate::cli::LoginFlags;
 use crate::cmd::retry::until_answered;
@@ -20,38 +22,78 @@ use crate::connection::Connection;
 use crate::contexts::Contexts;
 use crate::output::{self, Format};
 use crate::teams::Listing;
-use crate::{block_on, learned, operator};
+use crate::{block_on, operator};
 
 const NO_CREDENTIALS: &str = "no credentials to log in with: pass a token from `caprock token \
     create --role operator` in --join-token-file, or run this on a master's machine with its \
     --data-dir";
 
 pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
-    let is_asked_for =
-        flags.browser || flags.device || (flags.authority.is_some() && flags.principal.is_none());
-    match is_asked_for || !has_means_for_certificate(flags) {
-        true => through_provider(flags, is_asked_for),
-        false => with_certificate(flags),
+    if flags.browser || flags.device || (flags.authority.is_some() && flags.principal.is_none()) {
+        return through_provider(flags, None);
     }
+    if let (Some(_), Some(name)) = (&flags.master_cert, &flags.name) {
+        return appoint_only(flags, name);
+    }
+    let has_proof = has_token_or_password(flags) || flags.data_dir.is_some() || flags.admin;
+    let is_on_master = master::is_readable();
+    // On a master, a name asks for a new login, which may have to make an administrator.
+    if has_proof || (is_on_master && flags.name.is_some()) {
+        return with_certificate(flags);
+    }
+    let obstacle = match renew_stored(flags) {
+        Ok(own) => return report(flags, own, false),
+        Err(obstacle) => obstacle,
+    };
+    if is_on_master || (flags.name.is_some() && Path::new(operator::MASTER).exists()) {
+        return with_certificate(flags);
+    }
+    ensure!(flags.name.is_none(), "{obstacle:#}");
+    through_provider(flags, Some(&obstacle))
 }
 
-fn has_means_for_certificate(flags: &LoginFlags) -> bool {
-    let of_master = caprock_master::pki::directory_in(operator::MASTER.as_ref());
-    flags.principal.is_some()
-        || flags.name.is_some()
-        || flags.data_dir.is_some()
-        || flags.join.join_token.is_some()
-        || flags.join.join_token_file.is_some()
-        || of_master.load().is_ok_and(|own| own.is_some())
+fn has_token_or_password(flags: &LoginFlags) -> bool {
+    let join = &flags.join;
+    flags.principal.is_some() || join.join_token.is_some() || join.join_token_file.is_some()
 }
 
-fn through_provider(flags: &LoginFlags, is_asked_for: bool) -> anyhow::Result<ExitCode> {
+/// Renews the stored login, or says why this command needs other credentials.
+fn renew_stored(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
+    let directory = operator::existing_directory().context(NO_CREDENTIALS)?;
+    let is_wanted = |own: &LocalCertificate| {
+        let is_named = flags.name.as_ref().is_none_or(|it| it == own.identity.id());
+        is_named && own.identity.role() == Role::Operator
+    };
+    let own = directory.load().ok().flatten().filter(is_wanted);
+    let own = own.context(NO_CREDENTIALS)?;
+    ensure!(own.is_valid(SystemTime::now()), expiry::of_invalid(&own));
+    renewal::renew(&directory).map_err(|error| {
+        let remedy = expiry::remedy(&own);
+        anyhow!("cannot renew your login: {error:#}. {remedy}")
+    })
+}
+
+/// With an external PKI, the masters issue no login. The name must have one of its own.
+fn appoint_only(flags: &LoginFlags, name: &str) -> anyhow::Result<ExitCode> {
+    block_on(master::appoint(flags, name))??;
+    match flags.output {
+        Format::Json => output::print_one(&serde_json::json!({ "name": name }))?,
+        Format::Table => println!("{} is an administrator", output::visible(name)),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// `obstacle` is why the user has got no certificate, unless the provider was asked for.
+fn through_provider(
+    flags: &LoginFlags,
+    obstacle: Option<&anyhow::Error>,
+) -> anyhow::Result<ExitCode> {
     let directory = operator::directory()?;
     let stored = block_on(Box::pin(async {
         let cluster = provider::Cluster::connect(flags, &directory).await;
-        let cluster = cluster.map_err(|error| match is_asked_for {
-            true => error,
-            false => anyhow::anyhow!("{NO_CREDENTIALS}. No provider can be used either: {error:#}"),
+        let cluster = cluster.map_err(|error| match obstacle {
+            Some(obstacle) => anyhow!("{obstacle:#}. No provider can be used either: {error:#}"),
+            None => error,
         })?;
         cluster.log_in(flags, &directory).await
     }))??;
@@ -92,9 +134,20 @@ fn report_token(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
 
 fn with_certificate(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
     let own = block_on(log_in(flags))??;
+    if flags.admin {
+        block_on(master::appoint(flags, own.identity.id()))??;
+    }
+    renewal::begin(&operator::directory()?, &own)?;
+    report(flags, own, !has_token_or_password(flags) && !flags.admin)
+}
+
+/// Describes a stored certificate and its rights.
+fn report(
+    flags: &LoginFlags,
+    own: LocalCertificate,
+    expects_administrator: bool,
+) -> anyhow::Result<ExitCode> {
     let directory = operator::directory()?;
-    directory.store(&own)?;
-    learned::store_login(directory.path(), &own.serial);
     let (name, path) = (describe(&own.identity), directory.path().to_string_lossy());
     match flags.output {
         Format::Json => output::print_one(&serde_json::json!({
@@ -105,25 +158,29 @@ fn with_certificate(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
             println!("logged in as {name} until {until}; the certificate is in {path}");
         }
     }
+    let name = own.identity.id().to_owned();
+    if flags.admin {
+        eprintln!(
+            "'{name}' is an administrator, until you remove it from the setting 'administrators'"
+        );
+        return Ok(ExitCode::SUCCESS);
+    }
+    let check = || {
+        operator::share_own(Some(own))?;
+        if expects_administrator {
+            warn_unless_administrator(flags, &name)?;
+        }
+        report_rights(flags, &name)
+    };
     // The certificate is stored at this point, so a failed query must not fail the command.
-    if let Err(error) = report_certificate(flags, own) {
+    if let Err(error) = check() {
         eprintln!("warning: cannot check your rights: {error:#}");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn report_certificate(flags: &LoginFlags, own: LocalCertificate) -> anyhow::Result<()> {
-    let name = own.identity.id().to_owned();
-    operator::share_own(Some(own))?;
-    let has_token = flags.join.join_token.is_some() || flags.join.join_token_file.is_some();
-    if flags.principal.is_none() && !has_token {
-        warn_unless_administrator(flags, &name)?;
-    }
-    report_rights(flags, &name)
-}
-
-/// A login from a master's data directory is meant for an administrator, but the masters appoint
-/// one only if they have no ACL file.
+/// A login from a master's data directory is meant for an administrator, but beside an ACL file the
+/// masters appoint one only for `--admin`.
 fn warn_unless_administrator(flags: &LoginFlags, name: &str) -> anyhow::Result<()> {
     let request = ListTokensRequest {};
     let listed = operator::ask(&flags.target, &request, |mut client, request| async move {
@@ -133,8 +190,7 @@ fn warn_unless_administrator(flags: &LoginFlags, name: &str) -> anyhow::Result<(
         Err(error) if matches!(error.downcast_ref(), Some(IdentityError::Refused(_))) => {
             eprintln!(
                 "warning: the cluster's ACLs do not make '{name}' an administrator, so this login \
-                 cannot create tokens. Give that name the role 'admin' in the setting 'acls', or \
-                 log in with the --name of an administrator"
+                 cannot create tokens. To make it one, repeat this command with --admin"
             );
             Ok(())
         }
@@ -227,7 +283,7 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
              master's machine, or elsewhere with a token from `caprock token create --role \
              operator`"
         ),
-        None => as_master(flags, name).await,
+        None => master::log_in(flags, name.as_deref().unwrap_or("root")).await,
     }
 }
 
@@ -248,40 +304,13 @@ async fn join(
     Ok(own.await?)
 }
 
-/// Obtains an operator certificate with a master's identity. A user who can read a master's data
-/// directory has that master's rights.
-async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<LocalCertificate> {
-    let data_dir = flags
-        .data_dir
-        .as_deref()
-        .unwrap_or(operator::MASTER.as_ref());
-    let directory: CertificateDir = caprock_master::pki::directory_in(data_dir);
-    let own = directory.load()?.with_context(|| {
-        format!(
-            "{NO_CREDENTIALS} ({} has no certificate)",
-            data_dir.display()
-        )
-    })?;
-    let tls = Tls::new(Mode::Require)?;
-    tls.replace(own.material())?;
-    let wanted = RenewRequest {
-        operator: name.unwrap_or_else(|| "root".to_owned()),
-        ..RenewRequest::default()
-    };
-    let own = until_answered(&flags.target, async |addresses| {
-        let tls = tls.clone();
-        Masters { addresses, tls }.renew(&wanted).await
-    });
-    Ok(own.await?)
-}
-
 fn user() -> Option<String> {
     ["SUDO_USER", "USER", "LOGNAME"]
         .iter()
         .find_map(|name| std::env::var(name).ok().filter(|user| !user.is_empty()))
 }
 
-fn ms(at: std::time::SystemTime) -> i64 {
+fn ms(at: SystemTime) -> i64 {
     let since = at.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -8,7 +8,8 @@ use caprock_client::Operator;
 use caprock_login::api::Logout;
 use caprock_pki::{CertificateDir, IdentityError, LocalCertificate};
 
-use crate::bearer::{self, stored::Stored};
+use crate::bearer;
+use crate::bearer::stored::{Stored, lock};
 use crate::connection::Connection;
 use crate::output::{self, Format};
 use crate::{block_on, learned, operator};
@@ -19,13 +20,17 @@ pub fn run(format: Format) -> anyhow::Result<ExitCode> {
     let (mut deleted, mut remaining) = (Vec::new(), Vec::new());
     let mut ended = Ok(());
     if let Some(directory) = operator::existing_directory() {
+        // A renewal in progress has not yet recorded that its certificate is from this user.
+        let renewals = lock(directory.path())?;
         let own = own_certificate(&directory)?;
+        drop(renewals);
         // The login leaves this machine even if no master answers.
         ended = end_login(&directory, own.as_ref());
         deleted.extend(Stored::delete(directory.path())?);
         let path = directory.identity();
         if own.is_some() {
             // The CAs stay, because they are public and other programs may read their file.
+            let _renewals = lock(directory.path())?;
             std::fs::remove_file(&path)
                 .with_context(|| format!("cannot delete {}", path.display()))?;
             deleted.push(path);
