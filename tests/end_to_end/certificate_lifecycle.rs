@@ -167,7 +167,7 @@ async fn certificates_name_their_hosts_and_satisfy_strict_clients_after_a_rotati
     let own = CertificateDir::new(site.path("a1/agent/tls")).load()?;
     ensure!(own.is_some_and(|own| own.hosts.contains(&hostname.to_ascii_lowercase())));
 
-    // The operator does not log in again, so the old CA stays trusted.
+    // A client that knows only the old CA must be able to verify the new certificate.
     std::fs::copy(
         site.path("m1/master/tls/authorities.pem"),
         site.path("old.pem"),

@@ -69,6 +69,7 @@ mod log_rotation;
 mod logging;
 mod logins;
 mod logout;
+mod lost_access;
 mod machine;
 mod manual_examples;
 mod membership;

@@ -48,9 +48,14 @@ impl SecureCluster {
         for id in 1..=3 {
             cluster.start_master(id, flags)?;
         }
-        let script = "caprock context set test --masters $MASTERS && \
-                      caprock login --data-dir master-1 --name admin";
-        cluster.until(script, "admin").await;
+        let mut script = "caprock context set test --masters $MASTERS && \
+                          caprock login --data-dir master-1 --name admin"
+            .to_owned();
+        // Every other file of the tests gives `admin` its rights.
+        if flags.contains(&"--acls={}") {
+            script += " --admin";
+        }
+        cluster.until(&script, "admin").await;
         let script = "caprock token create --role agent --uses 9 > agent.token && \
                       caprock token create --role gateway > gateway.token";
         cluster.until(script, "").await;

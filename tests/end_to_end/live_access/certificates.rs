@@ -102,13 +102,19 @@ async fn acl_file_without_a_default_keeps_teams_and_their_members_apart() -> Res
         );
         assert_eq!(cluster.output(&script).await?.trim(), format!("of-{name}"));
     }
-    // Outside her team, the file would make Cara an administrator.
-    for (name, verb) in [("cara", "remove"), ("dave", "add")] {
+    // Outside her team, the file would let Cara run tasks as root. `ann` is in the flag
+    // --administrators, which the file overrides.
+    for (name, command, refusal) in [
+        ("cara", "team remove shop cara", "login that is in no team"),
+        ("dave", "team add shop dave", "manage_teams"),
+        ("dave", "token create --role operator", "manage_tokens"),
+        ("dave", "settings unset acls", "manage_tokens"),
+        ("dave", "token create --role agent $ANN", "manage_tokens"),
+    ] {
         let script = format!(
-            "export XDG_CONFIG_HOME=$PWD/{name} CAPROCK_MASTERS=$MASTERS; \
-             ! caprock team {verb} shop {name} 2>&1"
+            "export XDG_CONFIG_HOME=$PWD/{name} CAPROCK_MASTERS=$MASTERS; caprock {command}"
         );
-        cluster.prints(&script, "login that is in no team").await?;
+        cluster.fails(&script, refusal).await?;
     }
     for warning in ["the ACL file has neither", "such as node-a, has neither"] {
         cluster.until("caprock status; true", warning).await;
