@@ -1,6 +1,9 @@
 """The clients against a cluster that requires TLS."""
 
 import asyncio
+import json
+import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,6 +19,7 @@ from caprock import (
     Operator,
     Refused,
     Unreachable,
+    settings,
     transport,
 )
 from mesos import MesosClient
@@ -32,8 +36,8 @@ class SecureCluster:
 def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
     directory = tmp_path_factory.mktemp("tls")
     credentials = '{"credentials": [{"principal": "ann", "secret": "a"}]}'
-    settings = {"CAPROCK_CREDENTIALS": credentials, "CAPROCK_ADMINISTRATORS": "ann"}
-    with running_cluster(1, directory, "--tls", **settings) as cluster:
+    variables = {"CAPROCK_CREDENTIALS": credentials, "CAPROCK_ADMINISTRATORS": "ann"}
+    with running_cluster(1, directory, "--tls", **variables) as cluster:
         yield SecureCluster(cluster.masters[0], directory / "data" / "master-1" / "tls")
 
 
@@ -79,6 +83,39 @@ def test_schedulers_use_the_login_of_the_context(secure: SecureCluster, config: 
             await scheduler.teardown()
 
     asyncio.run(subscribe())
+
+
+def test_login_renews_itself_and_never_becomes_another(
+    secure: SecureCluster, config: Path, tmp_path: Path
+) -> None:
+    def cli(*arguments: str) -> str:
+        command = [os.environ["CAPROCK"], *arguments, f"--masters={secure.master}"]
+        return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+    def principal(tls: transport.Tls) -> object:
+        with transport.client(5, tls) as client:
+            return client.get(f"https://{secure.master}/login").json()["principal"]
+
+    def authorities() -> int:
+        listed = cli("cert", "list", "--authorities", "-o", "json", of_master)
+        return len(json.loads(listed))
+
+    of_master, own = f"--identity={secure.ca.parent}", f"--identity={tmp_path}"
+    log_in = ("login", own, f"--data-dir={secure.ca.parent.parent}")
+    cli(*log_in, "--name=pat")
+    context = f'masters = ["{secure.master}"]\nidentity = "{tmp_path}"'
+    (config / "contexts.toml").write_text(f'current = "lab"\n[contexts.lab]\n{context}')
+    first = (tmp_path / "identity.pem").read_bytes()
+    tls = settings.find(None).tls
+    assert principal(tls) == "pat"
+    cli("cert", "rotate-ca", of_master)
+    wait_until(lambda: authorities() == 1, "the old CA is retired", 60)
+    assert (tmp_path / "identity.pem").read_bytes() != first
+    assert principal(tls) == "pat"
+    with Operator(None) as operator:
+        assert operator.get("GET_AGENTS")
+    cli(*log_in, "--name=eve")
+    assert principal(tls) == "pat"
 
 
 def test_ssl_cert_file_names_the_ca(secure: SecureCluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -68,24 +68,29 @@ class CliLogin:
     def _refresh(self) -> str | None:
         """Lets the CLI replace the token, and returns its complaint."""
         self._retry_at = time.time() + 1
-        program = shutil.which(self._stored["program"] or "caprock") or shutil.which("caprock")
-        if program is None:
-            return "the command `caprock`, which refreshes it, is not in PATH"
-        command = [program, "token", "print", "--identity", str(self._directory)]
-        command += (
+        arguments = ["token", "print", "--identity", str(self._directory)]
+        arguments += (
             ["--masters", ",".join(self._stored["masters"])] if self._stored["masters"] else []
         )
-        command += ["--context", self._context] if self._context else []
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("CAPROCK_")}
+        arguments += ["--context", self._context] if self._context else []
         try:
-            done = subprocess.run(
-                command,
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                env=environment,
-                timeout=REFRESH_SECONDS,
-            )
+            complaint = run(self._stored["program"], arguments, REFRESH_SECONDS)
         except (OSError, subprocess.TimeoutExpired) as error:
             return str(error)
         self._stored = self._read()
-        return done.stderr.decode(errors="replace").strip()
+        return complaint
+
+
+def run(program: str | None, arguments: list[str], seconds: float) -> str:
+    """Runs the CLI that has stored a login, or else the one in PATH, and returns its stderr."""
+    found = shutil.which(program or "caprock") or shutil.which("caprock")
+    if found is None:
+        raise FileNotFoundError("the command `caprock`, which refreshes it, is not in PATH")
+    done = subprocess.run(
+        [found, *arguments],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        env={k: v for k, v in os.environ.items() if not k.startswith("CAPROCK_")},
+        timeout=seconds,
+    )
+    return done.stderr.decode(errors="replace").strip()

@@ -16,6 +16,7 @@ from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
 from . import bearer, resolver
+from .certificate_login import CertificateLogin
 from .cli_login import CliLogin
 from .errors import BadAddress, CaprockError
 from .masters import Addresses, Masters
@@ -95,9 +96,11 @@ def find(
         return settings(Tls(ca_file, context["client_cert"], context.get("client_key")))
     if directory is not None:
         if os.path.isfile(directory / "identity.pem"):
-            tls = Tls(ca_file or directory / "authorities.pem", directory / "identity.pem")
+            certificate = CertificateLogin(directory, ca_file)
+            tls = Tls(context=certificate)
             # Outside a context, nothing says for which cluster the certificate is.
             if context or (masters is None and _may_be_trusted(tls, addresses)):
+                certificate.keep_valid(addresses)
                 return settings(tls)
         elif CliLogin.exists_in(directory):
             login = CliLogin(directory, name)

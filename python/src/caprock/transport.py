@@ -42,15 +42,18 @@ class Tls:
         *,
         ca_data: bytes = b"",
         token: Token = bearer.token,
+        context: ssl.SSLContext | None = None,
     ) -> None:
-        """`ca_data` has CAs in DER, for which `ca_file` takes precedence."""
+        """`ca_data` has CAs in DER. `ca_file` takes precedence over it, and `context` over both."""
         self.token = token
         if key_file is not None and cert_file is None:
             raise CaprockError("key_file needs the certificate that it belongs to in cert_file")
         ca_file = bearer.ca_file() if ca_file is None else ca_file
-        self._has_files = ca_file is not None or cert_file is not None or bool(ca_data)
+        self._has_files = ca_file is not None or cert_file is not None or bool(ca_data or context)
         # With None, httpx trusts the public CAs of certifi.
-        self.context: ssl.SSLContext | None = None
+        self.context = context
+        if context is not None:
+            return
         if not (self._has_files or os.getenv("SSL_CERT_FILE") or os.getenv("SSL_CERT_DIR")):
             return
         cadata = ca_data if ca_data and ca_file is None else None
