@@ -393,7 +393,7 @@ pub struct MasterConfig {
     #[arg(long, value_delimiter = ',', value_name = "CIDR,...")]
     #[arg(help_heading = "TLS")]
     pub plaintext_mesos_agents: Vec<caprock_tls::IpNet>,
-    /// Lifetime of the cluster's certificates; each is renewed halfway through its lifetime
+    /// Lifetime of the cluster's certificates, which renew themselves while they are in use
     #[arg(long = "certificate-lifetime", default_value = "30days", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "TLS")]
     pub certificate_lifetime_ms: u64,
