@@ -135,12 +135,12 @@ groups:
           runbook: docs/operating/store.md#monitoring
 
       - alert: CaprockBucketUnusable
-        expr: sum without (kind) (caprock_health_problems{kind="bucket_unusable"})
+        expr: sum without (kind) (caprock_health_problems{kind=~"bucket_unusable|bucket_unreadable"})
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: A master cannot use the bucket of the store
+          summary: A master cannot use the bucket of the store, or read objects in it
           description: >-
             Tasks that need files from it wait. `caprock status` gives the reason.
           runbook: docs/operating/store.md#a-bucket

@@ -5,6 +5,7 @@
 
 mod agents;
 mod backups;
+mod bucket;
 mod mismatch;
 mod names;
 mod openings;

@@ -1,5 +1,7 @@
 //! The check of the store for workspaces and results.
 
+use caprock_proto::caprock::store::BucketReport;
+
 use crate::Status::{Ok, Warning};
 use crate::verdict::counted;
 use crate::{Check, Problem};
@@ -26,6 +28,7 @@ pub struct StoreFacts {
     pub bucket: Option<String>,
     /// The members that cannot use a bucket, each with the reason.
     pub bucket_failures: Vec<(u64, String)>,
+    pub bucket_reports: Vec<(u64, BucketReport)>,
     /// What the leader still has to move into a bucket or out of one.
     pub moving: u64,
 }
@@ -56,6 +59,7 @@ impl StoreFacts {
             let problem = Problem::new("bucket_unusable", Warning, message);
             check.report(problem.times(self.bucket_failures.len()).with_alarm());
         }
+        crate::bucket::check(&self.bucket_reports, &mut check);
         check
     }
 

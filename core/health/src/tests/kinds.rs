@@ -230,6 +230,21 @@ pub const WARNINGS: &[Kind] = &[
         "The message has the reason. Check the bucket and `store-credentials`.",
     ),
     kind(
+        "bucket_unreadable",
+        "Objects in the bucket are missing, damaged, archived or forbidden.",
+        "Restore them, submit the same files again, or run `caprock job clean`.",
+    ),
+    kind(
+        "bucket_keeps_files",
+        "Released files stay in the bucket.",
+        "Allow `s3:DeleteObject`, or [end versioning](../operating/store.md#a-bucket).",
+    ),
+    kind(
+        "bucket_expires_files",
+        "A lifecycle rule will delete files.",
+        "Remove the rule.",
+    ),
+    kind(
         "restore_held",
         "After a restore or a recovery, the cluster holds back kills and repeated work until an \
          administrator decides.",

@@ -1,5 +1,7 @@
 //! Tests the check of the store.
 
+use caprock_proto::caprock::store::BucketReport;
+
 use super::*;
 
 fn with(change: impl FnOnce(&mut StoreFacts)) -> impl FnOnce(&mut Facts) {
@@ -49,6 +51,24 @@ fn lost_tree_is_a_warning_only_while_a_job_needs_it() {
 fn bucket_that_any_member_cannot_use_is_a_warning() {
     let failing = with(|it| it.bucket_failures.push((3, "timeout".to_owned())));
     expect(Warning, "bucket_unusable!", failing);
+}
+
+#[test]
+fn object_that_cannot_be_read_or_deleted_is_a_warning() {
+    let reporting = |change: fn(&mut BucketReport)| {
+        let mut report = BucketReport::default();
+        change(&mut report);
+        with(|it| it.bucket_reports = vec![(1, BucketReport::default()), (2, report)])
+    };
+    expect(Ok, "", reporting(|it| it.undeleted_chunks = 5));
+    let unreadable = reporting(|it| it.unreadable_chunks = 1);
+    expect(Warning, "bucket_unreadable!", unreadable);
+    let denied = reporting(|it| it.deletion_failure = "AccessDenied".to_owned());
+    expect(Warning, "bucket_keeps_files", denied);
+    let versioned = reporting(|it| it.keeps_versions = true);
+    expect(Warning, "bucket_keeps_files", versioned);
+    let expiring = reporting(|it| it.expires_objects = true);
+    expect(Warning, "bucket_expires_files", expiring);
 }
 
 #[test]
