@@ -45,6 +45,10 @@ features! {
     13 => {
         /// The usage totals have the memory that tasks have used on their GPUs.
         GpuMemory,
+        /// The names of objects in a bucket end with a stamp, so that none is used twice.
+        StampedObjects,
+        /// `store-credentials` may have `instance_role`, `virtual_hosts` and `versioned`.
+        BucketOptions,
         /// The certificate that renews a login names that login.
         LoginRenewals,
         /// The membership records that a voter has stopped in order, and offers its vote.
