@@ -67,6 +67,7 @@ pub(crate) struct Store {
     /// How many indexes of each job have files from their last stored attempt.
     final_files: Map<JobId, usize>,
     sizes: ResultSizes,
+    lost: Set<TreeKey>,
     /// At least the results whose files are lost.
     suspects: Set<ResultKey>,
 
@@ -160,6 +161,11 @@ impl Store {
         let sizes = [self.trees.get(key), record.as_ref()];
         let [before, after] = sizes.map(|it| it.map_or(0, |it| it.size));
         self.sizes.resize(key, before, after);
+        if record.as_ref().is_some_and(|it| it.lost) {
+            self.lost.insert_mut(key.clone());
+        } else {
+            self.lost.remove_mut(key);
+        }
         match record {
             Some(record) => self.trees.insert_mut(key.clone(), record),
             None => drop(self.trees.remove_mut(key)),
@@ -267,6 +273,7 @@ impl fmt::Debug for Store {
             .field("references", &Vec::from_iter(&self.references))
             .field("uploads", &Vec::from_iter(&self.uploads))
             .field("releases", &Vec::from_iter(&self.releases))
+            .field("lost", &Vec::from_iter(&self.lost))
             .field("final_files", &Vec::from_iter(&self.final_files))
             .field("sizes", &Vec::from_iter(&self.sizes.bytes))
             .field("uses", &Vec::from_iter(&self.uses))

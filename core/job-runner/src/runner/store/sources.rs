@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use caprock_jobs::JobId;
+use caprock_jobs::record::Key;
 use caprock_jobs::spec::{Sources, Spec};
 use caprock_model::Millis;
 use caprock_registry::Feature;
@@ -113,7 +114,35 @@ impl Jobs {
             if let Some(key) = workspace_of(job.pending.as_ref().unwrap_or(&job.spec)) {
                 (self.store).follow_job(now, *id, &mut self.jobs, &mut self.changed);
                 (self.store).edit_tree(&key, &mut self.changed, |it| it.uploaded_at = None);
+                self.replace_lost_workspaces(now, *id);
             }
+        }
+    }
+
+    /// Gives the workspace of a submitted job to the batch jobs that have lost the same content.
+    /// A new checkout has other times, so its upload does not bring their own tree back.
+    fn replace_lost_workspaces(&mut self, now: Millis, submitted: JobId) {
+        if self.store.lost.is_empty() {
+            return;
+        }
+        let identity = |spec: &Spec| Some((workspace_of(spec)?.0, spec.workspace_name()?.content));
+        let is_lost =
+            |spec: &Spec| workspace_of(spec).is_some_and(|it| self.store.lost.contains(&it));
+        let source = Arc::clone(&self.jobs[&submitted].spec);
+        let Some(wanted) = identity(&source).filter(|_| !is_lost(&source)) else {
+            return;
+        };
+        let jobs = self
+            .jobs
+            .unfinished()
+            .filter(|it| it.spec.is_batch() && is_lost(&it.spec));
+        let jobs = jobs.filter(|it| identity(&it.spec).as_ref() == Some(&wanted));
+        for id in Vec::from_iter(jobs.map(|it| it.id)) {
+            let spec = Arc::make_mut(&mut self.jobs[&id].spec);
+            spec.workspace.clone_from(&source.workspace);
+            self.changed.insert(Key::Job(id));
+            (self.store).follow_job(now, id, &mut self.jobs, &mut self.changed);
+            self.queue.wake();
         }
     }
 

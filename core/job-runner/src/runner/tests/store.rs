@@ -406,6 +406,29 @@ fn administrator_edits_a_service_without_uploading_its_workspace() {
 }
 
 #[test]
+fn same_content_with_other_times_replaces_a_lost_workspace() {
+    let mut world = World::new(&[4]);
+    let submit = |world: &mut World, times: &str, content: &str| {
+        let name = format!("{}+{}", upload(world, "me", times), tree(content).0);
+        let mut spec = spec(times, "ok 1");
+        spec.workspace = Some(name);
+        spec.after = vec!["gate".to_owned()];
+        start(world, spec)
+    };
+    start(&mut world, spec("gate", "ok 9000000"));
+    let ids = [("old", "code"), ("other", "edited")].map(|it| submit(&mut world, it.0, it.1));
+    let lost = ["old", "other"].map(|it| ("me".to_owned(), tree(it), true));
+    world.jobs.set_trees_lost(lost.into());
+    submit(&mut world, "new", "code");
+    world.finish("gate.1.0.1");
+    world.run(3);
+    world.elect();
+    world.run(3);
+    assert_eq!(world.state(ids[0]), State::Succeeded);
+    assert!(world.reason(ids[1]).starts_with("its workspace is lost"));
+}
+
+#[test]
 fn tasks_wait_while_their_files_are_lost() {
     let mut world = World::new(&[4]);
     start(&mut world, producer("fit"));
