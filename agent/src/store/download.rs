@@ -1,11 +1,11 @@
 //! Downloads each chunk once, however many tasks need it, and keeps it in the fetcher cache. A
-//! cache that is disabled, full or too small is bypassed.
+//! cache that is disabled, full or too small is bypassed. Each use of a cached chunk checks its
+//! digest, and a damaged one is downloaded again.
 //!
 //! A download runs as a task of its own, so that no launch that is slow to read can hold it up for
 //! the others.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ use std::time::Duration;
 use backon::BackoffBuilder;
 use bytes::Bytes;
 use caprock_model::job_task::Inputs;
-use caprock_model::tree::{Digest, Manifest, TreeId};
+use caprock_model::tree::{Digest, MAX_MANIFEST_BYTES, Manifest, TreeId};
 use caprock_proto::caprock::store::TaskName;
 use parking_lot::Mutex;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -32,8 +32,8 @@ use crate::master_link;
 const DOWNLOADS_MAX: usize = 8;
 /// By how much the cache may exceed its size before it is trimmed.
 const TRIM_AFTER_BYTES: usize = 64 << 20;
-/// How much of a cached chunk each launch holds in memory.
-const PIECE_BYTES: usize = 256 << 10;
+/// How many cached chunks all launches together read and verify at once.
+const COPIES_MAX: usize = 16;
 
 /// A tree, and the task that entitles the agent to read it.
 #[derive(Debug, Clone)]
@@ -63,6 +63,7 @@ pub struct Downloads {
     cache: Option<Cache>,
     stall_timeout: Duration,
     slots: Semaphore,
+    copies: Semaphore,
     /// A lock for each entry of the cache that is being looked up or written.
     locks: Mutex<BTreeMap<PathBuf, Weak<tokio::sync::Mutex<()>>>>,
     /// What was added to the cache since it was last trimmed.
@@ -81,6 +82,7 @@ impl Downloads {
             cache,
             stall_timeout,
             slots: Semaphore::new(DOWNLOADS_MAX),
+            copies: Semaphore::new(COPIES_MAX),
             locks: Mutex::default(),
             added_bytes: AtomicUsize::new(0),
             downloaded_bytes: AtomicUsize::new(0),
@@ -129,12 +131,17 @@ impl Downloads {
         if let Some(data) = provided.map_err(|error| Error::Stalled(error.to_string()))?? {
             return Ok(output.write_all(&data).await);
         }
-        if let Some(path) = self.path_of(source, pending.digest)
-            && let Ok(Ok(file)) = spawn_blocking(move || cache::open_chunk(&path)).await
-        {
-            return Ok(copy_file(file, output).await);
+        if let Some(path) = self.path_of(source, pending.digest) {
+            // The semaphore is never closed.
+            let turn = self.copies.acquire().await;
+            let cached = read_cached(path, pending.digest).await;
+            // An unpacker that stops reading must not hold up other launches.
+            drop(turn);
+            if let Some(data) = cached {
+                return Ok(output.write_all(&data).await);
+            }
         }
-        // It was evicted in the meantime.
+        // It was damaged, or evicted in the meantime.
         let data = self.download(source, pending.digest).await?;
         Ok(output.write_all(&data).await)
     }
@@ -222,22 +229,25 @@ impl Downloads {
     }
 }
 
-/// Unlike Tokio's files, this allocates its buffer where it is freed. The allocator would keep a
-/// hundred buffers for each blocking thread.
-async fn copy_file(mut file: File, output: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-    let mut buffer = Vec::with_capacity(PIECE_BYTES);
-    loop {
-        let read = move || -> io::Result<(File, Vec<u8>)> {
-            buffer.clear();
-            (&file).take(PIECE_BYTES as u64).read_to_end(&mut buffer)?;
-            Ok((file, buffer))
-        };
-        (file, buffer) = spawn_blocking(read).await??;
-        output.write_all(&buffer).await?;
-        if buffer.len() < PIECE_BYTES {
-            return Ok(());
+/// Returns a cached chunk if it is intact, and otherwise removes it.
+///
+/// The buffer is allocated where it is freed. The allocator would otherwise keep a hundred buffers
+/// for each blocking thread.
+async fn read_cached(path: PathBuf, digest: Digest) -> Option<Vec<u8>> {
+    let size = tokio::fs::metadata(&path).await.ok()?.len();
+    let size = size.min(MAX_MANIFEST_BYTES as u64);
+    let mut buffer = Vec::with_capacity(size as usize);
+    let read = move || {
+        let read = cache::open_chunk(&path).and_then(|it| it.take(size).read_to_end(&mut buffer));
+        if read.is_ok() && caprock_trees::digest(&buffer) == digest {
+            return Some(buffer);
         }
-    }
+        if std::fs::remove_file(&path).is_ok() {
+            tracing::warn!(?path, "a cached chunk is damaged; check this agent's disk");
+        }
+        None
+    };
+    spawn_blocking(read).await.ok()?
 }
 
 /// The failed attempts of one call.
@@ -257,5 +267,23 @@ impl Stall {
         let lasted = self.since.get_or_insert_with(Instant::now).elapsed();
         let pause = self.pauses.next().filter(|_| lasted < self.timeout);
         pause.ok_or_else(|| Error::Stalled(message()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn damaged_chunk_is_removed_from_the_cache_instead_of_being_used() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, digest) = (directory.path().join("chunk"), Digest::of(b"data"));
+        for content in ["data", "date", "dat", "data!", ""] {
+            cache::write_chunk(&path, content.as_bytes()).unwrap();
+            let read = read_cached(path.clone(), digest).await;
+            let is_intact = content == "data";
+            assert_eq!(read, is_intact.then(|| b"data".to_vec()));
+            assert_eq!(path.exists(), is_intact);
+        }
     }
 }
