@@ -70,7 +70,7 @@ pub use health::readiness::NotReady;
 pub use health::replication::Replication;
 pub use lease::resignation::Resignation;
 pub use machine::{Committed, FrozenState, StateMachine};
-pub use membership::changes::RemovalGuard;
+pub use membership::changes::{RemovalGuard, RemovalPreparation};
 pub use membership::epoch::Witnesses;
 pub use membership::seats::Enrollment;
 pub use options::Options;

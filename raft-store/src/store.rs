@@ -433,6 +433,11 @@ impl<S> Store<S> {
         *self.node.removal_guard.lock() = Some(guard);
     }
 
+    /// Sets what precedes each eviction or removal that the leader decides by itself.
+    pub fn set_removal_preparation(&self, preparation: crate::RemovalPreparation) {
+        *self.node.removal_preparation.lock() = Some(preparation);
+    }
+
     /// Returns whether a leader has removed this member because it had failed. Unlike a member that
     /// an operator has removed, it is not told to stop, so that its machine can join again.
     pub fn was_evicted(&self, member: MemberId) -> bool {

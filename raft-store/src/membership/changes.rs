@@ -9,6 +9,7 @@ use caprock_model::DurationMs;
 use caprock_model::marks;
 use caprock_quorum::seats::{Intent, Part};
 use caprock_quorum::{Obstacle, Survey, Unusable};
+use futures::future::BoxFuture;
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 
@@ -20,6 +21,8 @@ use crate::{MemberError, MemberId, ReplicationState, compaction};
 
 /// Returns why a member must not be removed yet, as a phrase that starts with "it".
 pub type RemovalGuard = Arc<dyn Fn(&Survey, MemberId) -> Option<String> + Send + Sync>;
+/// Brings the [`RemovalGuard`] up to date before the leader evicts or removes a member by itself.
+pub type RemovalPreparation = Arc<dyn Fn(MemberId) -> BoxFuture<'static, ()> + Send + Sync>;
 
 impl Node {
     /// Adds a learner. Its process may be started before or after this call.

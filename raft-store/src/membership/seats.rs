@@ -109,6 +109,15 @@ impl Node {
 
     /// Takes a step if it is still the next one after the members have stored a new entry.
     async fn take_step(&self, step: Step, spells: &Spells) -> Result<(), MemberError> {
+        let leaving = match step {
+            Step::Evict(eviction) => Some(eviction.member),
+            Step::Remove(id) => Some(id),
+            _ => None,
+        };
+        let preparation = self.removal_preparation.lock().clone();
+        if let Some((prepare, id)) = preparation.zip(leaving) {
+            prepare(id).await;
+        }
         let _turn = self.begin_change().await?;
         let confirms = |survey: &Survey| self.next_step(survey, spells) == Some(step);
         let survey = self.probe(self.probe_timeout(), confirms).await;

@@ -30,7 +30,7 @@ use crate::engine::types::{ClusterState, Metrics};
 use crate::faults::{self, Fault};
 use crate::lease::read_rounds::ReadRounds;
 use crate::lease::{followed_at, lease_left};
-use crate::membership::changes::RemovalGuard;
+use crate::membership::changes::{RemovalGuard, RemovalPreparation};
 use crate::membership::epoch::Standing;
 use crate::node::lifecycle::{Lifecycle, Refusal};
 use crate::node::published::Published;
@@ -66,6 +66,7 @@ pub(crate) struct Node {
     /// The current value of `Options::spare_delay_ms`.
     pub(crate) spare_delay_ms: AtomicU64,
     pub(crate) removal_guard: Mutex<Option<RemovalGuard>>,
+    pub(crate) removal_preparation: Mutex<Option<RemovalPreparation>>,
     /// Why the application reports this member as not ready, although it may be usable.
     pub(crate) readiness_hold: Mutex<Option<String>>,
     pub(crate) followers: Followers,

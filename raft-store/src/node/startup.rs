@@ -131,6 +131,7 @@ impl Node {
             takes_offers: false.into(),
             spare_delay_ms: options.spare_delay_ms.into(),
             removal_guard: None.into(),
+            removal_preparation: None.into(),
             readiness_hold: None.into(),
             followers,
             contact: Arc::new(Contact::default()),

@@ -12,7 +12,7 @@ mod replay;
 mod restore;
 mod survey;
 
-pub use occupant::{discard, discard_unadmitted, has_cluster, member_of};
+pub use occupant::{discard, discard_unadmitted, has_cluster, has_log, member_of};
 pub use recover::{Recovered, recover, recover_dry};
 pub(crate) use restore::check_finished;
 pub use restore::{RestoreTarget, restore};

@@ -27,6 +27,11 @@ pub fn has_cluster(data_dir: &Path) -> Result<bool, OpenError> {
     Ok(identity_in(data_dir)?.is_some_and(|it| !it.cluster_id.is_empty()))
 }
 
+/// Returns whether a member has ever opened this directory.
+pub fn has_log(data_dir: &Path) -> bool {
+    db::path_in(data_dir).exists()
+}
+
 fn identity_in(data_dir: &Path) -> Result<Option<StoreIdentity>, OpenError> {
     check_finished(data_dir)?;
     if !db::path_in(data_dir).exists() {
