@@ -290,6 +290,7 @@ async fn wait_for_stop(
             Some(AddressResolved(corrected).into())
         }
         restart = watch.restart(&master.joining) => Some(restart.into()),
+        error = Box::pin(master.trees.guard_directory()) => Some(error),
         never = reload::on(hangups, master) => match never {},
         never = master.answers.evict_expired() => match never {},
     }

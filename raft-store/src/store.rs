@@ -340,6 +340,11 @@ impl<S> Store<S> {
         self.node.common_revision()
     }
 
+    /// Returns the random ID that the data directory got when it was created.
+    pub fn disk_id(&self) -> String {
+        self.node.identity.disk_id()
+    }
+
     /// Returns whether this member is the leader and a quorum acknowledged it within the lease, so
     /// that no other leader can exist. Any code that acts as the leader must check this.
     pub fn has_quorum_lease(&self) -> bool {

@@ -1,7 +1,8 @@
 //! Stores the results and the logs of a task that has exited.
 //!
-//! The sandbox is packed twice: first to learn the chunks, so that the masters can refuse before an
-//! upload, and then to send those that they lack. Nothing is written to the agent's disk, which may
+//! The sandbox is packed twice: first to learn the chunks, so that the masters can promise room or
+//! refuse before an upload, and then to send those that they lack. A small tree stays in memory
+//! after the first pass, and goes with the commit. Nothing is written to the agent's disk, which may
 //! be full, and a restarted agent simply begins again.
 
 use std::collections::BTreeSet;
@@ -9,13 +10,13 @@ use std::io::{self, BufReader};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use caprock_agent_core::{Input, SaveOutcome, SaveSpec};
 use caprock_model::ContainerId;
 use caprock_model::job_task::Tally;
-use caprock_model::tree::{Chunk, Digest, MAX_CHUNKS, Manifest};
+use caprock_model::tree::{Chunk, Digest, MAX_CHUNKS, MAX_ENCLOSED_BYTES, Manifest};
 use caprock_proto::caprock::store::TaskName;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, JoinSet, spawn_blocking};
@@ -34,6 +35,8 @@ const QUICK_SAVE: Duration = Duration::from_secs(1);
 /// The pause before another attempt doubles between these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// After this time, another upload may have taken the room that the masters have promised.
+const PROMISE_LIFE: Duration = Duration::from_secs(2);
 /// How many chunks of one task are on their way at once.
 const WRITES_MAX: usize = 3;
 
@@ -73,6 +76,8 @@ impl From<JoinError> for Failure {
 struct Tree {
     work: Work,
     manifest: Manifest,
+    /// Its only chunk, if that is small.
+    data: Option<Bytes>,
 }
 
 /// What is to be stored, and the outcome once it is.
@@ -82,6 +87,18 @@ struct Plan {
     logs: Tree,
     tally: Tally,
     outcome: SaveOutcome,
+}
+
+impl Plan {
+    fn trees(&self) -> impl Iterator<Item = &Tree> {
+        self.files.iter().chain([&self.logs])
+    }
+
+    /// Returns all chunks, if they fit into a commit.
+    fn enclosed(&self) -> Option<Vec<Bytes>> {
+        let chunks: Option<Vec<Bytes>> = self.trees().map(|it| it.data.clone()).collect();
+        chunks.filter(|it| it.iter().map(Bytes::len).sum::<usize>() <= MAX_ENCLOSED_BYTES)
+    }
 }
 
 /// The state of one task's saving.
@@ -209,21 +226,43 @@ impl Saver {
             None => self.plan().await?,
         };
         let plan = &*kept.insert(plan);
-        let masters = Arc::clone(&self.containerizer.shared.store.masters);
-        let files = plan.files.as_ref().map(|it| &it.manifest);
-        let of_files = files.map(|it| it.chunks.as_slice()).unwrap_or_default();
-        let chunks = [of_files, &plan.logs.manifest.chunks].concat();
-        let mut missing = BTreeSet::from_iter(masters.find_missing(&self.task, &chunks).await?);
-        if let Some(files) = &plan.files {
-            self.upload(files, &mut missing).await?;
+        let (containerizer, task) = (self.containerizer.clone(), self.task.clone());
+        let store = &containerizer.shared.store;
+        let trees = (
+            plan.files.as_ref().map(|it| &it.manifest),
+            &plan.logs.manifest,
+        );
+        if let Some(enclosed) = plan.enclosed() {
+            match store
+                .masters
+                .commit(&task, trees, enclosed, plan.tally)
+                .await
+            {
+                // The cluster's revision has no enclosed chunks.
+                Err(status) if status.code() == Code::Aborted => {}
+                committed => return Ok(committed.map(|()| plan.outcome.clone())?),
+            }
         }
-        self.upload(&plan.logs, &mut missing).await?;
+        let chunks = Vec::from_iter(plan.trees().flat_map(|it| &it.manifest.chunks).copied());
+        let mut missing = store.masters.find_missing(&task, &chunks).await?;
+        let promised_at = Instant::now();
+        // The semaphore is never closed.
+        let slot = store.uploads.acquire().await;
+        if promised_at.elapsed() > PROMISE_LIFE {
+            missing = store.masters.find_missing(&task, &chunks).await?;
+        }
+        let mut missing = BTreeSet::from_iter(missing);
+        for tree in Vec::from_iter(plan.trees()) {
+            self.upload(tree, &mut missing).await?;
+        }
+        drop(slot);
         if !missing.is_empty() {
             *kept = None;
             return Err(Failure::Obstacle("they changed during the upload".into()));
         }
-        masters
-            .commit(&self.task, files, &plan.logs.manifest, plan.tally)
+        store
+            .masters
+            .commit(&task, trees, Vec::new(), plan.tally)
             .await?;
         Ok(plan.outcome.clone())
     }
@@ -266,15 +305,24 @@ impl Saver {
         let place = place.clone();
         let work = Work { place, action };
         let mut packing = Packing::start(&self.containerizer, &work).await?;
-        let mut manifest = Manifest::default();
-        while let Some((chunk, _)) = packing.chunks.recv().await {
+        let (mut manifest, mut data) = (Manifest::default(), None);
+        while let Some((chunk, bytes)) = packing.chunks.recv().await {
             if manifest.chunks.len() == MAX_CHUNKS {
                 let gigabytes = manifest.size() >> 30;
                 return Err(Failure::Final(format!("they exceed {gigabytes} GB")));
             }
+            data =
+                (manifest.chunks.is_empty() && bytes.len() <= MAX_ENCLOSED_BYTES).then_some(bytes);
             manifest.chunks.push(chunk);
         }
-        Ok((Tree { work, manifest }, packing.finish().await?))
+        Ok((
+            Tree {
+                work,
+                manifest,
+                data,
+            },
+            packing.finish().await?,
+        ))
     }
 
     /// Sends the chunks of a tree that are among `missing`, and removes them from there.
@@ -288,7 +336,13 @@ impl Saver {
             return Ok(());
         }
         let containerizer = self.containerizer.clone();
-        let _slot = containerizer.shared.store.uploads.acquire().await;
+        if let (Some(data), [chunk]) = (&tree.data, tree.manifest.chunks.as_slice()) {
+            missing.remove(&chunk.digest);
+            let masters = &containerizer.shared.store.masters;
+            return Ok(masters
+                .write_chunk(self.task.clone(), chunk.digest, data.clone())
+                .await?);
+        }
         let mut packing = Packing::start(&containerizer, &tree.work).await?;
         let mut writes = JoinSet::new();
         while let Some((chunk, data)) = packing.chunks.recv().await {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use caprock_model::job_task::{InputLinks, Inputs, Tally};
@@ -26,6 +26,10 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(600);
 const MESSAGE_MAX_BYTES: usize = 9 << 20;
 /// The list of a task's inputs can have the results of a job of the largest size.
 const RESPONSE_MAX_BYTES: usize = 16 << 20;
+/// Marks a response that a follower has fetched from the leader.
+const PASSED_ON: &str = "caprock-passed-on";
+/// The leader may be out of reach, so the search for it pauses after a master has failed.
+const SEARCH_PAUSE: Duration = Duration::from_secs(60);
 
 type Client = StoreClient<Channel>;
 
@@ -37,7 +41,10 @@ pub struct Masters {
     connector: Connector,
     channels: Mutex<BTreeMap<String, Channel>>,
     /// The position of the master to ask first. It starts at random, which spreads the agents.
-    preferred: AtomicUsize,
+    reader: AtomicUsize,
+    /// The same for uploads. It moves on until it is the leader, which saves each call a hop.
+    writer: AtomicUsize,
+    failed_at: Mutex<Option<Instant>>,
 }
 
 impl Masters {
@@ -46,7 +53,9 @@ impl Masters {
             list,
             connector,
             channels: Mutex::default(),
-            preferred: AtomicUsize::new(rand::random::<u16>().into()),
+            reader: AtomicUsize::new(rand::random::<u16>().into()),
+            writer: AtomicUsize::default(),
+            failed_at: Mutex::default(),
         }
     }
 
@@ -57,7 +66,7 @@ impl Masters {
         let call = |mut client: Client, request: proto::ListInputsRequest| async move {
             client.list_inputs(request).await
         };
-        let response = self.ask(CALL_TIMEOUT, request, call).await?;
+        let response = self.ask(&self.reader, CALL_TIMEOUT, request, call).await?;
         let read = |it: proto::Input| Ok((it.path, TreeId(digest_of(&it.tree)?)));
         let trees: Result<_, Status> = response.inputs.into_iter().map(read).collect();
         let aliases = response.aliases.into_iter();
@@ -90,7 +99,7 @@ impl Masters {
                 _ => Err(Status::data_loss("a chunk does not match its digest")),
             }
         };
-        self.ask(CALL_TIMEOUT, request, call).await
+        self.ask(&self.reader, CALL_TIMEOUT, request, call).await
     }
 
     /// Returns which of these chunks the masters lack.
@@ -110,7 +119,10 @@ impl Masters {
         let call = |mut client: Client, request: proto::FindMissingRequest| async move {
             client.find_missing(request).await
         };
-        let digests = self.ask(CALL_TIMEOUT, request, call).await?.digests;
+        let digests = self
+            .ask(&self.writer, CALL_TIMEOUT, request, call)
+            .await?
+            .digests;
         digests.iter().map(|it| digest_of(it)).collect()
     }
 
@@ -128,21 +140,24 @@ impl Masters {
         let call = |mut client: Client, request: proto::WriteChunkRequest| async move {
             client.write_chunk(request).await
         };
-        self.ask(CALL_TIMEOUT, request, call).await.map(drop)
+        self.ask(&self.writer, CALL_TIMEOUT, request, call)
+            .await
+            .map(drop)
     }
 
-    /// Returns once the result is durable.
+    /// Returns once the result is durable. `chunks` have not been written before.
     pub async fn commit(
         &self,
         task: &TaskName,
-        files: Option<&Manifest>,
-        logs: &Manifest,
+        (files, logs): (Option<&Manifest>, &Manifest),
+        chunks: Vec<Bytes>,
         tally: Tally,
     ) -> Result<(), Status> {
         let request = proto::CommitResultRequest {
             task: Some(task.clone()),
             files_manifest: files.map(|it| it.encode().into()),
             logs_manifest: logs.encode().into(),
+            chunks,
             tally: Some(proto::Tally {
                 files: tally.files,
                 has_succeeded: tally.has_succeeded,
@@ -151,12 +166,15 @@ impl Masters {
         let call = |mut client: Client, request: proto::CommitResultRequest| async move {
             client.commit_result(request).await
         };
-        self.ask(COMMIT_TIMEOUT, request, call).await.map(drop)
+        self.ask(&self.writer, COMMIT_TIMEOUT, request, call)
+            .await
+            .map(drop)
     }
 
     /// Returns the first answer or refusal, and UNAVAILABLE if no master gives one.
     async fn ask<Request: Clone, T, F>(
         &self,
+        preferred: &AtomicUsize,
         timeout: Duration,
         request: Request,
         call: impl Fn(Client, Request) -> F,
@@ -166,7 +184,7 @@ impl Masters {
     {
         let known = self.list.addresses();
         let (connector, addresses) = self.connector.clone().with_addresses(&known);
-        let first = self.preferred.load(Ordering::Relaxed);
+        let first = preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
         for position in first..first + addresses.len() {
             let address = &addresses[position % addresses.len()];
@@ -178,11 +196,15 @@ impl Masters {
                 Err(status) if !is_refusal(&status) => {
                     // A new connection also presents a certificate that was renewed meanwhile.
                     self.channels.lock().remove(address);
+                    *self.failed_at.lock() = Some(Instant::now());
                     failures.push(format!("{address}: {}", status.message()));
                 }
                 answer => {
-                    let position = position % addresses.len();
-                    self.preferred.store(position, Ordering::Relaxed);
+                    let is_follower = |it: &Response<T>| it.metadata().contains_key(PASSED_ON);
+                    let moves_on = answer.as_ref().is_ok_and(is_follower)
+                        && (self.failed_at.lock()).is_none_or(|it| it.elapsed() > SEARCH_PAUSE);
+                    let position = (position + usize::from(moves_on)) % addresses.len();
+                    preferred.store(position, Ordering::Relaxed);
                     return answer.map(Response::into_inner);
                 }
             }

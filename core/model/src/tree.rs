@@ -17,6 +17,8 @@ use sha2::{Digest as _, Sha256};
 pub const MAX_CHUNK_BYTES: usize = 2 << 20;
 /// The maximum size of an encoded manifest, which is enough for a tree of about 80 GB.
 pub const MAX_MANIFEST_BYTES: usize = 4 << 20;
+/// The maximum size of the chunks that go with the commit of a result, instead of before it.
+pub const MAX_ENCLOSED_BYTES: usize = 64 << 10;
 /// The maximum number of chunks in a tree.
 pub const MAX_CHUNKS: usize = (MAX_MANIFEST_BYTES - MAGIC.len()) / ENTRY_BYTES;
 /// No tree is larger. Only one whose chunks all have the maximum size comes close.

@@ -45,6 +45,8 @@ features! {
     13 => {
         /// The usage totals have the memory that tasks have used on their GPUs.
         GpuMemory,
+        /// The store keeps small chunks in packs, and a member holds several trees in one call.
+        StorePacks,
         /// The names of objects in a bucket end with a stamp, so that none is used twice.
         StampedObjects,
         /// `store-credentials` may have `instance_role`, `virtual_hosts` and `versioned`.

@@ -1,6 +1,6 @@
 //! Decides when enough masters hold a tree for it to be as durable as the log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::faults::{self, Fault};
 
@@ -25,9 +25,33 @@ pub fn is_majority(seats: &[Seat], holders: &BTreeSet<u64>) -> bool {
     among(|seat| seat.votes) && among(|seat| seat.votes != seat.vote_changes)
 }
 
+/// Returns the largest amount for which a majority of the voters has room. The leader need not be
+/// among them.
+pub fn room_of_majority(seats: &[Seat], rooms: &BTreeMap<u64, u64>) -> u64 {
+    let suffices = |amount: &u64| {
+        let with_room = rooms.iter().filter(|(_, room)| *room >= amount);
+        is_majority(seats, &with_room.map(|(member, _)| *member).collect())
+    };
+    rooms.values().copied().filter(suffices).max().unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_full_disk_or_an_empty_spare_does_not_decide_the_room() {
+        let seat = |member| Seat {
+            member,
+            votes: member < 4,
+            vote_changes: false,
+        };
+        let room = |rooms: [u64; 4]| {
+            room_of_majority(&[1, 2, 3, 4].map(seat), &(1..).zip(rooms).collect())
+        };
+        assert_eq!(room([0, 70, 50, 0]), 50);
+        assert_eq!(room([0, 70, 0, 90]), 0);
+    }
 
     fn holds(seats: &[(bool, bool)], holders: &[u64]) -> bool {
         let seat = |(member, &(votes, vote_changes))| Seat {

@@ -160,7 +160,7 @@ impl Upload {
         let manifest = manifest(&body)?;
         self.store.check_enabled()?;
         self.store.check_workspace(&manifest)?;
-        let missing = (self.store).find_missing(&self.owner, &manifest.chunks, Work::New);
+        let missing = (self.store).find_missing(&self.owner, &manifest.chunks);
         let missing = Box::pin(missing).await?;
         let missing = missing.iter().map(|it| it.digest.to_string()).collect();
         Ok(Json::of(&MissingChunks {

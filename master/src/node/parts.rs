@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use anyhow::Context;
 use arc_swap::ArcSwap;
 use caprock_gateway::Gateway;
 use caprock_gateway::relay::Relay;
@@ -50,7 +49,7 @@ use caprock_master_state::published::Published;
 use caprock_master_state::requests::Requests;
 use caprock_master_state::settings::Effective;
 use caprock_process::clock;
-use caprock_raft_store::{Options, Store};
+use caprock_raft_store::{Options, Store, offline};
 use caprock_tls::{Role as Peer, Tls};
 
 use super::settings::{driver_settings, gateway, shown, store_options};
@@ -126,6 +125,10 @@ pub(super) async fn assemble(
         Needs: published, tls, keyring, manages_certificates = keystore.are_managed(),
         cannot_fetch = AtomicBool::default()
     };
+    if !offline::has_log(&config.data_dir) {
+        let forms_alone = config.quorum.len() <= 1 && config.join_addresses.is_empty();
+        caprock_master_store::inherit(&config.store_dir(), forms_alone)?;
+    }
     let (raft_threads, store) = open_store(&config, &tls, &keystore, &needs, &witness).await?;
 
     let (driver, commands) = DriverHandle::new(config.sizes.max_queue_size);
@@ -159,8 +162,7 @@ pub(super) async fn assemble(
     let access = part! { Access: config, tls, published, authenticator, acls };
     published.settings.follow(&access, Access::apply);
     let trees = caprock_master_store::Store::open(store.clone(), access.clone(), jobs.clone());
-    let unusable = || format!("cannot use --store-dir {}", config.store_dir().display());
-    let trees = Arc::new(trees.with_context(unusable)?);
+    let trees = Arc::new(trees?);
     let session_log = part! { SessionLog: store, published, tls, in_flight = Tally::default() };
     let agent_proxy = part! {
         AgentProxy: config, published, session_log,

@@ -60,7 +60,7 @@ impl Store {
             .shelf
             .on_disk(move |shelf| sort(shelf, body, limit, keeps_times));
         let (sorted, Cut { manifest, name, .. }) = sorted.await?;
-        let missing = self.find_missing(owner, &manifest.chunks, Work::New);
+        let missing = self.find_missing(owner, &manifest.chunks);
         let mut missing = BTreeSet::from_iter(Box::pin(missing).await?);
         let (sorted, mut offset, mut pieces) = (Arc::new(sorted), 0, Vec::new());
         for chunk in &manifest.chunks {

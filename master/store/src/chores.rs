@@ -1,39 +1,39 @@
-//! The background tasks of every member, including spares: they fetch what the registry records,
-//! delete what it does not, check the files, and collect the reports of the other members.
+//! The background tasks of every member, including spares: they fetch what the registry records
+//! and collect the reports of the other members. Those of `upkeep` delete and check the files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use caprock_job_runner::quarantine;
 use caprock_master_state::chores::restarting;
-use caprock_model::DurationMs;
-use caprock_process::clock;
 use caprock_store_core::Key;
 use futures::{StreamExt, stream};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::{Store, StoreError, bucket, copies};
+use crate::{Store, StoreError, bucket, copies, newcomer, upkeep};
 
-const TICK: Duration = Duration::from_millis(500);
+pub(crate) const TICK: Duration = Duration::from_millis(500);
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a failure, such as a chunk that no member has.
-const RETRY: Duration = Duration::from_secs(3);
+pub(crate) const RETRY: Duration = Duration::from_secs(3);
 /// What each absent chunk adds to the pause before all of them are asked for again.
 const ABSENT_PAUSE: Duration = Duration::from_millis(10);
 const ABSENT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PARALLEL_FETCHES: usize = 4;
-/// All files are read after a start and then daily, at about 5 MB per second. Otherwise damage
-/// would be found only when the last good copy is needed.
-const CHECK_PAUSE: Duration = Duration::from_millis(200);
-const CHECK_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// Starts the tasks.
 pub fn start(chores: &mut JoinSet<()>, store: &Arc<Store>) {
     chores.spawn(restarting("fetching of chunks", store, catch_up));
-    chores.spawn(restarting("deletion of chunks", store, collect_garbage));
-    chores.spawn(restarting("check of chunks", store, check_files));
+    chores.spawn(restarting(
+        "deletion of chunks",
+        store,
+        upkeep::collect_garbage,
+    ));
+    chores.spawn(restarting("check of chunks", store, upkeep::check_files));
+    chores.spawn(restarting("survey of chunks", store, upkeep::survey_files));
+    chores.spawn(restarting("earlier trees", store, newcomer::run));
     chores.spawn(restarting("reports of stores", store, collect_reports));
     chores.spawn(restarting("bucket", store, bucket::mover::run));
     chores.spawn(restarting("copies of trees", store, copies::run));
@@ -62,6 +62,9 @@ impl Absent {
 }
 
 async fn catch_up(store: Arc<Store>) {
+    while store.raft.cluster_id().is_none() {
+        sleep(TICK).await;
+    }
     let mut has_warned = false;
     let mut absent = Absent {
         keys: BTreeSet::new(),
@@ -75,6 +78,9 @@ async fn catch_up(store: Arc<Store>) {
             && !has_warned
         {
             tracing::warn!(%error, "cannot fetch some workspaces or results; still trying");
+        }
+        if !matches!(fetched, Err(StoreError::Full(_))) {
+            store.fetch_passes.fetch_add(1, Relaxed);
         }
         has_warned = fetched.is_err() || !absent.keys.is_empty();
         sleep(if fetched.is_err() { RETRY } else { TICK }).await;
@@ -96,7 +102,8 @@ async fn fetch_missing(store: &Arc<Store>, absent: &mut Absent) -> Result<(), St
             .difference(&absent.keys)
             .cloned(),
     );
-    if !missing.is_empty() && store.shelf.disk().await?.writable() == 0 {
+    let is_full = !missing.is_empty() && store.shelf.disk().await?.writable() == 0;
+    if is_full && !Box::pin(store.make_room(0)).await {
         return Err(StoreError::disk_full());
     }
     manifests.and(for_each(store, missing, fetch_chunk, absent).await)
@@ -137,53 +144,6 @@ async fn fetch_chunk(store: Arc<Store>, key: Key) -> Result<(), StoreError> {
         return Ok(());
     }
     store.obtain(&key, None).await
-}
-
-async fn collect_garbage(store: Arc<Store>) {
-    loop {
-        sleep(TICK).await;
-        if let Err(error) = Box::pin(sweep(&store)).await {
-            tracing::debug!(%error, "cannot delete unused chunks now");
-            sleep(RETRY).await;
-        }
-    }
-}
-
-async fn sweep(store: &Store) -> Result<(), StoreError> {
-    let retention = DurationMs(store.published.config().store.store_retention_ms as i64);
-    let as_of = clock::now();
-    let is_needed = (store.shelf).on_disk(move |it| Ok(it.ledger().needs_sweep(as_of, retention)));
-    if !is_needed.await? {
-        return Ok(());
-    }
-    let registry = store.current_registry().await?;
-    let swept = store.shelf.on_disk(move |shelf| {
-        // After a restore, the operator may still choose a snapshot that records more trees.
-        if quarantine::list(&registry).is_empty() {
-            shelf.sweep(as_of, retention)?;
-        }
-        Ok(())
-    });
-    swept.await
-}
-
-async fn check_files(store: Arc<Store>) {
-    while store.refresh().await.is_err() {
-        sleep(RETRY).await;
-    }
-    let mut last: Option<Key> = None;
-    loop {
-        let next = store.shelf.ledger().stored_after(last.as_ref());
-        last = next;
-        let Some(key) = &last else {
-            sleep(CHECK_INTERVAL).await;
-            continue;
-        };
-        if let Err(error) = store.shelf.get(key).await {
-            tracing::warn!(%error, digest = %key.digest, "cannot check a chunk");
-        }
-        sleep(CHECK_PAUSE).await;
-    }
 }
 
 async fn collect_reports(store: Arc<Store>) {

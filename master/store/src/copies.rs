@@ -24,6 +24,8 @@ const LOST_AFTER: Duration = Duration::from_secs(5);
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 /// This is well within the timeout of a client's call.
 const REMOVAL_WAIT: Duration = Duration::from_secs(6);
+/// The time between a confirmation and the removal for which it was made.
+const CONFIRMATION_LIFE: Duration = Duration::from_secs(15);
 /// The number of records that one request changes.
 const BATCH: usize = 500;
 
@@ -38,13 +40,15 @@ pub(crate) struct Assessment {
     since_index: u64,
     /// The members that can be removed without losing a tree.
     dispensable: Members,
+    /// The members that have not confirmed their files when they were last asked, and that time.
+    unconfirmed: Option<(Members, Instant)>,
     /// The trees that the registry marks as lost.
     written_off: BTreeSet<Key>,
     scarce_trees: usize,
     lost_workspaces: usize,
 }
 
-fn key_of(name: &ChunkName) -> Option<Key> {
+pub(crate) fn key_of(name: &ChunkName) -> Option<Key> {
     Some(Key::new(&name.owner, name.digest[..].try_into().ok()?))
 }
 
@@ -80,20 +84,27 @@ impl Store {
             known.voters.clone_from(&voters);
             known.since_index = applied;
         }
-        let lacks = |report: &MemberReport| {
+        known
+            .unconfirmed
+            .take_if(|(_, at)| at.elapsed() > CONFIRMATION_LIFE);
+        let lacks = |id: MemberId, report: &MemberReport| {
+            let is_doubted = (known.unconfirmed.as_ref()).is_some_and(|it| it.0.contains(&id));
             // A list that is cut has the lost trees at its end.
             let last = report.incomplete.last().and_then(key_of);
             let is_whole = report.incomplete.len() as u64 == report.incomplete_trees
                 || last.is_some_and(|it| known.written_off.contains(&it));
             Lacks {
                 items: report.incomplete.iter().filter_map(key_of).collect(),
-                is_exhaustive: is_whole && report.applied_index >= known.since_index,
+                is_exhaustive: is_whole && !is_doubted && report.applied_index >= known.since_index,
             }
         };
         let copies = Copies {
             members,
             voters,
-            reports: reports.iter().map(|(id, it)| (*id, lacks(it))).collect(),
+            reports: reports
+                .iter()
+                .map(|(id, it)| (*id, lacks(*id, it)))
+                .collect(),
         };
         let is_written_off = |key: &Key| known.written_off.contains(key);
         let mut dispensable = copies.members.clone();
@@ -106,8 +117,9 @@ impl Store {
         copies
     }
 
-    /// Asks the members what they hold, so that a removal is judged by fresh reports. While the
-    /// member answers and has a last copy, this gives the others a little time to fetch it.
+    /// Has the members confirm that their files exist, so that a removal is judged by their disks.
+    /// While the member answers and has a last copy, this gives the others a little time to fetch
+    /// it.
     pub async fn prepare_removal(&self, member: MemberId) {
         if !has_trees(&self.published.registry_to_keep()) {
             return;
@@ -115,14 +127,21 @@ impl Store {
         // A new membership is noted first, so that the reports are not older than it.
         self.assess();
         let deadline = Instant::now() + REMOVAL_WAIT;
+        // This finds the members that are down, for which a confirmation would wait long.
+        Box::pin(self.ask_members()).await;
+        let confirmed = Box::pin(self.gather_reports(true)).await;
+        let mut others = self.assessment.lock().members.clone();
+        others.retain(|id| !confirmed.contains_key(id));
+        self.assessment.lock().unconfirmed = Some((others, Instant::now()));
+        let mut answers = confirmed.contains_key(&member);
         loop {
-            let answers = Box::pin(self.ask_members()).await.contains_key(&member);
             self.assess();
             let is_dispensable = self.assessment.lock().dispensable.contains(&member);
             if is_dispensable || !answers || Instant::now() >= deadline {
                 return;
             }
             tokio::time::sleep(TICK / 2).await;
+            answers = Box::pin(self.ask_members()).await.contains_key(&member);
         }
     }
 
@@ -151,6 +170,7 @@ impl Store {
         let mut facts = StoreFacts {
             used,
             limit,
+            waiting_results: self.waiting.count(),
             scarce_trees: known.scarce_trees,
             lost_trees: known.written_off.len(),
             lost_workspaces: known.lost_workspaces,
@@ -165,6 +185,9 @@ impl Store {
             if report.incomplete_trees > facts.lost_trees as u64 {
                 facts.missing_chunks.push((id, report.missing_chunks));
             }
+            if !report.deletion_failure.is_empty() {
+                facts.deletion_failures.push((id, report.deletion_failure));
+            }
             if !report.bucket_failure.is_empty() {
                 facts.bucket_failures.push((id, report.bucket_failure));
             }
@@ -172,7 +195,11 @@ impl Store {
         if facts.moving == 0 && self.buckets().is_changing_to(facts.bucket.as_deref()) {
             facts.moving = used;
         }
-        let is_in_use = used > 0 || facts.bucket.is_some() || !facts.bucket_failures.is_empty();
+        let is_in_use = used > 0
+            || facts.waiting_results > 0
+            || facts.bucket.is_some()
+            || !facts.bucket_failures.is_empty()
+            || !facts.deletion_failures.is_empty();
         is_in_use.then_some(facts)
     }
 
@@ -189,6 +216,15 @@ pub(crate) fn guard_removals(store: &Arc<Store>) {
     let weak = Arc::downgrade(store);
     let guard = move |survey: &Survey, member| weak.upgrade()?.why_kept(survey, member);
     store.raft.set_removal_guard(Arc::new(guard));
+    let weak = Arc::downgrade(store);
+    store.raft.set_removal_preparation(Arc::new(move |member| {
+        let store = weak.upgrade();
+        Box::pin(async move {
+            if let Some(store) = store {
+                Box::pin(store.prepare_removal(member)).await;
+            }
+        })
+    }));
 }
 
 /// Assesses the reports whenever this master leads, until the task is aborted.

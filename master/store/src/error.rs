@@ -61,6 +61,14 @@ impl StoreError {
         Self::Unavailable("there is no leader, or the leader has just changed: try again".into())
     }
 
+    /// A chunk fits only in place of others, which takes a promise.
+    pub(crate) fn unpromised() -> Self {
+        Self::Incomplete(
+            "the store has no room set aside for this chunk: ask again which chunks are missing"
+                .into(),
+        )
+    }
+
     pub(crate) fn disk_full() -> Self {
         Self::Full(
             "the store is full, because a master must keep the rest of its disk for the log: \
@@ -100,6 +108,17 @@ impl From<StoreError> for Status {
 
 impl From<Full> for StoreError {
     fn from(full: Full) -> Self {
+        if full.is_contended {
+            return Self::Full(format!(
+                "the store is full: uploads in progress have the room for these {}: try again when \
+                 they have ended, or release files with `caprock job clean JOB` (`caprock job \
+                 storage` lists them)",
+                megabytes(full.more)
+            ));
+        }
+        if full.is_disk {
+            return Self::disk_full();
+        }
         let [more, own, limit] = [full.more, full.own, full.limit].map(megabytes);
         Self::Full(format!(
             "the store is full: {more} more would exceed the share of this team or user, which \
@@ -112,10 +131,7 @@ impl From<Full> for StoreError {
 
 impl From<Unusable> for StoreError {
     fn from(error: Unusable) -> Self {
-        match error {
-            Unusable::Missing(_) => Self::Incomplete(format!("{error}: upload the tree again")),
-            Unusable::WrongSize(_) => Self::Invalid(error.to_string()),
-        }
+        Self::Incomplete(format!("{error}: upload the tree again"))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use caprock_master_state::machine::RegistryStore;
@@ -13,7 +13,7 @@ use caprock_proto::caprock::store::{ChunkName, MemberReport, ReportRequest};
 use caprock_store_core::{Key, Seat, is_majority};
 use caprock_tls::{Role, Tls};
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -28,6 +28,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member looks at every file that it has.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for one chunk to travel between two masters and reach the disk.
 pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The request bytes on their way to one member. A slower member catches up by fetching.
@@ -44,6 +46,8 @@ pub(crate) struct Peer {
     backlog: Arc<Semaphore>,
     /// Its last report, which stays while it does not answer.
     pub report: Option<Arc<MemberReport>>,
+    /// That report is at least as new as this.
+    reported_at: Option<Instant>,
     /// Whether it has failed to answer since that report.
     pub is_silent: bool,
 }
@@ -92,41 +96,55 @@ impl Peers {
         Some(StoreClient::new(peer.channel).max_decoding_message_size(RESPONSE_BYTES_MAX))
     }
 
-    /// Returns whether these members are a majority of the current voters.
-    pub fn are_majority(&self, members: &BTreeSet<u64>) -> bool {
+    pub fn seats(&self) -> Vec<Seat> {
         let seats = self.raft.status().members.into_iter().map(|member| Seat {
             member: member.id,
             votes: member.voter,
             vote_changes: member.vote_changes,
         });
-        is_majority(&Vec::from_iter(seats), members)
+        seats.collect()
     }
 
-    /// Asks all members for their reports, and returns those that arrive.
-    pub async fn poll(&self) -> BTreeMap<u64, MemberReport> {
+    /// Asks all members for their reports, and returns those that arrive. With `confirm`, those
+    /// that have answered last time first check that their files exist.
+    pub async fn poll(&self, confirm: bool) -> BTreeMap<u64, MemberReport> {
+        let timeout = if confirm {
+            CONFIRMATION_TIMEOUT
+        } else {
+            REPORT_TIMEOUT
+        };
         let ask = |peer: Peer| async move {
-            let mut client = peer.replicas();
-            let answer = within(REPORT_TIMEOUT, client.report(ReportRequest {})).await;
-            if let Some(known) = self.known.lock().get_mut(&peer.id) {
+            let (mut client, asked_at) = (peer.replicas(), Instant::now());
+            let answer = within(timeout, client.report(ReportRequest { confirm })).await;
+            // An answer that was delayed must not replace a confirmation.
+            let reported_at = Some(if confirm { Instant::now() } else { asked_at });
+            if let Some(known) = self.known.lock().get_mut(&peer.id)
+                && known.reported_at <= reported_at
+            {
+                known.reported_at = reported_at;
                 known.is_silent = answer.is_err();
-                known.report = answer.clone().ok().map(Arc::new).or(peer.report);
+                known.report = answer.clone().ok().map(Arc::new).or(known.report.take());
             }
             Some((peer.id, answer.ok()?))
         };
-        let answers = join_all(self.all().into_iter().map(ask)).await;
+        let mut peers = self.all();
+        peers.retain(|peer| !(confirm && peer.is_silent));
+        let answers = join_all(peers.into_iter().map(ask)).await;
         answers.into_iter().flatten().collect()
     }
 
-    /// Makes a call of this size to all members, and returns when it has succeeded on a majority of
-    /// the voters, counting this member. The other calls continue.
+    /// Makes a call of this size to all members, while this one does its `own` part. Returns the
+    /// members that have succeeded as soon as they are a majority of the voters. The other calls
+    /// continue.
     ///
     /// # Errors
     /// Returns the failures, if there are too many.
     pub async fn on_majority<F>(
         &self,
         bytes: usize,
-        call: impl Fn(ReplicasClient<Channel>) -> F,
-    ) -> Result<(), Vec<(u64, Status)>>
+        own: BoxFuture<'_, Result<(), StoreError>>,
+        call: impl Fn(u64, ReplicasClient<Channel>) -> F,
+    ) -> Result<BTreeSet<u64>, Vec<(u64, Status)>>
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
@@ -137,15 +155,19 @@ impl Peers {
                 failures.push((id, Status::unavailable("it has fallen behind")));
                 continue;
             };
-            let running = call(peer.replicas());
+            let running = call(id, peer.replicas());
             let task = tokio::spawn(async move {
                 let _backlog = backlog;
                 running.await
             });
             answers.push(async move { (id, task.await) });
         }
-        let mut holders = BTreeSet::from([self.raft.id()]);
-        while !self.are_majority(&holders) {
+        let mut holders = BTreeSet::new();
+        match own.await {
+            Ok(()) => drop(holders.insert(self.raft.id())),
+            Err(error) => failures.push((self.raft.id(), error.into())),
+        }
+        while !is_majority(&self.seats(), &holders) {
             match answers.next().await {
                 Some((id, Ok(Ok(())))) => drop(holders.insert(id)),
                 Some((id, Ok(Err(status)))) => failures.push((id, status)),
@@ -153,7 +175,7 @@ impl Peers {
                 None => return Err(failures),
             }
         }
-        Ok(())
+        Ok(holders)
     }
 
     /// Fetches a chunk from the first member that has it, and verifies it. Members that answer are
@@ -207,6 +229,7 @@ impl Peers {
             channel: link.lazy_channel(&endpoint),
             backlog: Arc::new(Semaphore::new(BACKLOG_BYTES)),
             report: None,
+            reported_at: None,
             is_silent: false,
         })
     }

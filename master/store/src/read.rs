@@ -86,7 +86,10 @@ impl Store {
         let encoded = read?;
         let manifest = Arc::new(Manifest::decode(&encoded)?);
         self.shelf.ledger().set_manifest(tree, manifest);
-        self.shelf.put(tree, encoded).await
+        if self.shelf.ledger().has_file(tree) {
+            return Ok(());
+        }
+        self.put(vec![(tree.clone(), encoded)]).await
     }
 
     /// Fetches and stores a chunk, unless this master has it by now.
@@ -95,7 +98,7 @@ impl Store {
             return Ok(());
         }
         match Box::pin(self.peers.fetch(key, source)).await {
-            Ok(data) => self.shelf.put(key, data).await,
+            Ok(data) => self.put(vec![(key.clone(), data)]).await,
             Err(error) => {
                 let is_found = Box::pin(self.find_in_bucket(key)).await?;
                 is_found.then_some(()).ok_or(error)

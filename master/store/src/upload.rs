@@ -1,26 +1,24 @@
 //! Accepts chunks at the leader. Each is passed on while the upload continues, so the commit has
 //! little left to wait for.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use caprock_master_state::machine::Leading;
 use caprock_model::account::Work;
 use caprock_model::tree::{Chunk, Digest, MAX_CHUNK_BYTES, MAX_CHUNKS, Manifest};
 use caprock_process::clock;
 use caprock_proto::caprock::store::PushChunkRequest;
-use caprock_store_core::{Key, charge};
-use futures::{StreamExt, stream};
-use tokio::time::timeout;
+use caprock_store_core::Key;
 
+use crate::admission::Asker;
 use crate::error::megabytes;
 use crate::peers::{CHUNK_TIMEOUT, describe, name_of, within};
 use crate::{Store, StoreError};
 
-/// A member that is down may have the only copies of some manifests, and must not stop uploads.
-const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-const PARALLEL_COUNTS: usize = 16;
+/// How long the leader reads the chunks that it has before it answers. The commit checks them all,
+/// so damage in the rest only costs the client another round.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
+const VERIFY_STEP: usize = 64;
 
 impl Store {
     /// Checks the size of a workspace.
@@ -35,33 +33,55 @@ impl Store {
         Err(too_large(&megabytes(manifest.size()), limit))
     }
 
-    /// Returns the chunks that an owner has to send.
+    /// Promises room for a workspace, and returns the chunks that its owner has to send.
     ///
     /// # Errors
-    /// Fails if they exceed its share, or the disks of the leader or of most voters.
+    /// Fails if it exceeds the owner's share, or the disks of most voters.
     pub async fn find_missing(
         &self,
         owner: &str,
         chunks: &[Chunk],
-        work: Work,
     ) -> Result<Vec<Chunk>, StoreError> {
-        self.check_enabled()?;
-        check_list(chunks)?;
-        let _slot = self.writes.enter(owner).await;
-        Box::pin(self.count_recorded()).await?;
-        self.shelf.confirm(keys(owner, chunks)).await?;
-        let (share, now) = ((self.limit(), work), clock::now());
-        let missing = self.shelf.ledger().find_missing(owner, chunks, share, now);
-        let bytes = match &missing {
-            Ok(missing) => missing.iter().map(|it| charge(it.size.into())).sum(),
-            Err(full) => full.more,
-        };
-        // If both are exceeded, raising the limit would not help.
-        self.check_disks(bytes).await?;
-        Ok(missing?)
+        Box::pin(self.begin_upload(Asker::user(owner), chunks)).await
     }
 
-    /// Verifies and stores a chunk, and sends it to the other members.
+    pub(crate) async fn begin_upload(
+        &self,
+        asker: Asker<'_>,
+        chunks: &[Chunk],
+    ) -> Result<Vec<Chunk>, StoreError> {
+        let owner = asker.owner;
+        self.check_enabled()?;
+        check_list(chunks)?;
+        if chunks.is_empty() {
+            return Ok(Vec::new());
+        }
+        Box::pin(self.count_recorded()).await?;
+        let promise = || {
+            Box::pin(self.with_room(asker, chunks, |ledger, room, now| {
+                ledger.promise(owner, chunks, room, now)
+            }))
+        };
+        promise().await?;
+        let mut present = keys(owner, chunks);
+        present.retain(|key| self.shelf.ledger().has_file(key));
+        let started = Instant::now();
+        for step in present.chunks(VERIFY_STEP) {
+            let _slot = self.reads.enter(owner).await;
+            let reads = started.elapsed() < VERIFY_TIMEOUT;
+            if let Err(error) = self.shelf.verify(step.to_vec(), reads).await {
+                tracing::debug!(%error, "leaving the check of chunks to their commit");
+            }
+        }
+        // The client's silence begins only now.
+        if started.elapsed() > VERIFY_TIMEOUT / 3 {
+            promise().await?;
+        }
+        Ok(self.shelf.ledger().to_send(owner, chunks))
+    }
+
+    /// Verifies a chunk, and has a majority store it. That makes an upload no faster than its
+    /// replication. A member that misses the chunk fetches it during the commit.
     ///
     /// # Errors
     /// Fails if the chunk is invalid or does not fit.
@@ -77,47 +97,24 @@ impl Store {
         let _slot = self.writes.enter(owner).await;
         let (key, data) = (Key::new(owner, digest), verified(digest, data).await?);
         Box::pin(self.count_recorded()).await?;
-        // The followers must not store what the leader has to refuse.
-        self.check_disks(charge(data.len() as u64)).await?;
-        let (share, size) = ((self.limit(), work), data.len() as u32);
-        self.shelf.ledger().admit(&key, size, share, clock::now())?;
-        let pushed = Box::pin(self.push(&key, &data));
-        let (written, ()) = tokio::join!(self.shelf.put(&key, data.clone()), pushed);
-        written
-    }
-
-    /// Brings the ledger up to date for admission. A master that was elected before it had caught
-    /// up lacks manifests, and would count their trees as almost empty.
-    async fn count_recorded(&self) -> Result<(), StoreError> {
-        let term = self.raft.current_leadership().leading_term();
-        self.refresh().await?;
-        let mut counted = self.counted_term.lock().await;
-        if *counted == term {
-            return Ok(());
-        }
-        let mut unknown = self.shelf.ledger().unread_trees();
-        // The files on this disk count already.
-        unknown.retain(|tree| !self.shelf.ledger().has_file(tree));
-        let load = |tree: Key| async move {
-            if let Err(error) = self.load_manifest(&tree).await {
-                tracing::debug!(%error, "cannot count a tree towards the limit");
-            }
+        let (room, size) = (self.room(work), data.len() as u32);
+        let admitted = self.shelf.ledger().admit(&key, size, room, clock::now());
+        let is_claimed = match admitted {
+            Err(full) if full.is_contended => return Err(StoreError::unpromised()),
+            other => other?,
         };
-        let loads = stream::iter(unknown).map(load);
-        let loads = loads.buffer_unordered(PARALLEL_COUNTS).boxed();
-        if timeout(COUNT_TIMEOUT, loads.count()).await.is_err() {
-            tracing::info!("admitting uploads before all stored trees are counted");
-        }
-        *counted = term;
-        Ok(())
-    }
-
-    /// Waits for a majority, so that an upload is no faster than its replication. A member that
-    /// misses the chunk fetches it during the commit.
-    async fn push(&self, key: &Key, data: &Bytes) {
-        let pushed = self.peers.on_majority(data.len(), |mut client| {
+        let mut written = Ok(());
+        let own = async {
+            written = if is_claimed {
+                self.put(vec![(key.clone(), data.clone())]).await
+            } else {
+                self.shelf.put(&key, data.clone()).await
+            };
+            written.clone()
+        };
+        let pushed = (self.peers).on_majority(data.len(), Box::pin(own), |_, mut client| {
             let request = PushChunkRequest {
-                name: Some(name_of(key)),
+                name: Some(name_of(&key)),
                 data: data.clone(),
             };
             async move {
@@ -125,20 +122,12 @@ impl Store {
                 pushed.map(drop)
             }
         });
-        if let Err(failures) = pushed.await {
+        let pushed = Box::pin(pushed).await;
+        (self.shelf.ledger()).not_stored(&key, size, pushed.is_ok(), clock::now());
+        pushed.map(drop).or_else(|failures| {
             tracing::debug!(error = describe(&failures), "cannot replicate a chunk yet");
-        }
-    }
-
-    async fn check_disks(&self, bytes: u64) -> Result<(), StoreError> {
-        let mut peers = self.peers.all();
-        peers.retain(|peer| (peer.report.as_ref()).is_none_or(|it| it.writable_bytes >= bytes));
-        let mut with_space: BTreeSet<u64> = peers.iter().map(|peer| peer.id).collect();
-        with_space.insert(self.raft.id());
-        if self.peers.are_majority(&with_space) && self.shelf.disk().await?.writable() >= bytes {
-            return Ok(());
-        }
-        Err(StoreError::disk_full())
+            written
+        })
     }
 }
 
@@ -151,7 +140,7 @@ pub(crate) async fn verified(digest: Digest, data: Bytes) -> Result<Bytes, Store
         .ok_or_else(mismatch)
 }
 
-pub(crate) fn keys(owner: &str, chunks: &[Chunk]) -> Vec<Key> {
+fn keys(owner: &str, chunks: &[Chunk]) -> Vec<Key> {
     let first = Key::new(owner, Digest([0; 32]));
     chunks.iter().map(|it| first.sibling(it.digest)).collect()
 }

@@ -9,6 +9,6 @@ impl Store {
     /// Returns what counts towards the share of an owner.
     pub fn used_by(&self, owner: &str) -> u64 {
         let key = Key::new(owner, Digest([0; 32]));
-        self.shelf.ledger().used_by(&key)
+        self.shelf.ledger().usage_of(&key).claimed()
     }
 }

@@ -6,8 +6,7 @@
 //!   their disks since all had everything. It is never on none.
 //! - A task gets the trees of its own owner: exactly the results of the attempts that have ended
 //!   its inputs, and at most a checkpoint of its own index. Only a success shrinks that one.
-//! - The recorded trees stay within the limit. So do the leader's files, with all uploads, whenever
-//!   it admits a chunk, and each owner leaves room for the others.
+//! - The recorded trees stay within the limit. `store_alone` checks the room of uploads and owners.
 //! - After the faults, every master has the recorded trees, and nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +16,6 @@ use caprock_jobs::record::trees::{self, TreeRecord};
 use caprock_jobs::view::{Detail, RunState, State};
 use caprock_jobs::{JobId, Spec};
 use caprock_model::Millis;
-use caprock_model::account::Work;
 use caprock_model::job_task::{Inputs, JobTaskId, Transfers};
 use caprock_model::tree::TreeId;
 use caprock_registry::Registry;
@@ -141,26 +139,6 @@ impl World {
         let stored = &mut self.oracles.store;
         (stored.records, stored.needed) = (records, needed);
         self.judge_copies();
-    }
-
-    /// Checks a new chunk against the files that the leader has.
-    pub fn judge_admission_of_chunk(&mut self, leader: usize, chunk: (&Key, u32), work: Work) {
-        let (key, size) = chunk;
-        let (mut own, mut used) = (charge(size.into()), charge(size.into()));
-        for (other, size) in self.store.files_of(leader).filter(|it| it.0 != key) {
-            let bytes = charge((*size).into());
-            used += bytes;
-            if other.owner() == key.owner() {
-                own += bytes;
-            }
-        }
-        let limit = self.store.limit;
-        let free = (limit * 3 / 2).saturating_sub(used);
-        let factor = if work == Work::New { 2 } else { 4 };
-        if own > factor * free {
-            let text = format!("{own} of {used} bytes exceed the limit of {limit} for {work:?}");
-            self.fail(STORE, text);
-        }
     }
 
     pub fn judge_stores(&mut self) {

@@ -188,10 +188,9 @@ impl World {
         if std::mem::replace(&mut self.shelf(leader).counted_term, term) == term {
             return;
         }
+        self.shelf(leader).ledger.forget_promises();
         for tree in self.shelf(leader).ledger.unread_trees() {
-            if !self.store.has_file(leader, &tree) {
-                self.read_manifest(leader, &tree);
-            }
+            self.read_manifest(leader, &tree);
         }
     }
 

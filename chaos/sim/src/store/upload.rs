@@ -9,7 +9,7 @@ use caprock_model::account::Work;
 use caprock_model::job_task::Tally;
 use caprock_model::tree::{Chunk, Manifest, TreeId};
 use caprock_model::{DurationMs, Millis};
-use caprock_store_core::{HOLD, HOLD_USABLE, Key, Seat, charge, is_majority};
+use caprock_store_core::{HOLD, HOLD_USABLE, Key, Room, Seat, is_majority, room_of_majority};
 
 use super::clients::Purpose;
 use crate::node::Node;
@@ -148,63 +148,56 @@ impl World {
         }
         let leader = self.leader_near(client).ok_or(Refusal::Unavailable)?;
         self.count_recorded(leader);
-        let share = (self.store.limit, upload.purpose.work());
+        let room = self.room(upload.purpose.work());
         let now = self.clock_of(leader);
         let Some(missing) = &mut upload.missing else {
             let chunks = Vec::from_iter(upload.trees.iter().flat_map(|it| &it.chunks).copied());
             let ledger = &mut self.shelf(leader).ledger;
-            let missing = ledger.find_missing(&upload.owner, &chunks, share, now);
-            let missing = missing.map_err(|_| Refusal::Full)?;
-            self.check_disks(
-                leader,
-                missing.iter().map(|it| charge(it.size.into())).sum(),
-            )?;
-            upload.missing = Some(missing);
+            let promised = ledger.promise(&upload.owner, &chunks, room, now);
+            promised.map_err(|_| Refusal::Full)?;
+            upload.missing = Some(ledger.to_send(&upload.owner, &chunks));
             return Ok(false);
         };
         match missing.pop() {
             Some(chunk) => {
                 let key = Key::new(&upload.owner, chunk.digest);
-                self.write_chunk(leader, (&key, chunk.size), share)?;
+                self.write_chunk(leader, (&key, chunk.size), room)?;
             }
             None if matches!(upload.purpose, Purpose::Abandoned) => return Ok(true),
-            None => self.begin_commit(leader, upload, share)?,
+            None => self.begin_commit(leader, upload, room)?,
         }
         Ok(false)
     }
 
-    fn is_majority_of_voters(&self, members: &BTreeSet<u64>) -> bool {
+    fn seats(&self) -> Vec<Seat> {
         let present = (0..self.members.len()).filter(|it| self.members[*it].present);
         let seat = |member: usize| Seat {
             member: member as u64,
             votes: self.quorum.voters.contains(&member),
             vote_changes: false,
         };
-        is_majority(&Vec::from_iter(present.map(seat)), members)
+        present.map(seat).collect()
     }
 
-    fn check_disks(&self, leader: usize, bytes: u64) -> Result<(), Refusal> {
-        let with_space = (0..self.members.len()).filter(|it| self.writable(*it) >= bytes);
-        let with_space = BTreeSet::from_iter(with_space.map(|it| it as u64));
-        let fits = with_space.contains(&(leader as u64)) && self.is_majority_of_voters(&with_space);
-        fits.then_some(()).ok_or(Refusal::Full)
+    fn room(&self, work: Work) -> Room {
+        let room = |member: usize| (member as u64, self.writable(member));
+        let rooms = (0..self.members.len()).map(room).collect();
+        Room {
+            limit: self.store.limit,
+            work,
+            disks: room_of_majority(&self.seats(), &rooms),
+        }
     }
 
     fn write_chunk(
         &mut self,
         leader: usize,
         (key, size): (&Key, u32),
-        share: (u64, Work),
+        room: Room,
     ) -> Result<(), Refusal> {
-        self.check_disks(leader, charge(size.into()))?;
         let now = self.clock_of(leader);
-        let ledger = &mut self.shelf(leader).ledger;
-        let before = ledger.used();
-        (ledger.admit(key, size, share, now)).map_err(|_| Refusal::Full)?;
-        // A chunk that the leader has yet to fetch counts already.
-        if ledger.used() > before {
-            self.judge_admission_of_chunk(leader, (key, size), share.1);
-        }
+        let admitted = self.shelf(leader).ledger.admit(key, size, room, now);
+        admitted.map_err(|_| Refusal::Full)?;
         for member in self.members_near(Node::Member(leader)) {
             if member != leader && self.store.rng.chance(70) {
                 self.put_chunk(member, key, size);
@@ -218,18 +211,17 @@ impl World {
         &mut self,
         leader: usize,
         upload: &mut Upload,
-        share: (u64, Work),
+        room: Room,
     ) -> Result<(), Refusal> {
         let (now, keys) = (self.clock_of(leader), upload.keys());
         let sizes = upload.trees.iter().map(|it| it.encode().len() as u32);
         let ledger = &mut self.shelf(leader).ledger;
+        let mut trees = Vec::new();
         for ((key, manifest), size) in keys.iter().zip(&upload.trees).zip(sizes.clone()) {
             (ledger.check(key, manifest)).map_err(|_| Refusal::Unavailable)?;
-            (ledger.admit_tree(key, size, share, now)).map_err(|_| Refusal::Full)?;
+            trees.push((key.clone(), Arc::clone(manifest), size));
         }
-        for (key, manifest) in keys.iter().zip(&upload.trees) {
-            ledger.begin_hold(key, Arc::clone(manifest));
-        }
+        (ledger.admit_trees(&trees, room, now)).map_err(|_| Refusal::Full)?;
         upload.commit = Some(Commit {
             leader,
             life: self.members[leader].process.life,
@@ -260,7 +252,7 @@ impl World {
         if commit.is_with_runner || !process.is_up() {
             return Ok(false);
         }
-        if !self.is_majority_of_voters(&commit.holders) {
+        if !is_majority(&self.seats(), &commit.holders) {
             let near = self.members_near(Node::Member(leader));
             let member = self.store.rng.pick(&near).copied().unwrap_or(leader);
             let mut trees = keys.iter().zip(&upload.trees);

@@ -30,6 +30,21 @@ const QUEUE: usize = 256;
 /// The maximum number of threads that list jobs, and of those that show one job.
 const READERS: usize = 4;
 
+/// Trees that a majority of the masters holds, each with its size.
+#[derive(Clone, Debug)]
+pub enum Addition {
+    /// An upload, which may have a record already.
+    Workspace { owner: String, tree: (TreeId, u64) },
+    /// What a task has left.
+    Result {
+        agent: String,
+        task: String,
+        files: Option<(TreeId, u64)>,
+        logs: (TreeId, u64),
+        tally: Option<Tally>,
+    },
+}
+
 /// Sends requests from HTTP handlers to the runner.
 #[derive(Clone)]
 pub struct JobsHandle {
@@ -262,29 +277,23 @@ impl JobsHandle {
             .await
     }
 
-    /// Records an upload whose chunks are durable, or renews it. Like the other requests of the
-    /// store, it returns `None` if it has to be repeated at the leader.
-    pub async fn add_tree(
-        &self,
-        owner: String,
-        id: TreeId,
-        size: u64,
-    ) -> Option<Result<(), NotStored>> {
-        let add = move |jobs: &mut Jobs, now| jobs.add_tree(now, &owner, id, size);
-        self.ask(add, |_| None).await
-    }
-
-    /// Records the durable trees that a task has left, each with its size.
-    pub async fn add_result(
-        &self,
-        agent: String,
-        task: String,
-        files: Option<(TreeId, u64)>,
-        logs: (TreeId, u64),
-        tally: Option<Tally>,
-    ) -> Option<Result<(), NotStored>> {
-        let add =
-            move |jobs: &mut Jobs, now| jobs.add_result(now, (&agent, &task), files, logs, tally);
+    /// Records durable trees in one step, so that they share a log entry, and returns the answer to
+    /// each. Like the other requests of the store, it returns `None` if it has to be repeated at the
+    /// leader.
+    pub async fn add_trees(&self, additions: Vec<Addition>) -> Option<Vec<Result<(), NotStored>>> {
+        let add = move |jobs: &mut Jobs, now| {
+            let add = |addition| match addition {
+                Addition::Workspace { owner, tree } => jobs.add_tree(now, &owner, tree.0, tree.1),
+                Addition::Result {
+                    agent,
+                    task,
+                    files,
+                    logs,
+                    tally,
+                } => jobs.add_result(now, (&agent, &task), files, logs, tally),
+            };
+            additions.into_iter().map(add).collect()
+        };
         self.ask(add, |_| None).await
     }
 

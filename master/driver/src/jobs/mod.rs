@@ -35,7 +35,7 @@ use futures::FutureExt;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-pub use handle::JobsHandle;
+pub use handle::{Addition, JobsHandle};
 pub use last_known::LastKnown;
 use session::{Failure, Mode, Session};
 

@@ -29,11 +29,13 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::digest;
+use crate::admission::Asker;
 use crate::commit::HOLD_TIMEOUT;
 use crate::peers::{CHUNK_TIMEOUT, within};
 use crate::{Store, StoreError};
 
-/// Marks a call that a follower has passed on, so that it is not passed on again.
+/// Marks a call that a follower has passed on, so that it is not passed on again. It marks the
+/// response too, so that the agent looks for the leader.
 const PASSED_ON: &str = "caprock-passed-on";
 /// The number of tasks whose inputs a master remembers.
 const REMEMBERED_TASKS_MAX: usize = 256;
@@ -72,6 +74,12 @@ fn passed_on<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     (request.metadata_mut()).insert(PASSED_ON, MetadataValue::from_static("1"));
     request
+}
+
+fn from_leader<T>(message: T) -> Response<T> {
+    let mut response = Response::new(message);
+    (response.metadata_mut()).insert(PASSED_ON, MetadataValue::from_static("1"));
+    response
 }
 
 impl Service {
@@ -149,6 +157,14 @@ impl Service {
         Ok(response)
     }
 
+    /// Notes that a result waits, if a disk or the replicated state had no room after all.
+    fn note_room(&self, task: &str, outcome: Result<(), StoreError>) -> Result<(), StoreError> {
+        if let Err(StoreError::Full(_)) = outcome {
+            self.store.waiting.note(task, true);
+        }
+        outcome
+    }
+
     fn is_known_input(&self, task: &TaskName, tree: TreeId) -> bool {
         let remembered = self.inputs.lock();
         (remembered.get(&task.task_id)).is_some_and(|trees| trees.contains(&tree))
@@ -202,15 +218,15 @@ impl store_server::Store for Service {
         let transfers = self.transfers(&task).await?;
         if let Some(mut leader) = self.leader(&request)? {
             let call = leader.find_missing(passed_on(request.into_inner()));
-            return within(CHUNK_TIMEOUT, call).await.map(Response::new);
+            return within(2 * CHUNK_TIMEOUT, call).await.map(from_leader);
         }
         let mut chunks = Vec::new();
         for chunk in &request.get_ref().chunks {
             let (digest, size) = (digest(&chunk.digest)?, chunk.size);
             chunks.push(Chunk { digest, size });
         }
-        let missing = (self.store).find_missing(&transfers.owner, &chunks, Work::Accepted);
-        let missing = missing.await?;
+        let asker = Asker::task(&transfers.owner, &task.task_id);
+        let missing = Box::pin(self.store.begin_upload(asker, &chunks)).await?;
         let digests = missing
             .iter()
             .map(|it| Bytes::copy_from_slice(&it.digest.0));
@@ -226,11 +242,12 @@ impl store_server::Store for Service {
         let transfers = self.transfers(&task).await?;
         if let Some(mut leader) = self.leader(&request)? {
             let call = leader.write_chunk(passed_on(request.into_inner()));
-            return within(2 * CHUNK_TIMEOUT, call).await.map(Response::new);
+            return within(2 * CHUNK_TIMEOUT, call).await.map(from_leader);
         }
         let chunk = request.into_inner();
         let (owner, digest) = (&transfers.owner, digest(&chunk.digest)?);
-        Box::pin((self.store).write_chunk(owner, digest, chunk.data, Work::Accepted)).await?;
+        let written = (self.store).write_chunk(owner, digest, chunk.data, Work::Accepted);
+        self.note_room(&task.task_id, Box::pin(written).await)?;
         Ok(Response::new(WriteChunkResponse {}))
     }
 
@@ -242,7 +259,7 @@ impl store_server::Store for Service {
         let transfers = self.transfers(&task).await?;
         if let Some(mut leader) = self.leader(&request)? {
             let call = leader.commit_result(passed_on(request.into_inner()));
-            return within(HOLD_TIMEOUT, call).await.map(Response::new);
+            return within(HOLD_TIMEOUT, call).await.map(from_leader);
         }
         let result = request.into_inner();
         let decode = |bytes: &[u8]| Manifest::decode(bytes).map_err(StoreError::from);
@@ -252,7 +269,9 @@ impl store_server::Store for Service {
             files: it.files,
             has_succeeded: it.has_succeeded,
         });
-        Box::pin((self.store).commit_result((&transfers.owner, task), files, logs, tally)).await?;
+        let (name, task_id) = ((transfers.owner.as_str(), task.clone()), task.task_id);
+        let committed = (self.store).commit_result(name, (files, logs), result.chunks, tally);
+        self.note_room(&task_id, Box::pin(committed).await)?;
         Ok(Response::new(CommitResultResponse {}))
     }
 }

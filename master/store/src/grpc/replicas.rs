@@ -53,7 +53,7 @@ impl Replicas for Service {
         let key = key(&name.unwrap_or_default())?;
         let data = verified(key.digest, data).await?;
         self.0.refresh().await?;
-        self.0.shelf.put(&key, data).await?;
+        Box::pin(self.0.put(vec![(key, data)])).await?;
         Ok(Response::new(WriteChunkResponse {}))
     }
 
@@ -61,8 +61,7 @@ impl Replicas for Service {
         &self,
         request: Request<HoldTreeRequest>,
     ) -> Result<Response<HoldTreeResponse>, Status> {
-        let tree = self.admit(request).await?;
-        Box::pin(self.0.hold(&tree.owner, tree.manifest, tree.source)).await?;
+        Box::pin(self.0.hold(self.admit(request).await?)).await?;
         Ok(Response::new(HoldTreeResponse {}))
     }
 
@@ -70,7 +69,7 @@ impl Replicas for Service {
         &self,
         request: Request<ReportRequest>,
     ) -> Result<Response<MemberReport>, Status> {
-        self.admit(request).await?;
-        Ok(Response::new(self.0.own_report().await?))
+        let ReportRequest { confirm } = self.admit(request).await?;
+        Ok(Response::new(self.0.own_report(confirm).await?))
     }
 }
