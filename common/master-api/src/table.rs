@@ -218,6 +218,7 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.store.Replicas/PushChunk", MASTERS, Public, Open),
     grpc("/caprock.store.Replicas/HoldTree", MASTERS, Public, Open),
     grpc("/caprock.store.Replicas/Report", MASTERS, Public, Open),
+    grpc("/caprock.store.Replicas/Locate", MASTERS, Public, Open),
 
     grpc("/caprock.admin.Admin/QuorumStatus", CLUSTER, Public, Open),
     grpc("/caprock.admin.Admin/WatchLeader", CLUSTER, Public, Open),

@@ -1,129 +1,191 @@
-//! An S3 bucket as a second tier behind the masters' disks.
+//! An S3 bucket as a second tier behind the masters' disks. `caprock_store_core::bucket` decides.
 //!
 //! ```text
-//!   upload ──► files on a majority ──► recorded ──► `mover`: into the bucket, and the files go
+//!   upload ──► files on a majority ──► recorded ──► the leader writes objects ──► the files go
 //! ```
 //!
 //! Uploads and commits thus continue while the bucket is down, and nothing in the quorum waits for
 //! it. Each master also remembers the buckets that it has used before. It reads from them until
 //! everything is in the current bucket or back on its disk, and never deletes from them.
 //!
-//! This file serves reads and commits. `client` sends the requests, and `change` checks a new value
-//! of the settings.
+//! Reading order: this file (the state), `reads` (also commits), `locate`, `mover` (which follows
+//! the settings), and its tasks `moves`, `writer` and `watch`. `client` and `transport` send the
+//! requests, and `change` checks a new value of the settings.
 
 mod change;
 mod client;
+mod locate;
 pub(crate) mod mover;
+mod moves;
+mod reads;
+mod transport;
+mod watch;
+mod writer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use caprock_master_state::machine::{Leading, RegistryStore};
+use caprock_master_state::published::Published;
+use caprock_process::clock;
+use caprock_proto::caprock::store::BucketReport;
+use caprock_registry::Feature;
 use caprock_store_core::Key;
-use futures::future::try_join_all;
-use parking_lot::Mutex;
+use caprock_store_core::bucket::{CURRENT, Catalog, Flaw, Object, Role};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
+use crate::peers::name_of;
 use crate::{Store, StoreError};
-use client::{BucketError, Client, Found, Object};
+use client::{BucketError, Client};
 
 /// The number of small requests that are sent concurrently.
 const PARALLEL_CHECKS: usize = 32;
+/// The number of chunks that are transferred concurrently.
+const PARALLEL_TRANSFERS: usize = 8;
+/// The number of chunks that are handled under one lock, or in one call to the leader.
+const PAGE: usize = 4_096;
 
-/// One bucket, and what this master has last seen in it.
-struct Bucket {
-    client: Client,
-    /// Only a hint, because the other masters write and delete too.
-    objects: Mutex<BTreeMap<Key, Object>>,
-    /// The chunks of this epoch that do not match their digests, and count as absent.
-    damaged: Mutex<BTreeSet<Key>>,
-    /// Locked from the decision to delete objects until the server has answered.
-    deleting: tokio::sync::Mutex<()>,
+/// What may fail, in the order in which failures are shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Chore {
+    Probe,
+    Listing,
+    Writing,
+    Moving,
 }
 
-impl Bucket {
-    fn new(client: Client) -> Arc<Self> {
-        let (objects, damaged) = Default::default();
-        Arc::new(Self {
-            client,
-            objects,
-            damaged,
-            deleting: tokio::sync::Mutex::new(()),
-        })
+/// What the tasks have found out.
+#[derive(Default)]
+struct Findings {
+    failures: BTreeMap<Chore, String>,
+    /// Whether the ledger has been compared with complete listings.
+    is_compared: bool,
+    moving_bytes: u64,
+    unreadable_chunks: u64,
+    unreadable_reason: String,
+    /// Some of those chunks, for the other members to try.
+    unreadable_sample: Vec<Key>,
+    /// The last failure of a read that may not concern its object.
+    read_failure: Option<String>,
+    deletion_failure: Option<String>,
+    /// Why the leader could not delete its probe.
+    probe_deletion_failure: Option<String>,
+}
+
+/// The buckets of one value of the settings.
+struct Opened {
+    raft: RegistryStore,
+    published: Arc<Published>,
+    /// By the number that the catalog uses.
+    clients: BTreeMap<usize, Client>,
+    /// It is locked after the ledger.
+    catalog: Arc<Mutex<Catalog>>,
+    /// Locked from the decision to give up a file until the ledger shows it.
+    releasing: Arc<tokio::sync::Mutex<()>>,
+    findings: Mutex<Findings>,
+    /// Asks for a probe, because a request has failed.
+    doubt: Notify,
+    /// Whether the operator has accepted that the bucket keeps versions.
+    is_versioned: bool,
+}
+
+impl Opened {
+    /// Returns the catalog, which then knows this master's role.
+    fn catalog(&self) -> MutexGuard<'_, Catalog> {
+        let mut catalog = self.catalog.lock();
+        let role = Role {
+            term: self.raft.current_leadership().leading_term(),
+            has_stamps: Feature::StampedObjects.is_in(self.published.registry().revision()),
+        };
+        catalog.follow(role, clock::now());
+        catalog
     }
 
-    fn listed(&self, key: &Key) -> Option<Object> {
-        self.objects.lock().get(key).copied()
+    fn current(&self) -> Option<&Client> {
+        self.clients.get(&CURRENT)
     }
 
-    fn is_listed_as_own(&self, key: &Key) -> bool {
-        (self.listed(key)).is_some_and(|it| it.epoch == self.client.epoch)
+    /// Returns why the current bucket does not answer.
+    fn outage(&self) -> Option<String> {
+        self.findings.lock().failures.get(&Chore::Probe).cloned()
     }
 
-    /// Notes the size of a chunk of this epoch, or that there is none.
-    fn note(&self, key: &Key, size: Option<u32>) {
-        let (epoch, mut objects) = (self.client.epoch, self.objects.lock());
-        if let Some(size) = size {
-            objects.insert(key.clone(), Object { epoch, size });
-        } else if objects.get(key).is_some_and(|it| it.epoch == epoch) {
-            objects.remove(key);
-        }
-    }
-
-    async fn list(&self) -> Result<(), BucketError> {
-        let mut objects = self.client.list().await?;
-        objects.retain(|key, _| !self.damaged.lock().contains(key));
-        *self.objects.lock() = objects;
-        Ok(())
-    }
-
-    /// Asks the server for the size of a chunk of this epoch.
-    async fn size(&self, key: &Key) -> Result<Option<u32>, BucketError> {
-        let size = self.client.size(key).await?;
-        let size = size.filter(|_| !self.damaged.lock().contains(key));
-        self.note(key, size);
-        Ok(size)
-    }
-
-    async fn put(&self, key: &Key, data: Bytes) -> Result<(), BucketError> {
-        let size = data.len() as u32;
-        self.client.put(key, data).await?;
-        self.damaged.lock().remove(key);
-        self.note(key, Some(size));
-        Ok(())
-    }
-
-    /// Reads a chunk from the earlier epoch in which it was listed, or from this one.
-    async fn get(&self, key: &Key) -> Result<Option<Bytes>, BucketError> {
-        let own = self.client.epoch;
-        let earlier = self.listed(key).map(|it| it.epoch).filter(|it| *it != own);
-        for epoch in earlier.into_iter().chain([own]) {
-            match self.client.get(key, epoch).await? {
-                Found::Intact(data) => return Ok(Some(data)),
-                Found::Nothing => {}
-                Found::Damaged => {
-                    let bucket = self.client.url.as_str();
-                    tracing::warn!(bucket, digest = %key.digest, "damaged chunk in the bucket");
-                    self.damaged.lock().insert(key.clone());
+    fn set_failure(&self, chore: Chore, failure: Option<String>) {
+        let failures = &mut self.findings.lock().failures;
+        let had_failed = !failures.is_empty();
+        match failure {
+            Some(error) => {
+                if !had_failed {
+                    tracing::warn!(error, "cannot use the bucket; still trying");
+                }
+                failures.insert(chore, error);
+            }
+            None => {
+                if failures.remove(&chore).is_some() && failures.is_empty() {
+                    tracing::info!("the bucket works again");
                 }
             }
         }
-        self.objects.lock().remove(key);
-        Ok(None)
+    }
+
+    /// Notes the outcome of a read.
+    fn note_read(&self, key: &Key, object: Object, failure: Option<&BucketError>) {
+        let flaw = failure.map(|it| it.flaw);
+        self.catalog().set_flaw(key, object, flaw);
+        if flaw == Some(Flaw::Unreachable) {
+            self.findings.lock().read_failure = failure.map(ToString::to_string);
+            self.doubt.notify_one();
+        }
+    }
+
+    /// Checks that an object can be read, without its content.
+    async fn check(&self, key: &Key, object: Object) -> Result<(), BucketError> {
+        let checked = Box::pin(self.clients[&object.bucket].check(key, object)).await;
+        self.note_read(key, object, checked.as_ref().err());
+        checked
+    }
+
+    /// Reads a chunk from the first object that works. One that fails does not hide the others.
+    async fn get(&self, key: &Key) -> Result<Option<Bytes>, BucketError> {
+        let (known, guess) = {
+            let catalog = self.catalog();
+            (catalog.candidates(key), catalog.guess(key))
+        };
+        let mut outcome = Ok(None);
+        for object in known.into_iter().chain(guess) {
+            let read = Box::pin(self.clients[&object.bucket].get(key, object)).await;
+            match read {
+                Ok(data) => {
+                    let size = data.len() as u32;
+                    self.catalog().note(key, Object { size, ..object });
+                    self.note_read(key, object, None);
+                    return Ok(Some(data));
+                }
+                Err(error) => {
+                    self.note_read(key, object, Some(&error));
+                    if !error.flaw.is_final() {
+                        outcome = Err(error);
+                    }
+                }
+            }
+        }
+        outcome
     }
 }
 
 /// The buckets that this master uses.
 #[derive(Clone, Default)]
 pub(crate) struct Buckets {
-    current: Option<Arc<Bucket>>,
-    previous: Vec<Arc<Bucket>>,
-    /// Whether they have been listed, so that a chunk that is not found does not exist.
-    is_known: bool,
+    opened: Option<Arc<Opened>>,
+    /// Whether `opened` is what the settings ask for.
+    follows_settings: bool,
     /// Whether chunks are arriving from a backup.
     pub is_importing: bool,
+    /// Why they cannot be opened. In the copy from [`Store::buckets`], it is any failure.
     pub failure: Option<String>,
-    /// The size of the chunks that are not yet where the settings want them.
-    moving_bytes: u64,
 }
 
 impl std::fmt::Debug for Buckets {
@@ -133,60 +195,66 @@ impl std::fmt::Debug for Buckets {
 }
 
 impl Buckets {
-    fn all(&self) -> impl Iterator<Item = &Arc<Bucket>> {
-        self.current.iter().chain(&self.previous)
+    fn has_previous(&self) -> bool {
+        (self.opened.as_ref()).is_some_and(|it| it.clients.keys().any(|it| *it != CURRENT))
     }
 
     /// Returns what is left to move. It is never 0 while a previous bucket is in use, because an
     /// operator would then empty that bucket.
     pub fn left_to_move(&self) -> u64 {
-        self.moving_bytes.max(u64::from(!self.previous.is_empty()))
+        let opened = self.opened.as_ref();
+        let moving_bytes = opened.map_or(0, |it| it.findings.lock().moving_bytes);
+        moving_bytes.max(u64::from(self.has_previous()))
     }
 
     /// Returns whether a move is under way, or has yet to begin because the setting is new.
     pub fn is_changing_to(&self, url: Option<&str>) -> bool {
-        let current = self.current.as_ref().map(|it| it.client.url.as_str());
-        !self.previous.is_empty() || current != url.map(|it| it.trim_end_matches('/'))
+        let current = self.opened.as_ref().and_then(|it| it.current());
+        let current = current.map(|it| it.url.as_str());
+        self.has_previous() || current != url.map(|it| it.trim_end_matches('/'))
     }
 
-    /// Reads a chunk from the first bucket that has it. One that fails does not hide the others.
-    async fn get(&self, key: &Key) -> Result<Option<Bytes>, BucketError> {
-        let mut outcome = Ok(None);
-        for bucket in Vec::from_iter(self.all()) {
-            match Box::pin(bucket.get(key)).await {
-                Ok(Some(data)) => return Ok(Some(data)),
-                Ok(None) => {}
-                Err(error) => outcome = Err(error),
-            }
-        }
-        outcome
-    }
-
-    /// Returns the size of a chunk in an earlier epoch or a previous bucket.
-    fn size_elsewhere(&self, key: &Key) -> Option<u32> {
-        let current = self.current.iter().filter(|it| !it.is_listed_as_own(key));
-        let mut others = current.chain(&self.previous);
-        others.find_map(|it| Some(it.listed(key)?.size))
-    }
-
-    /// Returns the size of a chunk. It asks the current bucket, from which the leader may have
-    /// deleted the chunk since the last listing.
-    async fn size(&self, key: &Key) -> Result<Option<u32>, BucketError> {
-        let own = match &self.current {
-            Some(current) => Box::pin(current.size(key)).await?,
-            None => None,
-        };
-        Ok(own.or_else(|| self.size_elsewhere(key)))
-    }
-
-    /// Returns whether any bucket was last seen with this chunk.
+    /// Returns whether a bucket may be able to supply this chunk.
     pub fn lists(&self, key: &Key) -> bool {
-        self.all().any(|it| it.listed(key).is_some())
+        (self.opened.as_ref()).is_some_and(|it| it.catalog.lock().may_have(key))
     }
 
     /// Returns whether this master has looked everywhere outside the quorum.
     pub fn is_searched(&self) -> bool {
-        self.is_known && !self.is_importing
+        let is_searched = |it: &Arc<Opened>| {
+            let is_compared = it.findings.lock().is_compared;
+            is_compared && it.catalog().is_listed()
+        };
+        self.follows_settings && !self.is_importing && self.opened.as_ref().is_none_or(is_searched)
+    }
+
+    /// Returns what is wrong with single objects, or with the bucket's configuration.
+    pub fn report(&self) -> BucketReport {
+        let Some(opened) = &self.opened else {
+            return BucketReport::default();
+        };
+        let (condemned, leads) = {
+            let catalog = opened.catalog();
+            (catalog.condemned(), catalog.role().term.is_some())
+        };
+        let findings = opened.findings.lock();
+        let mut report = BucketReport {
+            unreadable_chunks: findings.unreadable_chunks,
+            unreadable_reason: findings.unreadable_reason.clone(),
+            unreadable_sample: findings.unreadable_sample.iter().map(name_of).collect(),
+            ..BucketReport::default()
+        };
+        // A follower writes and deletes nothing, so it would never see that a problem has ended.
+        if leads && let Some(client) = opened.current() {
+            let of_chunks = findings.deletion_failure.as_ref().filter(|_| condemned > 0);
+            let failure = of_chunks.or(findings.probe_deletion_failure.as_ref());
+            report.deletion_failure = failure.cloned().unwrap_or_default();
+            report.undeleted_chunks = condemned as u64;
+            report.keeps_versions =
+                client.observed.keeps_versions.load(Relaxed) && !opened.is_versioned;
+            report.expires_objects = client.observed.expires_objects.load(Relaxed);
+        }
+        report
     }
 
     /// Fails unless the absence of a chunk can be trusted.
@@ -201,8 +269,15 @@ impl Buckets {
     }
 }
 
+const UNUSABLE: &str = "cannot use the bucket ";
+
 fn unusable(reason: &str) -> StoreError {
-    StoreError::Unavailable(format!("cannot use the bucket {reason}"))
+    StoreError::Unavailable(format!("{UNUSABLE}{reason}"))
+}
+
+/// Returns the text of a task's failure for the status, which has its own introduction.
+fn reason(error: &StoreError) -> String {
+    error.to_string().trim_start_matches(UNUSABLE).to_owned()
 }
 
 impl From<BucketError> for StoreError {
@@ -213,75 +288,12 @@ impl From<BucketError> for StoreError {
 
 impl Store {
     pub(crate) fn buckets(&self) -> Buckets {
-        self.buckets.lock().clone()
-    }
-
-    /// Reads a chunk of which this master has no file, from the other members or a bucket.
-    pub(crate) async fn read_elsewhere(&self, key: &Key) -> Result<Bytes, StoreError> {
-        let (buckets, is_remote) = (self.buckets(), self.shelf.ledger().is_remote(key));
-        let mut in_bucket = None;
-        if is_remote {
-            match buckets.get(key).await {
-                Ok(Some(data)) => return Ok(data),
-                other => in_bucket = Some(other),
-            }
+        let mut buckets = self.buckets.lock().clone();
+        if buckets.failure.is_none()
+            && let Some(opened) = &buckets.opened
+        {
+            buckets.failure = opened.findings.lock().failures.values().next().cloned();
         }
-        let of_peers = match self.peers.fetch(key, None).await {
-            Ok(data) => return Ok(data),
-            Err(error) => error,
-        };
-        let in_bucket = match in_bucket {
-            Some(known) => known,
-            None => buckets.get(key).await,
-        };
-        if let Some(data) = in_bucket? {
-            return Ok(data);
-        }
-        buckets.check_known()?;
-        self.shelf.ledger().forget_remote(key);
-        Err(of_peers)
-    }
-
-    /// Relies on a bucket for a chunk that no other member has sent. Returns whether it is there.
-    pub(crate) async fn find_in_bucket(&self, key: &Key) -> Result<bool, StoreError> {
-        let buckets = self.buckets();
-        // Waiting for a failing bucket would hold up the chunks that other members do have.
-        if let Some(failure) = &buckets.failure {
-            return Err(unusable(failure));
-        }
-        let size = buckets.size(key).await?;
-        let mut ledger = self.shelf.ledger();
-        if let Some(size) = size {
-            ledger.adopt_remote(key, size);
-        }
-        // The mover may have found it meanwhile.
-        Ok(ledger.stored_size(key).is_some())
-    }
-
-    /// Checks that a bucket still has those chunks of a held tree that have no file. The hold keeps
-    /// the leader from deleting any from now on. A chunk that is not confirmed counts as missing,
-    /// so the client sends it again, and uploads continue while the bucket is down.
-    pub(crate) async fn confirm_in_bucket(&self, mut keys: Vec<Key>) {
-        let buckets = self.buckets();
-        if let Some(current) = &buckets.current {
-            drop(current.deleting.lock().await);
-        }
-        keys.retain(|key| self.shelf.ledger().is_remote(key));
-        let mut has_failed = buckets.failure.is_some();
-        for batch in keys.chunks(PARALLEL_CHECKS) {
-            let mut checks = Vec::new();
-            if !has_failed {
-                for key in batch {
-                    checks.push(Box::pin(buckets.size(key)));
-                }
-            }
-            let sizes = try_join_all(checks).await.unwrap_or_default();
-            has_failed = sizes.is_empty();
-            for (index, key) in batch.iter().enumerate() {
-                if sizes.get(index).is_none_or(Option::is_none) {
-                    self.shelf.ledger().forget_remote(key);
-                }
-            }
-        }
+        buckets
     }
 }

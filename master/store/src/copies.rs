@@ -188,6 +188,7 @@ impl Store {
             if !report.deletion_failure.is_empty() {
                 facts.deletion_failures.push((id, report.deletion_failure));
             }
+            (facts.bucket_reports).extend(report.bucket.map(|it| (id, it)));
             if !report.bucket_failure.is_empty() {
                 facts.bucket_failures.push((id, report.bucket_failure));
             }

@@ -53,7 +53,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    fn replicas(&self) -> ReplicasClient<Channel> {
+    pub fn replicas(&self) -> ReplicasClient<Channel> {
         ReplicasClient::new(self.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 }

@@ -188,6 +188,7 @@ impl Store {
                 applied_index: registry.applied(),
                 knows_buckets: buckets.is_searched() && !is_reading,
                 moving_bytes: buckets.left_to_move(),
+                bucket: Some(buckets.report()),
                 bucket_failure: buckets.failure.unwrap_or_default(),
             };
             drop(ledger);

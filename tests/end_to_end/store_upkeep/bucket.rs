@@ -1,5 +1,9 @@
-//! The store in a bucket of SeaweedFS. Each test has a network with nothing but loopback.
+//! The store in a bucket of SeaweedFS, or of a stand-in with faults. Each test has a network with
+//! nothing but loopback.
 
+mod stand_in;
+
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::Context;
@@ -10,6 +14,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::own_machines::with_own_processes;
+use stand_in::StandIn;
 
 const KEY_ID: &str = "AKIDOFTHETEST";
 const SECRET: &str = "secret-of-the-test";
@@ -206,8 +211,10 @@ fn restored_cluster_reads_the_bucket_and_deletes_only_its_own_chunks() -> Result
         cluster.start_agent(&[])?;
         succeeds(&cluster, "restore resolve --all --yes").await;
         shows(&cluster, "job status train", "succeeded").await;
-        let refused = refusal(&cluster, "settings set store-retention 1secs").await?;
-        ensure!(refused.contains("results of 1 finished job"), "{refused}");
+        let shorten = "settings set store-retention 1secs";
+        let refused = refusal(&cluster, shorten).await?;
+        ensure!(refused.contains("pass --yes"), "{refused}");
+        shows(&cluster, shorten, "results of 1 finished job").await;
         succeeds(&cluster, "settings set store-retention 1secs --yes").await;
         server.holds("shared", 2).await;
         eventually("an empty store", async || {
@@ -218,6 +225,59 @@ fn restored_cluster_reads_the_bucket_and_deletes_only_its_own_chunks() -> Result
         })
         .await;
         assert_eq!(server.projects("shared")?, 2);
+        Ok(())
+    })
+}
+
+#[test]
+fn files_survive_a_late_deletion_and_an_archive() -> Result<()> {
+    let name = "store_upkeep::bucket::files_survive_a_late_deletion_and_an_archive";
+    with_own_processes(name, async {
+        let (server, mut cluster) = (StandIn::start()?, Cluster::start(3, 0).await?);
+        let (file, endpoint) = (path(&cluster, "bucket.json"), &server.endpoint);
+        let credentials = json!({
+            "endpoint": endpoint, "region": "r", "instance_role": true,
+            "metadata_endpoint": endpoint,
+        });
+        fs::write(&file, credentials.to_string())?;
+        succeeds(&cluster, &format!("settings set store-credentials {file}")).await;
+        succeeds(&cluster, "settings set store s3://trees/all").await;
+        submit(&cluster, "train").await?;
+        disks_hold(&cluster, 0).await;
+
+        server.state.lock().delayed = Some(BTreeSet::new());
+        succeeds(&cluster, "job cancel train").await;
+        succeeds(&cluster, "job clean train").await;
+        shows(&cluster, "status", "unused chunks from the bucket").await;
+        let leader = cluster.kill_leader().await;
+        cluster.masters[leader].start_again()?;
+        submit(&cluster, "train").await?;
+        disks_hold(&cluster, 0).await;
+        {
+            let mut state = server.state.lock();
+            for name in state.delayed.take().context("no deletions")? {
+                state.objects.remove(&name);
+            }
+        }
+        let (file, aside) = (path(&cluster, "nightly"), path(&cluster, "aside"));
+        let save = format!("snapshot save {file} --workspaces-file {aside}");
+        succeeds(&cluster, &save).await;
+        assert_eq!(size_of(Path::new(&aside)) / PROJECT_BYTES, 1);
+
+        {
+            let mut state = server.state.lock();
+            let chunks = state.objects.keys().filter(|it| it.contains("/owner-"));
+            state.archived = chunks.cloned().collect();
+        }
+        cluster.start_agent(&[])?;
+        shows(&cluster, "status", "is archived").await;
+        shows(&cluster, "status -o json", "bucket_unreadable").await;
+        shows(&cluster, "job status train", "the bucket cannot supply").await;
+        submit(&cluster, "train").await?;
+        shows(&cluster, "job status train", "succeeded").await;
+        disks_hold(&cluster, 0).await;
+        let writes = server.state.lock().writes.clone();
+        assert_eq!(BTreeSet::from_iter(&writes).len(), writes.len());
         Ok(())
     })
 }

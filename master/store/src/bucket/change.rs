@@ -3,13 +3,16 @@
 //! A change through a master's flags cannot be refused. It loses nothing either, because no master
 //! deletes from a bucket that is not the current one.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use caprock_master_state::settings;
-use caprock_store_core::{Place, charge};
+use caprock_registry::Feature;
+use caprock_store_core::bucket::CURRENT;
+use caprock_store_core::{Key, Place, charge};
 
-use super::Bucket;
-use super::client::BucketError;
+use super::client::{BucketError, Client};
+use super::mover::Settings;
 use crate::error::megabytes;
 use crate::{Store, StoreError};
 
@@ -42,12 +45,26 @@ impl Store {
         if after == before {
             return Ok(());
         }
-        let credentials = after.credentials.as_deref();
-        let mut buckets = Vec::new();
+        let revision = self.published.registry().revision();
+        if !Feature::BucketOptions.is_in(revision)
+            && after.credentials().is_some_and(|it| it.has_options())
+        {
+            return Err(StoreError::Invalid(format!(
+                "store-credentials: instance_role, virtual_hosts and versioned need log revision \
+                 {}: upgrade every master, and remove --pin-revision",
+                Feature::BucketOptions.revision()
+            )));
+        }
+        let mut current = None;
         if let Some(url) = &after.url {
-            let bucket = self.listed_bucket(url, credentials).await?;
-            Box::pin(bucket.client.probe()).await?;
-            buckets.push(bucket);
+            let client = self.client_for(url, &after).await?;
+            Box::pin(client.try_listing()).await?;
+            Box::pin(client.write_probe()).await?;
+            current = Some(client);
+        }
+        // Other keys for the same bucket need no listing of all its objects.
+        if current.is_some() && after.has_place_of(&before) {
+            return Ok(());
         }
         if force {
             return Ok(());
@@ -65,16 +82,22 @@ impl Store {
         if bytes == 0 {
             return Ok(());
         }
+        let mut relied_on: BTreeSet<Key> = relied_on.into_iter().map(|it| it.key).collect();
+        if let Some(client) = &current {
+            Box::pin(strike_listed(client, &mut relied_on)).await?;
+        }
         let mut reason = String::new();
         for url in &remembered {
             if Some(url) != after.url.as_ref() {
-                match self.listed_bucket(url, credentials).await {
-                    Ok(bucket) => buckets.push(bucket),
-                    Err(error) => reason = format!(" ({error})"),
+                let listed = match self.client_for(url, &after).await {
+                    Ok(client) => Box::pin(strike_listed(&client, &mut relied_on)).await,
+                    Err(error) => Err(error),
+                };
+                if let Err(error) = listed {
+                    reason = format!(" ({error})");
                 }
             }
         }
-        relied_on.retain(|chunk| buckets.iter().all(|it| it.listed(&chunk.key).is_none()));
         if !relied_on.is_empty() {
             return Err(StoreError::Invalid(format!(
                 "the masters could no longer read some workspaces and results{reason}: first unset \
@@ -94,17 +117,21 @@ impl Store {
         Ok(())
     }
 
-    async fn listed_bucket(
+    async fn client_for(
         self: &Arc<Self>,
         url: &str,
-        credentials: Option<&str>,
-    ) -> Result<Arc<Bucket>, BucketError> {
-        let (store, name) = (Arc::clone(self), url.to_owned());
-        let credentials = credentials.map(str::to_owned);
-        let open = move || store.open_bucket(&name, credentials.as_deref());
-        let bucket = tokio::task::spawn_blocking(open).await;
-        let bucket = bucket.map_err(|error| BucketError::new(url, error.to_string()))??;
-        Box::pin(bucket.list()).await?;
-        Ok(bucket)
+        settings: &Settings,
+    ) -> Result<Client, BucketError> {
+        let (store, name, settings) = (Arc::clone(self), url.to_owned(), settings.clone());
+        let client = tokio::task::spawn_blocking(move || store.open_bucket(&name, &settings)).await;
+        client.map_err(|error| BucketError::new(url, error.to_string()))?
     }
+}
+
+/// Removes the chunks that a bucket has from a set.
+async fn strike_listed(client: &Client, keys: &mut BTreeSet<Key>) -> Result<(), BucketError> {
+    let strike = |key: Key, _| {
+        keys.remove(&key);
+    };
+    client.list(CURRENT, strike).await
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use caprock_master_keys::pki::names::check_member;
 use caprock_proto::caprock::store::replicas_server::Replicas;
 use caprock_proto::caprock::store::{
-    ChunkData, ChunkName, HoldTreeRequest, HoldTreeResponse, MemberReport, PushChunkRequest,
-    ReportRequest, WriteChunkResponse,
+    ChunkData, ChunkName, HoldTreeRequest, HoldTreeResponse, LocateRequest, LocateResponse,
+    MemberReport, PushChunkRequest, ReportRequest, WriteChunkResponse,
 };
 use caprock_store_core::Key;
 use tonic::{Request, Response, Status};
@@ -71,5 +71,15 @@ impl Replicas for Service {
     ) -> Result<Response<MemberReport>, Status> {
         let ReportRequest { confirm } = self.admit(request).await?;
         Ok(Response::new(self.0.own_report(confirm).await?))
+    }
+
+    async fn locate(
+        &self,
+        request: Request<LocateRequest>,
+    ) -> Result<Response<LocateResponse>, Status> {
+        let request = self.admit(request).await?;
+        Ok(Response::new(
+            Box::pin(self.0.answer_locations(request)).await?,
+        ))
     }
 }
