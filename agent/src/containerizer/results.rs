@@ -5,6 +5,8 @@
 //! after the first pass, and goes with the commit. Nothing is written to the agent's disk, which may
 //! be full, and a restarted agent simply begins again.
 
+mod reading;
+
 use std::collections::BTreeSet;
 use std::io::{self, BufReader};
 use std::path::PathBuf;
@@ -29,6 +31,7 @@ use super::tree_process::TreeProcess;
 use crate::container::account::AccountError;
 use crate::container::sandbox;
 use crate::container::trees::{Action, Packed, Place, Work, read_line};
+use reading::Reading;
 
 /// A saving that finishes faster than this is not reported.
 const QUICK_SAVE: Duration = Duration::from_secs(1);
@@ -114,7 +117,7 @@ struct Saver {
 /// A process that packs a tree, and the thread that cuts its output into chunks.
 struct Packing {
     process: TreeProcess,
-    chunks: mpsc::Receiver<(Chunk, Bytes)>,
+    chunks: Reading,
     cutter: JoinHandle<io::Result<Packed>>,
 }
 
@@ -306,7 +309,7 @@ impl Saver {
         let work = Work { place, action };
         let mut packing = Packing::start(&self.containerizer, &work).await?;
         let (mut manifest, mut data) = (Manifest::default(), None);
-        while let Some((chunk, bytes)) = packing.chunks.recv().await {
+        while let Some((chunk, bytes)) = self.next_chunk(&mut packing).await {
             if manifest.chunks.len() == MAX_CHUNKS {
                 let gigabytes = manifest.size() >> 30;
                 return Err(Failure::Final(format!("they exceed {gigabytes} GB")));
@@ -323,6 +326,12 @@ impl Saver {
             },
             packing.finish().await?,
         ))
+    }
+
+    async fn next_chunk(&self, packing: &mut Packing) -> Option<(Chunk, Bytes)> {
+        let report =
+            |obstacle| (self.containerizer).notify(delayed(&self.spec.container, obstacle));
+        packing.chunks.next(report).await
     }
 
     /// Sends the chunks of a tree that are among `missing`, and removes them from there.
@@ -345,7 +354,7 @@ impl Saver {
         }
         let mut packing = Packing::start(&containerizer, &tree.work).await?;
         let mut writes = JoinSet::new();
-        while let Some((chunk, data)) = packing.chunks.recv().await {
+        while let Some((chunk, data)) = self.next_chunk(&mut packing).await {
             if !missing.remove(&chunk.digest) {
                 continue;
             }
@@ -404,7 +413,7 @@ impl Packing {
         });
         Ok(Self {
             process,
-            chunks,
+            chunks: Reading::new(chunks),
             cutter,
         })
     }
