@@ -91,6 +91,7 @@ pub fn all() -> Vec<Mutant> {
         ("ForgetVolumes", &[VOLUMES]),
         ("OfferUnhealthy", &[CONDITIONS]),
         ("LaunchUnasked", &[CONDITIONS]),
+        ("ReleaseFallbacks", &[JOBS, STORE]),
     ];
     let size_faults = [
         ("KeepHugeStatuses", ""),
@@ -258,6 +259,7 @@ pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
             "GiveUpWriters" => Case::of_single_writers(seed),
             "ForgetPlaces" | "UpdateBeyondLimit" => Case::of(full_queue::FIRST_SEED + seed),
             "ReadFirstRun" => Case::of(crate::jobs::nightly::seed(seed)),
+            "ReleaseFallbacks" => Case::of(crate::jobs::releases::seed(seed)),
             "RepeatGangs" => Case::of_late_evictions(seed),
             "ShortenGrace" | "IgnoreAttempts" => Case::of_long_outages(seed),
             "LaunchUnasked" => Case::of(crate::lost_machines::seed(seed)),

@@ -179,6 +179,14 @@ fn stores_and_full_queues_survive_resumed_leaders() {
 
 #[cfg(debug_assertions)]
 #[test]
+fn updates_displace_old_versions_in_a_full_store() {
+    let seeds = number_from("CAPROCK_SEEDS").unwrap_or(SEEDS / 4);
+    let marks = ["spare_files_give_way"];
+    reach_marks(caprock_sim::jobs::releases::seed, seeds, &marks);
+}
+
+#[cfg(debug_assertions)]
+#[test]
 fn tasks_in_lists_save_their_results() {
     let seed_of = caprock_sim::jobs::projects::seed_with_short_tasks;
     reach_marks(seed_of, 1, &["task_in_a_list_saves_results"]);

@@ -75,6 +75,8 @@ caprock_model::declare_faults! {
     ReplaceCheckpoints,
     /// The runs of a schedule read the first run of another one instead of the newest.
     ReadFirstRun,
+    /// The files of a version give way although an update in progress may return to it.
+    ReleaseFallbacks,
     /// A task that its agent has returned counts as an attempt.
     CountReturns,
 

@@ -10,6 +10,7 @@ pub mod nightly;
 mod planning;
 pub mod projects;
 mod receipts;
+pub mod releases;
 mod runner;
 pub mod short_tasks;
 mod standby;

@@ -55,6 +55,7 @@ impl Case {
             }
         }
         super::nightly::plan(&mut case);
+        super::releases::plan(&mut case);
         case
     }
 

@@ -2,6 +2,7 @@
 //!
 //! - The workspace and the inputs of an unfinished job have records, and so have results until they
 //!   expire or are cleaned. A task with results succeeds only with them.
+//! - The files of a service's version give way only while no instance runs it.
 //! - Every chunk of a recorded tree is on a majority of the masters, less those that have lost
 //!   their disks since all had everything. It is never on none.
 //! - A task gets the trees of its own owner: exactly the results of the attempts that have ended
@@ -110,6 +111,16 @@ fn check_results(job: &Detail, registry: &Registry) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn check_running_versions(job: &Detail) -> Result<(), String> {
+    let replaced = job.runs.iter().filter_map(|it| it.replaces.as_deref());
+    let running = BTreeSet::from_iter(job.runs.iter().chain(replaced).filter_map(|it| it.version));
+    let mut versions = job.history.iter().filter(|it| it.missing_files.is_some());
+    match versions.find(|it| running.contains(&it.version)) {
+        Some(it) => Err(format!("version {} runs without its files", it.version)),
+        None => Ok(()),
+    }
 }
 
 impl World {
@@ -239,6 +250,7 @@ impl World {
             if workspace.is_some_and(|id| trees::one(registry, &job.summary.user, id).is_none()) {
                 return Err(format!("the workspace of {name} has no record"));
             }
+            check_running_versions(job)?;
             let inputs = job.spec.inputs.iter().filter(|it| *it != PRODUCER);
             for input in inputs.filter_map(|it| jobs.get(it)) {
                 let checked = check_results(input, registry);
@@ -250,7 +262,9 @@ impl World {
 
     /// Checks what an agent is told to exchange with the store.
     pub fn judge_transfers(&mut self, task: &str, transfers: &Transfers) {
-        let is_right = self.planned_step(task).is_some_and(|job| {
+        let name = JobTaskId::parse(task).map(|it| it.name);
+        let versions = self.case.planned_jobs();
+        let is_right = versions.filter(|it| Some(&*it.name) == name).any(|job| {
             transfers.owner == job.user
                 && transfers.workspace == job.workspace_tree()
                 && transfers.results == job.results

@@ -89,6 +89,7 @@ impl World {
         let mut purposes = self.store.uploads.values().map(|it| &it.purpose);
         if !purposes.any(|it| matches!(it, Purpose::Workspace(_))) {
             let all = (0..contents::WORKSPACES).map(contents::workspace);
+            let all = all.chain((0..contents::RELEASES).map(contents::release));
             let trees = all.filter(|it| it.id() == id).collect();
             self.begin_upload(Purpose::Workspace(request.number), &specs[0].user, trees);
         }

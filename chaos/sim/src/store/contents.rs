@@ -7,6 +7,8 @@ use caprock_model::tree::{Chunk, Digest, Manifest};
 
 /// The number of different workspaces.
 pub const WORKSPACES: usize = 4;
+/// The number of versions of a service.
+pub const RELEASES: usize = 14;
 
 fn tree(names: &[&str]) -> Arc<Manifest> {
     let chunk = |name: &&str| {
@@ -20,6 +22,12 @@ fn tree(names: &[&str]) -> Arc<Manifest> {
 
 pub fn workspace(number: usize) -> Arc<Manifest> {
     tree(&["sources", &format!("edit {number}"), "data", "sources"])
+}
+
+/// Returns the workspace of a service's version.
+pub fn release(number: usize) -> Arc<Manifest> {
+    let [code, assets] = ["code", "assets"].map(|part| format!("{part} of release {number}"));
+    tree(&[&code, "data", &assets])
 }
 
 /// Returns a workspace that no job uses.

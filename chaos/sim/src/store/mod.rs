@@ -18,6 +18,7 @@ use caprock_model::tree::{Digest, Manifest};
 use caprock_model::{ContainerId, DurationMs};
 
 use crate::event::Event;
+use crate::jobs::releases;
 use crate::node::Node;
 use crate::rng::Rng;
 use crate::world::World;
@@ -60,8 +61,13 @@ impl Store {
     pub fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed, 131);
         let limits = [1 << 20, 3 << 20, AMPLE_BYTES, AMPLE_BYTES];
+        let limit = limits[rng.index(limits.len())];
         Self {
-            limit: limits[rng.index(limits.len())],
+            limit: if releases::includes(seed) {
+                releases::LIMIT
+            } else {
+                limit
+            },
             retention: DurationMs(rng.between(1_000, 40_000)),
             has_skewed_clocks: rng.chance(25),
             rng,

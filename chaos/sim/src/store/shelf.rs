@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Deletes what nothing needs, if the leader confirms that the member's registry is current.
-    fn sweep(&mut self, member: usize) {
+    pub(super) fn sweep(&mut self, member: usize) {
         let (now, retention) = (self.clock_of(member), self.store.retention);
         if !self.shelf(member).ledger.needs_sweep(now, retention) {
             return;

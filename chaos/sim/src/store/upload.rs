@@ -61,11 +61,17 @@ pub struct Recording {
     task: Option<(String, String)>,
     trees: Vec<(TreeId, u64)>,
     tally: Option<Tally>,
+    /// The spare trees, if it asks for their release instead.
+    released: Vec<TreeId>,
     answer: Option<Result<(), NotStored>>,
 }
 
 impl Recording {
     pub fn apply(&mut self, jobs: &mut Jobs, now: Millis) {
+        if !self.released.is_empty() {
+            jobs.release_trees(now, &self.owner, &self.released);
+            return;
+        }
         let (first, files) = (self.trees[0], self.trees.get(1).copied());
         self.answer = Some(match &self.task {
             Some((agent, task)) => jobs.add_result(now, (agent, task), files, first, self.tally),
@@ -149,13 +155,10 @@ impl World {
         let leader = self.leader_near(client).ok_or(Refusal::Unavailable)?;
         self.count_recorded(leader);
         let room = self.room(upload.purpose.work());
-        let now = self.clock_of(leader);
         let Some(missing) = &mut upload.missing else {
             let chunks = Vec::from_iter(upload.trees.iter().flat_map(|it| &it.chunks).copied());
-            let ledger = &mut self.shelf(leader).ledger;
-            let promised = ledger.promise(&upload.owner, &chunks, room, now);
-            promised.map_err(|_| Refusal::Full)?;
-            upload.missing = Some(ledger.to_send(&upload.owner, &chunks));
+            self.find_room(leader, (id, &upload.owner), &chunks, room)?;
+            upload.missing = Some(self.shelf(leader).ledger.to_send(&upload.owner, &chunks));
             return Ok(false);
         };
         match missing.pop() {
@@ -167,6 +170,47 @@ impl World {
             None => self.begin_commit(leader, upload, room)?,
         }
         Ok(false)
+    }
+
+    /// Promises room for an upload. If spare trees have to give way first, the client tries again.
+    fn find_room(
+        &mut self,
+        leader: usize,
+        (id, owner): (u64, &str),
+        chunks: &[Chunk],
+        room: Room,
+    ) -> Result<(), Refusal> {
+        let now = self.clock_of(leader);
+        let promise =
+            |world: &mut Self| (world.shelf(leader).ledger).promise(owner, chunks, room, now);
+        if promise(self).is_ok() {
+            return Ok(());
+        }
+        self.sweep(leader);
+        let Err(full) = promise(self) else {
+            return Ok(());
+        };
+        let runner = self.members[leader].runner.as_ref();
+        let runner = runner.ok_or(Refusal::Unavailable)?;
+        let mut released = runner.core.jobs.spare_trees(now, owner);
+        // An earlier release may still be on its way into the log.
+        if runner.has_recordings() && !released.is_empty() {
+            return Err(Refusal::Unavailable);
+        }
+        let keys = Vec::from_iter(released.iter().map(|it| Key::of_tree(owner, *it)));
+        let count = (self.shelf(leader).ledger).count_to_release(&keys, chunks, full.more, room);
+        released.truncate(count.ok_or(Refusal::Full)?);
+        let recording = Recording {
+            id: (id, self.now),
+            owner: owner.to_owned(),
+            task: None,
+            trees: Vec::new(),
+            tally: None,
+            released,
+            answer: None,
+        };
+        self.send_recording(leader, recording);
+        Err(Refusal::Unavailable)
     }
 
     fn seats(&self) -> Vec<Seat> {
@@ -269,6 +313,7 @@ impl World {
             owner: upload.owner.clone(),
             task: upload.purpose.task(),
             tally: upload.purpose.tally(),
+            released: Vec::new(),
             trees: upload.trees.iter().map(|it| (it.id(), it.size())).collect(),
             answer: None,
         };

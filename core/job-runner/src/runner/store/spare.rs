@@ -21,6 +21,7 @@ use caprock_model::{DurationMs, Millis, marks};
 use super::inputs::Lacking;
 use super::uses::workspace_of;
 use super::{Store, TreeKey};
+use crate::faults::{self, Fault};
 use crate::job::{Job, Version};
 use crate::runner::{Changed, JobTable, Jobs, Refusal};
 
@@ -34,7 +35,12 @@ impl Job {
         let running = BTreeSet::from_iter(instances.map(|it| it.version));
         let versions = running.into_iter().filter_map(|it| self.history.get(&it));
         let all = self.specs().chain(versions.map(|it| &it.spec));
-        all.map(|it| &**it)
+        let most = if faults::is(Fault::ReleaseFallbacks) {
+            1
+        } else {
+            usize::MAX
+        };
+        all.take(most).map(|it| &**it)
     }
 
     /// Returns the workspaces that only old versions have, each with the time of its last version.
