@@ -15,7 +15,7 @@
 //! `event` lists its events; `quorum`, `member`, `agent`, `framework`, `jobs` and `operator` are
 //! the participants, `certificates` models the agents' certificates, and `store` the masters'
 //! stores; `network` and `node` connect them; `oracle` checks the properties; `run` and `shrink`
-//! handle many runs; `mutants` tests the oracles.
+//! handle many runs; `mutants` tests the oracles. `store_alone` is a small simulator of its own.
 
 #![allow(
     clippy::needless_pass_by_value,
@@ -51,6 +51,7 @@ pub mod sizes;
 mod snapshot;
 mod stop_faults;
 pub mod store;
+pub mod store_alone;
 pub mod trace;
 pub mod world;
 

@@ -25,6 +25,8 @@ enum Command {
     Shrink(command::shrink::Shrink),
     /// Inject each deliberate fault in turn, and check that an oracle catches it
     Mutants(command::mutants::Mutants),
+    /// Run many seeds of the masters' stores alone, with real bytes and damaged disks
+    Store(command::store::Store),
 }
 
 /// The same allocator as in the product. A simulation mostly allocates and frees small objects.
@@ -39,5 +41,6 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::Replay(args) => command::replay::replay(&args),
         Command::Shrink(args) => command::shrink::shrink(&args),
         Command::Mutants(args) => command::mutants::mutants(&args),
+        Command::Store(args) => Ok(command::store::run(&args)),
     }
 }

@@ -5,7 +5,7 @@
 #![cfg(debug_assertions)]
 
 use caprock_sim::mutants::{SEEDS, all, hunt};
-use caprock_sim::{Case, run_case};
+use caprock_sim::{Case, run_case, store_alone};
 
 #[test]
 fn every_mutant_is_caught() {
@@ -44,4 +44,13 @@ fn single_writers_on_silent_agents_run_twice_only_with_the_fault() {
     }
     let mutant = all().into_iter().find(|it| it.fault == "GiveUpWriters");
     assert!(hunt(mutant.unwrap(), 20).first.is_some());
+}
+
+#[test]
+fn every_mutant_of_the_stores_alone_is_caught() {
+    for (fault, text) in store_alone::MUTANTS {
+        caprock_model::faults::set(Some(fault));
+        let is_caught = |seed| store_alone::run(seed, false).is_err_and(|it| it.contains(text));
+        assert!((0..SEEDS).any(is_caught), "not caught: {fault}");
+    }
 }

@@ -229,3 +229,17 @@ fn same_seed_gives_the_same_trace_in_every_process() {
     assert!(first.len() > 10_000, "only {} bytes", first.len());
     assert!(first == reported(), "seed 7 has two stories");
 }
+
+#[test]
+fn stores_alone_keep_every_byte_and_store_what_fits() {
+    let (mut refused, mut damaged, mut replaced) = (0, 0, 0);
+    for seed in 0..number_from("CAPROCK_SEEDS").unwrap_or(100) {
+        let outcome = caprock_sim::store_alone::run(seed, false);
+        let counts =
+            outcome.unwrap_or_else(|text| panic!("caprock-sim store --from {seed}: {text}"));
+        refused += counts.refused;
+        damaged += counts.damaged;
+        replaced += counts.replaced;
+    }
+    assert!(refused > 0 && damaged > 0 && replaced > 0);
+}

@@ -4,3 +4,4 @@ pub mod mutants;
 pub mod replay;
 pub mod run;
 pub mod shrink;
+pub mod store;
