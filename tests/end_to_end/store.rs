@@ -94,15 +94,20 @@ fn chunks(numbers: std::ops::Range<u8>, size: usize) -> Vec<Vec<u8>> {
     numbers.map(|number| vec![number; size]).collect()
 }
 
-/// Returns the chunk files of a master.
+/// Returns the files of a master's large chunks.
 fn files(cluster: &Cluster, place: usize) -> Vec<PathBuf> {
+    let mut files = files_and_packs(cluster, place);
+    files.retain(|path| path.file_name().is_some_and(|it| it.len() == 64));
+    files
+}
+
+fn files_and_packs(cluster: &Cluster, place: usize) -> Vec<PathBuf> {
     let entries = |directory: PathBuf| {
         let entries = std::fs::read_dir(directory).into_iter().flatten();
         entries.flatten().map(|entry| entry.path())
     };
-    let is_chunk = |path: &PathBuf| path.file_name().is_some_and(|name| name.len() == 64);
     let store = (cluster.dir.path()).join(format!("master-{}/store", place + 1));
-    entries(store).flat_map(entries).filter(is_chunk).collect()
+    entries(store).flat_map(entries).collect()
 }
 
 /// Waits until a master has this many chunks, all of them intact.
@@ -226,6 +231,31 @@ async fn damaged_chunks_are_never_served_and_are_fetched_again() -> Result<()> {
         cluster.masters[place].start_again()?;
         holds(&cluster, place, count).await;
     }
+
+    // An upload repairs the followers from the leader, and all masters from the client.
+    let leader = cluster.leader().await;
+    let uploader = Uploader::new(&cluster.masters[leader], "user=a");
+    let sent = chunks(0..1, 100 * KB);
+    uploader.upload(&sent).await?;
+    for spared in [Some(leader), None] {
+        for place in (0..3).filter(|it| Some(*it) != spared) {
+            holds(&cluster, place, count + 1).await;
+            let name = Digest::of(&sent[0]).to_string();
+            let file = files(&cluster, place)
+                .into_iter()
+                .find(|it| it.ends_with(&name));
+            std::fs::write(file.context("no file")?, [9; 100 * KB])?;
+        }
+        let missing = uploader.count_missing(&sent).await?;
+        ensure!(missing == usize::from(spared.is_none()), "{missing}");
+        for chunk in &sent[..missing] {
+            expect(uploader.put(chunk).await, 200, "")?;
+        }
+        expect(uploader.commit(&sent).await, 200, "")?;
+    }
+    for place in 0..3 {
+        holds(&cluster, place, count + 1).await;
+    }
     Ok(())
 }
 
@@ -293,11 +323,16 @@ async fn cleaned_trees_and_abandoned_uploads_are_deleted() -> Result<()> {
     submit(&cluster).await?;
     run_job(&mut cluster).await?;
     let uploader = Uploader::new(&cluster.masters[0], "user=a");
+    expect(uploader.put(&[0; 100 * KB]).await, 200, "")?;
     expect(uploader.put(b"abandoned").await, 200, "")?;
     caprock(&cluster, &["job", "clean", "check"]).await?;
     holds(&cluster, 0, 1).await;
     caprock(&cluster, &["settings", "set", "store-retention", "1secs"]).await?;
-    holds(&cluster, 0, 0).await;
+    eventually("a store without files or packs", async || {
+        let left = files_and_packs(&cluster, 0);
+        left.is_empty().then_some(()).ok_or(format!("{left:?}"))
+    })
+    .await;
     Ok(())
 }
 
@@ -319,6 +354,15 @@ async fn writes_stop_before_the_log_runs_short_of_space() -> Result<()> {
     expect(answers.pop().context("no answer")?, 507, "for the log")?;
     caprock(&cluster, &["job", "submit", "--command=true"]).await?;
     ensure!(!cluster.masters[0].log().contains("suspend"));
+
+    // Without its log, the master would form a new cluster, which needs none of these chunks.
+    let master = &mut cluster.masters[0];
+    master.kill();
+    let log = disk.path().join("master/raft");
+    std::fs::remove_dir_all(&log)?;
+    master.start_again()?;
+    ensure!(!master.ended().await.success() && !log.exists());
+    ensure!(master.log().contains("of another cluster"), master.log());
     Ok(())
 }
 

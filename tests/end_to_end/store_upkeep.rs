@@ -103,3 +103,19 @@ async fn master_with_the_last_copy_is_removed_only_after_the_others_have_fetched
     shows(&cluster, "job status train", "succeeded").await;
     Ok(())
 }
+
+#[tokio::test]
+async fn removal_is_judged_by_the_files_that_exist_now() -> Result<()> {
+    let mut cluster = Cluster::start(3, 0).await?;
+    submit(&cluster, "train").await?;
+    disks_hold(&cluster, 1).await;
+    for place in 0..2 {
+        fs::remove_dir_all(store_of(&cluster, place))?;
+    }
+    succeeds(&cluster, "quorum remove 3 --yes").await;
+    cluster.masters[2].kill();
+    for place in 0..2 {
+        assert!(size_of(&store_of(&cluster, place)) > PROJECT_BYTES);
+    }
+    Ok(())
+}
