@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use caprock_proto::caprock::admin::MemberIntent;
-use caprock_tests::{Cluster, eventually};
+use caprock_tests::{Cluster, Process, eventually, wire};
 
 use super::{check_refused, members, newcomer, token, wait_for_log};
 use crate::quorum_faults::{shows, succeeds};
@@ -73,6 +73,45 @@ async fn one_token_replaces_masters_until_it_is_revoked() -> Result<()> {
     succeeds(&cluster, &format!("token revoke {}", text.trim())).await;
     add(&mut cluster)?;
     check_refused(&mut cluster.masters[6], "was revoked").await
+}
+
+async fn wait_for_answer(master: &Process, text: &str) {
+    eventually(text, async || {
+        let answer = wire::get(&master.address(), "/ready").await?.text();
+        ensure!(answer.starts_with(text), answer);
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn newcomer_waits_once_for_the_seats_and_gets_the_vote_of_a_stopped_leader() -> Result<()> {
+    const DEFAULT_DELAY: [&str; 1] = ["--tls=off"];
+    let mut cluster = Cluster::start_with(3, 0, &DEFAULT_DELAY).await?;
+    token(&cluster, &["--spare", "--uses=9"]).await?;
+    cluster.masters[2].kill();
+    let mut new = newcomer(&cluster, "new", &cluster.addresses(), &DEFAULT_DELAY)?;
+    wait_for_answer(&new, "waiting until member 3").await;
+    new.kill();
+    new.start_again()?;
+    wait_for_answer(&new, "waiting until member 3").await;
+    cluster.masters[2].start_again()?;
+    wait_for_answer(&new, "ready").await;
+
+    let leader = cluster.leader().await;
+    cluster.masters[leader].stop().await;
+    shows(&cluster, "cluster events", "member 4 took over the vote").await;
+    cluster.masters[leader].start_again()?;
+    wait_for_seats(&cluster, &[1, 2, 3], &[4]).await;
+
+    cluster.masters[2].kill();
+    new.kill();
+    // This adds a membership that the dead voter has not stored.
+    let _second = newcomer(&cluster, "second", &cluster.addresses(), &DEFAULT_DELAY)?;
+    shows(&cluster, "status", "of 2 spares ready").await;
+    new.start_again()?;
+    wait_for_answer(&new, "ready").await;
+    Ok(())
 }
 
 #[tokio::test]
