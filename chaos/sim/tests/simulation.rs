@@ -233,6 +233,7 @@ fn same_seed_gives_the_same_trace_in_every_process() {
 #[test]
 fn stores_alone_keep_every_byte_and_store_what_fits() {
     let (mut refused, mut damaged, mut replaced) = (0, 0, 0);
+    let (mut moved, mut delayed) = (0, 0);
     for seed in 0..number_from("CAPROCK_SEEDS").unwrap_or(100) {
         let outcome = caprock_sim::store_alone::run(seed, false);
         let counts =
@@ -240,6 +241,8 @@ fn stores_alone_keep_every_byte_and_store_what_fits() {
         refused += counts.refused;
         damaged += counts.damaged;
         replaced += counts.replaced;
+        moved += counts.moved;
+        delayed += counts.delayed;
     }
-    assert!(refused > 0 && damaged > 0 && replaced > 0);
+    assert!(refused > 0 && damaged > 0 && replaced > 0 && moved > 0 && delayed > 0);
 }

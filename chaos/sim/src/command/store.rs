@@ -35,6 +35,8 @@ pub fn run(args: &Store) -> ExitCode {
                 total.refused += counts.refused;
                 total.damaged += counts.damaged;
                 total.replaced += counts.replaced;
+                total.moved += counts.moved;
+                total.delayed += counts.delayed;
             }
             Err(text) => {
                 failures += 1;
@@ -45,13 +47,15 @@ pub fn run(args: &Store) -> ExitCode {
     }
     println!(
         "{} seeds in {} s, {failures} failed: {} trees recorded, {} refusals, {} files damaged, {} \
-         masters replaced",
+         masters replaced, {} files moved to a bucket, {} late requests",
         args.seeds,
         started.elapsed().as_secs(),
         total.recorded,
         total.refused,
         total.damaged,
-        total.replaced
+        total.replaced,
+        total.moved,
+        total.delayed
     );
     if failures == 0 {
         ExitCode::SUCCESS

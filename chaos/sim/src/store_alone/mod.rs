@@ -6,8 +6,9 @@
 //! `oracle` checks that whatever fits is stored, and that the masters end with exactly that.
 //!
 //! `disk` is one master's files, `members` its chores and the quorum, and `uploads` the way of a
-//! tree into the log.
+//! tree into the log. Every third seed has a `bucket`.
 
+mod bucket;
 mod disk;
 mod faults;
 mod members;
@@ -20,6 +21,7 @@ use caprock_model::{DurationMs, Millis};
 use caprock_store_core::{Key, charge};
 
 use crate::rng::Rng;
+use bucket::Bucket;
 use members::Member;
 use uploads::{Landing, Tree, Upload};
 
@@ -28,7 +30,7 @@ const FAULTS_MS: i64 = 120_000;
 const OWNERS: [&str; 2] = ["ann", "ben"];
 
 /// Each deliberate fault, with a part of the violation that it must cause.
-pub const MUTANTS: [(&str, &str); 12] = [
+pub const MUTANTS: [(&str, &str); 14] = [
     ("ServeUnverified", "other bytes"),
     ("TrustFiles", "confirms a chunk"),
     ("TrustLedger", "has no intact copy"),
@@ -41,6 +43,8 @@ pub const MUTANTS: [(&str, &str); 12] = [
     ("KeepSpareChunks", "fits, but is not stored"),
     ("LeaderMustStore", "fits, but is not stored"),
     ("KeepAbandonedChunks", "never deletes"),
+    ("VouchForListedObjects", "has no intact copy"),
+    ("ReuseObjectNames", "has no intact copy"),
 ];
 
 /// A violated promise.
@@ -53,6 +57,9 @@ pub struct Counts {
     pub refused: u64,
     pub damaged: u64,
     pub replaced: u64,
+    /// The files that were given up for objects, and the requests that reached a bucket late.
+    pub moved: u64,
+    pub delayed: u64,
 }
 
 #[derive(Debug)]
@@ -80,6 +87,7 @@ struct Sim {
     landings: Vec<Landing>,
     /// Whether a leader has admitted something before it could read all manifests.
     was_blind: bool,
+    bucket: Bucket,
     names: u64,
     counts: Counts,
 }
@@ -122,10 +130,14 @@ impl Sim {
             uploads: Vec::new(),
             landings: Vec::new(),
             was_blind: false,
+            bucket: Bucket::default(),
             names: 0,
             counts: Counts::default(),
             rng,
         };
+        if seed % 3 == 2 {
+            sim.use_bucket();
+        }
         (0..sim.voters).for_each(|_| sim.add_member());
         sim
     }
@@ -149,6 +161,7 @@ impl Sim {
         for id in self.running() {
             self.do_chores(id)?;
         }
+        self.step_bucket()?;
         self.shrink_quorum()
     }
 

@@ -33,7 +33,9 @@ impl Sim {
 
     pub(super) fn judge_confirmation(&self, id: u64, tree: &Tree) -> Verdict {
         let mut parts = tree.parts.iter();
-        match parts.find(|(key, data)| !self.disk(id).has(key, data)) {
+        match parts
+            .find(|(key, data)| !self.disk(id).has(key, data) && !self.is_in_bucket(key, data))
+        {
             Some((key, _)) => Err(format!("{id} confirms a chunk that it lacks: {key:?}")),
             None => Ok(()),
         }
@@ -106,6 +108,9 @@ impl Sim {
     }
 
     fn copies(&self, key: &Key, data: &[u8]) -> usize {
+        if self.is_in_bucket(key, data) {
+            return self.members.len();
+        }
         self.members
             .values()
             .filter(|it| it.disk.has(key, data))
@@ -180,6 +185,9 @@ impl Sim {
     }
 
     pub(super) fn conclude(&mut self) -> Verdict {
+        if self.bucket.is_used {
+            return self.conclude_with_bucket();
+        }
         self.heal();
         self.await_uploads(QUEUE_MS)?;
         // Holds end, and so do the promises of the cancelled uploads.

@@ -11,7 +11,7 @@ use caprock_store_core::{
     Full, HOLD, HOLD_USABLE, Key, Room, is_majority, keeper, room_of_majority,
 };
 
-use super::{Sim, Verdict};
+use super::{Sim, Verdict, units};
 
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
@@ -156,7 +156,8 @@ impl Sim {
             return;
         };
         let mut ledger = leader.disk.ledger.borrow_mut();
-        let linger = if is_recorded { DurationMs::ZERO } else { HOLD };
+        let is_unknown = commit.is_with_runner && !is_recorded;
+        let linger = if is_unknown { HOLD } else { DurationMs::ZERO };
         for tree in &upload.trees {
             if is_recorded {
                 ledger.settle(&tree.key);
@@ -218,7 +219,6 @@ impl Sim {
         if self.ledger(leader).used() > before {
             self.judge_share(upload)?;
         }
-        self.clean(leader, 0)?;
         let keys = Vec::from_iter(chunks.iter().map(|it| Key::new(upload.owner(), it.digest)));
         // After a failure, the commit checks the files.
         keeper::verify(self.disk(leader), &keys).ok();
@@ -250,6 +250,12 @@ impl Sim {
         }
         let is_on_majority = is_majority(&self.seats(), &holders);
         (self.ledger(leader)).not_stored(&key, chunk.size, is_on_majority, self.now);
+        self.note(|| {
+            format!(
+                "upload {} writes to {holders:?} with {room:?}",
+                upload.number
+            )
+        });
         let is_written = is_on_majority || holders.contains(&leader);
         Ok(if is_written {
             Step::Continues
@@ -342,12 +348,26 @@ impl Sim {
                 .begin_hold(&tree.key, Arc::clone(&tree.manifest));
         }
         let is_whole = self.complete(id, trees, is_small)?;
+        self.note(|| {
+            let (free, loose) = (self.disk(id).free_bytes(), self.ledger(id).loose_bytes());
+            format!("{id} holds: {is_whole}, with {free} free and {loose} loose")
+        });
+        let is_full = !is_whole && self.disk(id).free_bytes() < units(trees.len());
+        // The leader has the hold of its commit instead.
+        let is_leader = self.leader == Some(id);
+        let linger = if is_full || is_leader {
+            DurationMs::ZERO
+        } else {
+            HOLD
+        };
         for tree in trees {
             if is_whole {
                 self.judge_confirmation(id, tree)?;
+            }
+            if is_whole && !is_leader {
                 self.ledger(id).settle(&tree.key);
             }
-            self.ledger(id).end_hold(&tree.key, self.now + HOLD);
+            self.ledger(id).end_hold(&tree.key, self.now + linger);
         }
         Ok(is_whole)
     }
@@ -359,6 +379,9 @@ impl Sim {
             parts.partition(|(key, _)| is_small || trees.iter().any(|it| it.key == **key));
         let others = Vec::from_iter(others.into_iter().map(|(key, _)| key.clone()));
         if !self.put(id, &enclosed)? || keeper::verify(self.disk(id), &others).is_err() {
+            return Ok(false);
+        }
+        if !self.confirm_in_bucket(id, trees)? {
             return Ok(false);
         }
         for key in &others {
