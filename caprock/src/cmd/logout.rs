@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
-use caprock_client::Operator;
+use caprock_client::{AccessProblem, Operator};
 use caprock_login::api::Logout;
 use caprock_pki::{CertificateDir, IdentityError, LocalCertificate};
 
@@ -88,9 +88,11 @@ fn end_login(directory: &CertificateDir, own: Option<&LocalCertificate>) -> anyh
     }
     let masters = Operator::new(Connection::current().target()?, TIMEOUT);
     let sent = masters.post_path("/console/logout", serde_json::to_string(&logout)?);
+    // A certificate that the handshake has accepted is still valid, even if the request is denied.
+    let is_refused = |problem| own.is_none() || problem == AccessProblem::Certificate;
     match block_on(sent)? {
         // The masters refuse the login already, or its revocation has closed the connection.
-        Err(error) if error.access_problem().is_some() => Ok(()),
+        Err(error) if error.access_problem().is_some_and(is_refused) => Ok(()),
         answer => answer
             .map(drop)
             .context("the masters have not ended the login"),

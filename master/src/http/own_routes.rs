@@ -156,7 +156,7 @@ impl Server {
         }
         let row = &route.row;
         let caller = self.acls.caller(principal.as_deref(), &parts);
-        if route.tokens != TokenAccess::AnyPerson {
+        if !route.accepts_unknown_logins {
             caller.check_known(row.rule)?;
         }
         caller.check_rule(row.rule, row.path)?;

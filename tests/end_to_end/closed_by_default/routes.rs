@@ -16,6 +16,7 @@ use crate::access_table::{PUBLIC, samples};
 const FOR_EVERY_LOGIN: &[&str] = &[
     "GET /jobs",
     "GET /teams",
+    "POST /console/logout",
     "/caprock.admin.Admin/QuorumStatus",
     "/caprock.admin.Admin/WatchLeader",
     "/caprock.admin.Admin/Digest",

@@ -26,6 +26,8 @@ pub struct Declaration {
     /// Whether a request with `wait` is held until its response changes.
     pub(crate) waits: bool,
     pub tokens: TokenAccess,
+    /// Whether a login that has no rights may call it.
+    pub accepts_unknown_logins: bool,
     /// Whether it uses credentials although its realm needs none.
     pub(crate) identifies_caller: bool,
     pub signature: Signature,
@@ -76,6 +78,7 @@ pub(crate) fn local(
         confirmation: Confirmation::Quorum,
         waits: false,
         tokens: TokenAccess::Known,
+        accepts_unknown_logins: false,
         identifies_caller: false,
         signature: Signature {
             takes_caller: false,
@@ -149,6 +152,13 @@ impl Declaration {
 
     pub(crate) fn accepts_unknown_people(mut self) -> Self {
         self.tokens = TokenAccess::AnyPerson;
+        self.accepts_unknown_logins()
+    }
+
+    /// Admits every certificate and password of the cluster. A provider's token still needs a known
+    /// person, because any stranger may have one.
+    pub(crate) fn accepts_unknown_logins(mut self) -> Self {
+        self.accepts_unknown_logins = true;
         self
     }
 

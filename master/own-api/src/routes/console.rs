@@ -26,7 +26,7 @@ pub(super) fn routes() -> Vec<Route> {
             "Exchange a password for a session of the console")
             .slot(Kind::CostlyCall).to(password_login::log_in),
         leader(POST, "/console/logout", Query, Open, "End the caller's login on all masters")
-            .to(logout::log_out),
+            .accepts_unknown_logins().to(logout::log_out),
         local(GET, "/console/members", Query, Open, "Console: the quorum as this member sees it")
             .without_slot().to(pages::members),
         local(GET, "/console/figures", Query, Filter(&[ViewFrameworks]),
