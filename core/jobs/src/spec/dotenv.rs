@@ -37,8 +37,22 @@ pub fn parse(text: &str) -> Result<File, Mistake> {
              single quotes if you mean that text"
         )
     };
-    let warnings = values.iter().filter(differs).map(warning).collect();
+    let of_dollars = values.iter().filter(differs).map(warning);
+    let of_backslashes = lines(text).filter_map(|line| backslash_warning(line, &values));
+    let warnings = of_dollars.chain(of_backslashes).collect();
     Ok(File { values, warnings })
+}
+
+/// Outside quotes, the parser reads a backslash as a shell does, whereas Compose and python-dotenv
+/// keep it.
+fn backslash_warning(line: &str, values: &BTreeMap<String, String>) -> Option<String> {
+    let (name, rest) = assignment(line)?;
+    let written = rest.split(" #").next()?.trim_start();
+    let count = |text: &str| text.matches('\\').count();
+    let is_lost = !written.starts_with(['"', '\'']) && count(values.get(name)?) < count(written);
+    is_lost.then(|| {
+        format!("the value of '{name}' loses a backslash: put it in single quotes to keep it")
+    })
 }
 
 /// Returns whether the first line that is no comment assigns a variable.
@@ -195,5 +209,12 @@ mod tests {
         for text in ["A", "export A", "set A=1", "A: 1"] {
             assert!(parse_entry(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn lost_backslash_is_a_warning() {
+        let warns = |text| !parse(text).unwrap().warnings.is_empty();
+        assert!(warns(r"A=\\server\share"));
+        assert!(!warns(r"A='\\server\share'") && !warns(r#"A="a\nb""#) && !warns(r"A=b # \"));
     }
 }
