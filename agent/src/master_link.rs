@@ -247,7 +247,9 @@ fn denial(error: &(dyn Error + 'static), tls: Option<&Tls>) -> Option<String> {
         ""
     };
     let is_denied = status.code() == tonic::Code::PermissionDenied;
-    is_denied.then(|| format!("{}{remedy}", status.message()))
+    // A master refuses plaintext by closing the connection, whose error says nothing.
+    let reason = (status.source()).map_or(status.message(), |_| "it accepts only TLS");
+    is_denied.then(|| format!("{reason}{remedy}"))
 }
 
 /// Runs one session, and returns whether the master sent anything.

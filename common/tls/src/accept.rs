@@ -88,7 +88,8 @@ impl Tls {
         let settings = self.settings();
         let acceptor = TlsAcceptor::from(Arc::clone(&settings.server));
         let stream = acceptor.accept(tcp).await.map_err(|error| {
-            match explain::of_tls(&error).map(explain::cause) {
+            let cause = |it: &Error| explain::cause_for_server(it, settings.has_certificate());
+            match explain::of_tls(&error).map(cause) {
                 Some(cause) => NotAccepted::Refused(cause),
                 None => NotAccepted::Broken(error),
             }

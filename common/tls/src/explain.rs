@@ -57,6 +57,21 @@ pub(crate) fn cause(error: &Error) -> String {
     }
 }
 
+/// Like [`cause`]. A server without a certificate presents a self-signed one, which its peers
+/// accept only within the wide opening.
+pub(crate) fn cause_for_server(error: &Error, has_certificate: bool) -> String {
+    let is_untrusted = matches!(
+        error,
+        Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError)
+    );
+    if is_untrusted && !has_certificate {
+        return "this process has no certificate, and the peer requires one outside its wide \
+                opening; if that has ended, start this process with a join token"
+            .to_owned();
+    }
+    cause(error)
+}
+
 fn of_certificate(error: &CertificateError) -> String {
     match error {
         // A running process renews its certificate, so a wrong clock is the more likely cause.
@@ -77,7 +92,8 @@ fn of_certificate(error: &CertificateError) -> String {
         }
         CertificateError::Revoked => "was revoked".to_owned(),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is signed by an untrusted CA; does it belong to another cluster?".to_owned()
+            "is signed by an untrusted CA; does it belong to another cluster, or has it not joined?"
+                .to_owned()
         }
         CertificateError::BadEncoding => "cannot be parsed".to_owned(),
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {

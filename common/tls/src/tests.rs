@@ -160,6 +160,17 @@ async fn links_without_certificates_are_encrypted_but_anonymous() {
 }
 
 #[tokio::test]
+async fn server_without_a_certificate_does_not_blame_another_cluster() {
+    let server = Server::new(bare(Mode::Allow)).await;
+    let closed = Authority::new().tls(Mode::Require, AGENT);
+    let [_, server] = server.link(&closed).await.map(drop).unwrap_err();
+    assert!(
+        server.contains("this process has no certificate"),
+        "{server}"
+    );
+}
+
+#[tokio::test]
 async fn connection_without_data_is_not_reported_as_plaintext() {
     let server = Server::new(bare(Mode::Require)).await;
     let address = server.listener.local_addr().unwrap();
