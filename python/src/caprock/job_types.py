@@ -7,6 +7,7 @@ A job has the fields of a job file. Responses of a newer cluster may have more f
 # ruff: noqa: E501
 # fmt: off
 
+from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypedDict
 
 # A number with a unit, such as "90s" or "1h30m".
@@ -174,7 +175,7 @@ class Job(TypedDict):
 
     name: str
     """Letters, digits, `-` and `_`."""
-    after: NotRequired[list[str]]
+    after: NotRequired[Sequence[str | int]]
     """Jobs that must succeed first, and services that must be ready."""
     args: NotRequired[list[str | Template]]
     """Text or templates for the image's entrypoint, or for the first word of its `Cmd` if it has no entrypoint."""
@@ -184,6 +185,8 @@ class Job(TypedDict):
     """The delay before a retry. It doubles each time, up to an hour (services: 5 minutes). Default: `10s` (services: `1s`)."""
     command: NotRequired[str | list[str]]
     """A shell command, or a list of a program and its arguments, which are passed unchanged. Default: the entrypoint of the `image`."""
+    commit: NotRequired[str]
+    """The Git commit from which `workspace` was taken, which tasks find in `$CAPROCK_JOB_COMMIT`. The CLI and Python set it. A change of it alone updates no service."""
     constraints: NotRequired[list[str]]
     """Conditions that an agent has to meet, such as `rack == r1`."""
     container_ports: NotRequired[dict[str, int]]
@@ -192,6 +195,8 @@ class Job(TypedDict):
     """The number of tasks. Each has its index in `$CAPROCK_JOB_INDEX`, starting at 0. Without it, an update keeps the current number. Default: `1`."""
     cpus: NotRequired[Amount]
     """CPUs per task, such as 2, 0.5 or 500m. The default is 0.1."""
+    dirty: NotRequired[bool]
+    """Whether `workspace` had changes that were not in `commit`."""
     disk: NotRequired[Amount]
     """Disk space per task, in MB or with a unit. Default: `0`."""
     duration: NotRequired[Duration]
@@ -220,8 +225,8 @@ class Job(TypedDict):
     """The secret with the Docker configuration for pulling the image."""
     image_user: NotRequired[bool]
     """The tasks run as the image's `USER`. The submitter must be allowed to run jobs as root. Not with `image_secret` or `sidecars`."""
-    inputs: NotRequired[list[str]]
-    """Jobs that must succeed first, and whose `results` are unpacked into `inputs/JOB`. Each task of an array has a subdirectory there, named after its index."""
+    inputs: NotRequired[Sequence[str | int]]
+    """Jobs that must succeed first, and whose `results` are unpacked into `inputs/JOB`. Each task has a subdirectory there, named after its index. A schedule means its newest run."""
     labels: NotRequired[dict[str, str]]
     """Labels of the tasks."""
     lost_after: NotRequired[Duration]
@@ -294,8 +299,6 @@ class Job(TypedDict):
     """The signal for `warn_before`: any of `stop_signal`. Default: `SIGUSR1`."""
     work_dir: NotRequired[str]
     """The directory in which the command starts. Default: the sandbox."""
-    commit: NotRequired[str]
-    dirty: NotRequired[bool]
     workspace: NotRequired[str]
     """A directory that is uploaded at submission, and unpacked where each task starts. In a job file it is relative to that file. The HTTP API takes the name that `POST /trees` returns."""
 
@@ -340,6 +343,8 @@ class JobStatus(TypedDict):
     """The recent versions of a service, oldest first."""
     hostnames: NotRequired[dict[str, str]]
     """The host names of the tasks' agents, by agent ID. Agents that were removed are missing."""
+    inputs: NotRequired[list[Resolved]]
+    """The job that each entry of `inputs` has resolved to."""
     labels: NotRequired[dict[str, str]]
     next_start: NotRequired[int]
     """When a scheduled job starts next."""
@@ -380,6 +385,25 @@ class JobStatus(TypedDict):
     """How many of the tasks that count as running are on agents without contact, if there are any."""
     volumes: NotRequired[list[VolumeSummary]]
     """The persistent volumes that belong to the name of a service."""
+
+
+class JobStorage(TypedDict):
+    """What one job keeps in the store. Content that jobs or versions share counts for each of them."""
+
+    id: int
+    """The ID of a job. IDs start at 1 and are never reused."""
+    name: str
+    old_versions_bytes: int
+    """The workspaces that a service keeps only for a rollback on request."""
+    owner: str
+    """The team or the user whose share of the store it uses."""
+    results_bytes: int
+    """The results of all tasks, with the ends of their logs."""
+    workspace_bytes: int
+    expires_at: NotRequired[int]
+    """When its files are deleted. It is absent while an unfinished job needs them."""
+    team: NotRequired[str]
+    """It is absent for the default team."""
 
 
 class JobSummary(TypedDict):
@@ -462,6 +486,17 @@ class LogPiece(TypedDict):
     """The task ID of the attempt. It is absent until the first attempt has been launched."""
 
 
+class OwnerStorage(TypedDict):
+    """What one team or user has in the store."""
+
+    owner: str
+    """A user of the default team, or `team:NAME`."""
+    unused_bytes: int
+    """The size of the workspaces that belong to no job, such as those of refused submissions."""
+    used_bytes: int
+    """What counts towards its share. Equal content counts once."""
+
+
 class Plan(TypedDict):
     """What would happen to one job."""
 
@@ -480,6 +515,8 @@ class Plan(TypedDict):
     """The preemptible jobs that would lose tasks."""
     id: NotRequired[int]
     """The ID of the service or schedule that would be updated."""
+    inputs: NotRequired[list[Resolved]]
+    """The job that each entry of `inputs` would resolve to."""
     kind: NotRequired[str]
     """`batch`, `service` or `scheduled`."""
     previous_count: NotRequired[int]
@@ -521,6 +558,19 @@ class QueueObstacle(TypedDict):
     """The job that is in the way. It is absent if the caller may not see that job."""
     role: NotRequired[str]
     """The role whose quota is in the way. It is absent if the caller may not see that role."""
+
+
+class Resolved(TypedDict):
+    """An entry of `inputs`, and the job whose results it means."""
+
+    input: str
+    """The entry as it is written."""
+    follows_schedule: NotRequired[bool]
+    """Whether each run of this schedule reads the newest run of another one, which is `job` now."""
+    job: NotRequired[int]
+    """It is absent if a schedule has no run to read. In a plan, it is also absent for a job of the same submission, which has no ID yet."""
+    name: NotRequired[str]
+    """The name of that job or schedule, unless it is no longer known."""
 
 
 class ResultTree(TypedDict):
@@ -754,6 +804,21 @@ class Slurm(TypedDict):
     """The umask in octal, such as \"0022\"."""
 
 
+class Storage(TypedDict):
+    """The contents of the store, as far as the caller may see them."""
+
+    jobs: list[JobStorage]
+    """The jobs that have files, beginning with the largest."""
+    limit_bytes: int
+    """What one owner may fill, which is the setting `max-store-size`."""
+    omitted_jobs: int
+    """The number of smaller jobs that `limit` has left out."""
+    owners: list[OwnerStorage]
+    """The owners, beginning with the largest."""
+    used_bytes: int
+    """What all owners occupy."""
+
+
 class StoredResult(TypedDict):
     """What the attempts at one index have stored."""
 
@@ -827,6 +892,8 @@ class VersionSummary(TypedDict):
     author: NotRequired[str]
     """Who has asked for it. It is absent without authentication."""
     failure: NotRequired[str]
+    missing_files: NotRequired[str]
+    """Why a rollback cannot return to it, if its workspace or its inputs are gone."""
 
 
 class Volume(TypedDict):
@@ -857,13 +924,3 @@ class VolumeSummary(TypedDict):
     """The name in the job file, or `*` for all volumes on an agent that was removed."""
     size_mb: float | None
     """The volume's size, or `None` if the agent was removed."""
-
-
-class Storage(TypedDict):
-    """The contents of the store, as far as the caller may see them."""
-
-    used_bytes: int
-    limit_bytes: int
-    owners: list[dict[str, Any]]
-    jobs: list[dict[str, Any]]
-    omitted_jobs: int
