@@ -30,6 +30,7 @@ use tonic::transport::{self, Channel, Endpoint};
 
 use crate::cluster_rules::RuleFollower;
 use crate::inbox::Inbox;
+use crate::store::Masters;
 
 /// Maximum number of queued messages. A slower connection is closed.
 const QUEUE_CAPACITY: usize = backlog::capacity(8192);
@@ -73,6 +74,8 @@ pub(crate) struct Extras {
     pub rules: Arc<RuleFollower>,
     /// Ends the current sessions.
     pub reconnect: Arc<Notify>,
+    /// Learns from the sessions which master leads.
+    pub store: Arc<Masters>,
 }
 
 /// Keeps a link to each of these masters, and to those that are added later. The link to a removed
@@ -278,7 +281,7 @@ async fn session(
     // Report the link first, because a master may respond only after it has received Hello.
     inbox.link_up(link, outbox).await;
     let outcome = tokio::select! {
-        outcome = Box::pin(converse(channel, messages, link, tls, inbox, reach)) => outcome,
+        outcome = Box::pin(converse(channel, messages, link, tls, extras, inbox, reach)) => outcome,
         () = beside => Ok(true),
     };
     inbox.link_down(link).await;
@@ -300,6 +303,7 @@ async fn converse(
     messages: mpsc::Receiver<Box<Message>>,
     link: LinkId,
     tls: Option<&Tls>,
+    extras: Option<&Extras>,
     inbox: &Inbox,
     reach: &mut Reach<'_>,
 ) -> Result<bool, SessionError> {
@@ -308,6 +312,12 @@ async fn converse(
         .max_encoding_message_size(MESSAGE_MAX_BYTES);
     let (outgoing, sent) = Outgoing::new(messages, tls);
     let incoming = client.open(outgoing).await?.into_inner();
+    let address = reach.address;
+    let incoming = incoming.inspect_ok(|message| {
+        if let Some(extras) = extras {
+            extras.store.note(address, message);
+        }
+    });
     // Box immediately, because this future would reserve 7 kB for each message that it holds.
     let mut incoming = incoming.map_ok(|message| Box::new(Input::Master { link, message }));
     let farewell = async {

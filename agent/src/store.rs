@@ -3,6 +3,7 @@
 
 mod download;
 mod masters;
+mod succession;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -29,7 +29,7 @@ use super::settings::Settings;
 use super::state::{Containerizer, Live, Sessions, Shared};
 use crate::container::run_dir::{Grace, LaunchInfo, RunDir};
 use crate::inbox::Inbox;
-use crate::store::Store;
+use crate::store::{Masters, Store};
 use crate::volumes;
 
 impl Containerizer {
@@ -71,6 +71,11 @@ impl Containerizer {
                 savings: Mutex::default(),
             }),
         })
+    }
+
+    /// Returns the connections over which workspaces and results travel.
+    pub(crate) fn store_masters(&self) -> Arc<Masters> {
+        Arc::clone(&self.shared.store.masters)
     }
 
     /// Starts a container. The inbox receives either `ContainerStarted` and later

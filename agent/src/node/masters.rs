@@ -35,6 +35,7 @@ pub fn connect(
     let extras = Extras {
         rules: Arc::clone(&http.guard.cluster),
         reconnect: Arc::clone(&reconnect),
+        store: http.containerizer.store_masters(),
     };
     let links = master_link::run_all(user_agent, masters, (connector, extras), followed, inbox);
     let (http, (refused, refusal)) = (http.clone(), oneshot::channel());

@@ -9,13 +9,16 @@ use caprock_model::job_task::{InputLinks, Inputs, Tally};
 use caprock_model::tree::{Chunk, Digest, Manifest, TreeId};
 use caprock_pki::MasterList;
 use caprock_process::pauses;
+use caprock_proto::caprock::session::FromMaster;
 use caprock_proto::caprock::store::store_client::StoreClient;
 use caprock_proto::caprock::store::{self as proto, TaskName};
 use caprock_tls::Connector;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
+use super::succession::Succession;
 use crate::master_link;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,6 +48,7 @@ pub struct Masters {
     /// The same for uploads. It moves on until it is the leader, which saves each call a hop.
     writer: AtomicUsize,
     failed_at: Mutex<Option<Instant>>,
+    succession: watch::Sender<Succession>,
 }
 
 impl Masters {
@@ -56,7 +60,20 @@ impl Masters {
             reader: AtomicUsize::new(rand::random::<u16>().into()),
             writer: AtomicUsize::default(),
             failed_at: Mutex::default(),
+            succession: watch::Sender::default(),
         }
+    }
+
+    /// Notes a message that a master has sent in its session, which may show a new leader.
+    pub fn note(&self, address: &str, message: &FromMaster) {
+        self.succession
+            .send_if_modified(|it| it.note(address, message));
+    }
+
+    /// Returns when the master at this address loses the leadership.
+    async fn deposition(&self, address: &str) {
+        let mut succession = self.succession.subscribe();
+        while succession.changed().await.is_ok() && !succession.borrow().is_deposed(address) {}
     }
 
     /// Returns the task's inputs, each with its directory in the sandbox.
@@ -186,10 +203,16 @@ impl Masters {
         let (connector, addresses) = self.connector.clone().with_addresses(&known);
         let first = preferred.load(Ordering::Relaxed);
         let mut failures = Vec::new();
-        for position in first..first + addresses.len() {
-            let address = &addresses[position % addresses.len()];
+        let positions = (first..first + addresses.len()).map(|it| it % addresses.len());
+        let mut positions = Vec::from_iter(positions);
+        positions.sort_by_cached_key(|it| self.succession.borrow().is_deposed(&addresses[*it]));
+        for position in positions {
+            let address = &addresses[position];
             let answer = match self.client(address, connector.clone()).await {
-                Some(client) => pauses::timeout(timeout, call(client, request.clone())).await,
+                Some(client) => tokio::select! {
+                    answer = pauses::timeout(timeout, call(client, request.clone())) => answer,
+                    () = self.deposition(address) => Ok(Err(Status::unavailable("no longer leads"))),
+                },
                 None => Ok(Err(Status::unavailable("cannot connect"))),
             };
             match answer.unwrap_or_else(|_| Err(Status::unavailable("no answer"))) {
