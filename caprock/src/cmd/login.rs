@@ -45,11 +45,28 @@ pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
         Ok(own) => return report(flags, own, false),
         Err(obstacle) => obstacle,
     };
+    // Without this, a revoked login would silently become a new administrator of another name.
+    if is_on_master && let Some(other) = stored_name().filter(|it| *it != default_name()) {
+        anyhow::bail!(
+            "{obstacle:#}. To replace the login of '{}' with one from this master's directory, add \
+             --name NAME",
+            output::visible(&other)
+        );
+    }
     if is_on_master || (flags.name.is_some() && Path::new(operator::MASTER).exists()) {
         return with_certificate(flags);
     }
     ensure!(flags.name.is_none(), "{obstacle:#}");
     through_provider(flags, Some(&obstacle))
+}
+
+fn stored_name() -> Option<String> {
+    let own = operator::existing_directory()?.load().ok()??;
+    (own.identity.role() == Role::Operator).then(|| own.identity.id().to_owned())
+}
+
+fn default_name() -> String {
+    user().unwrap_or_else(|| "root".to_owned())
 }
 
 fn has_token_or_password(flags: &LoginFlags) -> bool {
@@ -69,7 +86,7 @@ fn renew_stored(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
     ensure!(own.is_valid(SystemTime::now()), expiry::of_invalid(&own));
     renewal::renew(&directory).map_err(|error| {
         let remedy = expiry::remedy(&own);
-        anyhow!("cannot renew your login: {error:#}. {remedy}")
+        anyhow!("cannot renew your login: {error:#}. If the masters are up, it may have been revoked. {remedy}")
     })
 }
 
@@ -283,7 +300,7 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
              master's machine, or elsewhere with a token from `caprock token create --role \
              operator`"
         ),
-        None => master::log_in(flags, name.as_deref().unwrap_or("root")).await,
+        None => master::log_in(flags, &name.unwrap_or_else(default_name)).await,
     }
 }
 
