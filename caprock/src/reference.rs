@@ -13,7 +13,8 @@ const HEAD: &str = "\
 This page is generated from `caprock COMMAND --help`. Each flag is also an
 environment variable (`--data-dir` is `CAPROCK_DATA_DIR`) and, for `master`, `agent` and `gateway`,
 a key in the [TOML file](cli.md#configuration-files) that `--config` names. A flag overrides the
-environment, which overrides the file. An empty value counts as unset, except for a few flags that refuse it.
+environment, which overrides the file. An empty value counts as unset, except for a few flags that \
+refuse it.
 Flags may be spelled as in Mesos (`--work_dir`).
 Every `<DURATION>` and `<SIZE>` accepts the same [spellings](units.md).
 

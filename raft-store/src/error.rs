@@ -166,9 +166,10 @@ pub enum OpenError {
         "the cluster was recovered without this member, whose log is newer, so {} may have the \
          only copy of changes that the cluster has lost. Its log ends at {} (term {}), and that of \
          the recovered member {member} ended at {} (term {}). To keep these changes, stop the \
-         cluster's masters, run `caprock quorum recover --yes` with this --data-dir, and start this \
-         master; that loses what the cluster has accepted since its recovery. To continue without \
-         them, move this directory aside, and join with a token from `caprock token create --voter`",
+         cluster's masters, run `caprock quorum recover --yes` with this --data-dir, and start \
+         this master; that loses what the cluster has accepted since its recovery. To continue \
+         without them, move this directory aside, and join with a token from \
+         `caprock token create --voter`",
         path.display(),
         own.index,
         own.term,

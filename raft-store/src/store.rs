@@ -381,7 +381,7 @@ impl<S> Store<S> {
         boxed_calls::retire(&self.node).await
     }
 
-    /// Offers this member's vote to a spare before `shutdown`, if [`Store::set_takes_offers`] allows
+    /// Offers its own vote to a spare before `shutdown`, if [`Store::set_takes_offers`] allows
     /// that. It waits a few seconds at most, and not at all while this member leads.
     pub async fn offer_vote(&self) {
         boxed_calls::offer_vote(&self.node).await;

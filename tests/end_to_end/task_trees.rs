@@ -227,8 +227,10 @@ async fn tasks_get_their_fullest_checkpoint_and_the_newest_run_of_a_schedule() -
     let command =
         "cp -r inputs/count out; cat inputs/count/*/rows > out/total; test -d inputs/train/model";
     let pipeline = json!([
-        {"name": "count", "schedule": yearly, "results": "rows", "command": "echo $CAPROCK_JOB_ID > rows"},
-        {"name": "total", "schedule": yearly, "inputs": ["count", 1], "results": "out", "command": command},
+        {"name": "count", "schedule": yearly, "results": "rows",
+            "command": "echo $CAPROCK_JOB_ID > rows"},
+        {"name": "total", "schedule": yearly, "inputs": ["count", 1], "results": "out",
+            "command": command},
     ]);
     submit(&cluster, &pipeline)?;
     for run in ["4\n", "6\n"] {

@@ -214,7 +214,7 @@ impl Containerizer {
     }
 }
 
-/// `sandbox` is that of the pod, if the task has one. A task with an image has its own at `mounted`.
+/// `sandbox` is that of the pod, if the task has one. One with an image has its own at `mounted`.
 fn trees_of(
     spec: &LaunchSpec,
     (sandbox, mounted): (&Path, &Path),

@@ -2,8 +2,8 @@
 //!
 //! The sandbox is packed twice: first to learn the chunks, so that the masters can promise room or
 //! refuse before an upload, and then to send those that they lack. A small tree stays in memory
-//! after the first pass, and goes with the commit. Nothing is written to the agent's disk, which may
-//! be full, and a restarted agent simply begins again.
+//! after the first pass, and goes with the commit. Nothing is written to the agent's disk, which
+//! may be full, and a restarted agent simply begins again.
 
 mod reading;
 

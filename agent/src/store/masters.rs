@@ -211,7 +211,7 @@ impl Masters {
             let answer = match self.client(address, connector.clone()).await {
                 Some(client) => tokio::select! {
                     answer = pauses::timeout(timeout, call(client, request.clone())) => answer,
-                    () = self.deposition(address) => Ok(Err(Status::unavailable("no longer leads"))),
+                    () = self.deposition(address) => Ok(Err(Status::unavailable("is deposed"))),
                 },
                 None => Ok(Err(Status::unavailable("cannot connect"))),
             };

@@ -86,7 +86,10 @@ fn renew_stored(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
     ensure!(own.is_valid(SystemTime::now()), expiry::of_invalid(&own));
     renewal::renew(&directory).map_err(|error| {
         let remedy = expiry::remedy(&own);
-        anyhow!("cannot renew your login: {error:#}. If the masters are up, it may have been revoked. {remedy}")
+        anyhow!(
+            "cannot renew your login: {error:#}. If the masters are up, it may have been \
+             revoked. {remedy}"
+        )
     })
 }
 

@@ -4,9 +4,9 @@
 //! `caprock-jobs`, which cannot read files.
 //!
 //! Reading order: this file; `yaml` and `literals` (the syntax); `variables`, `values` and
-//! `filling` (variables); `doubts` (misleading YAML); `lines`; `ports` (a warning); `foreign` (files of
-//! other systems); `schema`. [`sbatch`] reads the options in a Slurm script, the other way to
-//! define a job.
+//! `filling` (variables); `doubts` (misleading YAML); `lines`; `ports` (a warning); `foreign`
+//! (files of other systems); `schema`. [`sbatch`] reads the options in a Slurm script, the other
+//! way to define a job.
 
 mod doubts;
 mod filling;

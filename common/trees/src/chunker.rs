@@ -63,7 +63,7 @@ fn cut_at(stream: impl Read, boundary: u64) -> impl Iterator<Item = io::Result<(
     })
 }
 
-/// Works like [`chunks`] for a result whose tar has `size` bytes. The times of a large one get their
+/// Works like [`chunks`] for a result whose tar has `size` bytes. A large one's times get their
 /// own chunk, so that equal results share the others. A small one stays in one chunk.
 pub fn result_chunks(
     stream: impl Read,

@@ -176,7 +176,8 @@ fn check_links<T>(
                 let is_absent = |it: &&Path| !is_root(it) && !index.entries.contains_key(*it);
                 let line = line_for(end.ancestors().take_while(is_absent).last().unwrap_or(&end));
                 format!(
-                    "which is ignored: add the line !{line} to .caprockignore to send its destination"
+                    "which is ignored: add the line !{line} to .caprockignore to send its \
+                     destination"
                 )
             }
             _ => continue,

@@ -1,7 +1,7 @@
 //! Decides what a principal may do. Masters and agents share this code.
 //!
 //! Administrators may do everything. For other principals, two sources grant permissions: the ACL
-//! file of `--acls`, and the membership of teams. Every object belongs to one team. The file governs
+//! file of `--acls`, and the membership of teams. Every object has one team. The file governs
 //! the default team, and what concerns the whole cluster. It reaches into other teams only for
 //! principals that it does not restrict to some users; `teams` has these rules.
 //!

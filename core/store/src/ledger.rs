@@ -1,7 +1,7 @@
 //! What one master's store holds, and why.
 //!
 //! A chunk is *claimed* while a tree refers to it, or while the leader has promised room to an
-//! upload that lists it. Every other chunk is *spare*: it stays for a resumption, and gives way when
+//! upload that lists it. Every other chunk is *spare*: it is kept for resuming, and gives way when
 //! its room is wanted.
 //!
 //! This file keeps the chunks and their sums. `admission` decides what may be added, `trees` what

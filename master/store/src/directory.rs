@@ -77,7 +77,7 @@ pub(crate) fn lock(root: &Path) -> Result<File, DirectoryError> {
         Err(TryLockError::WouldBlock) => Err(DirectoryError::InUse),
         // Some network file systems cannot lock a directory.
         Err(TryLockError::Error(error)) => {
-            tracing::warn!(%error, "cannot lock --store-dir; make sure that no other master uses it");
+            tracing::warn!(%error, "cannot lock --store-dir; let no other master use it");
             Ok(directory)
         }
     }

@@ -1,4 +1,4 @@
-//! Small chunks share files, so that one write and one sync store many of them. All functions block.
+//! Small chunks share files, so that one write and one sync store many. All functions block.
 //!
 //! A pack is `NUMBER.pack` in its owner's directory. It is a sequence of records, each with a magic
 //! string, a size, a digest and the data. Records are only appended, and never to the pack of an
@@ -161,7 +161,7 @@ impl Packs {
         true
     }
 
-    /// Returns whether a pack has lost chunks, because something else has deleted it or cut it short.
+    /// Returns whether a pack has lost chunks, because something has deleted or truncated it.
     pub fn have_shrunk(&self) -> io::Result<bool> {
         for pack in self.packs.keys() {
             if self.has_shrunk(*pack)? {

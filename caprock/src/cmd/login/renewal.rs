@@ -26,8 +26,8 @@ use crate::connection::Connection;
 use crate::{block_on, learned, output};
 
 const FILE: &str = "renewal.json";
-/// The longest time between two checks of a login in use. It is well below `--keep-old 1mins`, which
-/// the manual advises after the theft of a master.
+/// The longest time between two checks of a login in use. It is well below `--keep-old 1mins`,
+/// which the manual advises after the theft of a master.
 const CHECK_SECONDS: u64 = 15;
 /// How long a master may be silent before the next one is asked too.
 const HEAD_START: Duration = Duration::from_millis(250);

@@ -235,7 +235,7 @@ impl Jobs {
         starts.find(|start| start.0 <= wall && self.schedules.starts.remove(start))
     }
 
-    /// Replaces the runs of changed schedules that have achieved nothing and only wait, with runs of
+    /// Replaces the runs of changed schedules that have done nothing and only wait, with runs of
     /// the new definitions. If they could never start, they would block a schedule permanently.
     pub(crate) fn replace_waiting_runs(&mut self, now: Millis, ids: &[JobId]) {
         let mut open = BTreeSet::from_iter(ids.iter().flat_map(|id| self.outdated_runs(*id)));

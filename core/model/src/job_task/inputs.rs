@@ -20,7 +20,7 @@ pub struct Inputs {
 /// The further paths of the directories in [`INPUTS_DIRECTORY`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InputLinks {
-    /// The directories with the results of a single task, which are also their own subdirectory `0`.
+    /// The directories with a single task's results, which are also their own subdirectory `0`.
     pub single_tasks: Vec<String>,
     /// Pairs of the name of a job and the directory that is named after its ID.
     pub aliases: Vec<(String, String)>,

@@ -90,7 +90,7 @@ impl fmt::Display for Saving<'_> {
     }
 }
 
-/// The last part of the message of a terminal status, if the task's results are only in its sandbox.
+/// The end of the message of a terminal status, if the task's results are only in its sandbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsaved<'a> {
     /// The task was asked to stop while its results waited for this obstacle.

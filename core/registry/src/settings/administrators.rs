@@ -1,7 +1,7 @@
 //! Decides which names of the setting `administrators` have rights beside an ACL file.
 //!
 //! Up to 0.9.0, a file cancelled the setting, so stored values, flags and snapshots may still list
-//! people who have left. Beside a file, a name therefore counts only if it is *appointed*: a command
+//! people who have left. Beside a file, a name thus counts only if it is *appointed*: a command
 //! has added it, or has stored a file while the name had its rights. Flags appoint nobody.
 
 use std::collections::BTreeSet;

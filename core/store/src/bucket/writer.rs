@@ -130,7 +130,7 @@ impl Catalog {
     /// Returns the objects of up to `count` chunks to delete. They take turns, so that one which
     /// the server keeps holds up no other.
     ///
-    /// The requests may be sent only after a quorum has then confirmed the term, so that every later
+    /// Send the requests only after a quorum has then confirmed the term, so that every later
     /// leader lists the objects that have replaced these.
     pub fn next_deletions(&mut self, ledger: &Ledger, count: usize) -> Vec<(Key, Object)> {
         let start = self.last_deletion.as_ref().map_or(Unbounded, Excluded);

@@ -278,7 +278,7 @@ impl JobsHandle {
     }
 
     /// Records durable trees in one step, so that they share a log entry, and returns the answer to
-    /// each. Like the other requests of the store, it returns `None` if it has to be repeated at the
+    /// each. Like the store's other requests, it returns `None` if it has to be repeated at the
     /// leader.
     pub async fn add_trees(&self, additions: Vec<Addition>) -> Option<Vec<Result<(), NotStored>>> {
         let add = move |jobs: &mut Jobs, now| {

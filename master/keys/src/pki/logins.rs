@@ -1,7 +1,7 @@
 //! Issues and renews the certificates of people.
 //!
 //! A login is a first certificate with its renewals. Each of them has the join token from which the
-//! login came, and only a login with a token is renewed. One from a password has none, so it expires
+//! login came, and only a login with a token is renewed. That of a password has none, and expires
 //! unless its holder still knows the password.
 
 use bytes::Bytes;

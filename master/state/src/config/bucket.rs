@@ -5,7 +5,7 @@ use std::fmt;
 use anyhow::{anyhow, ensure};
 use serde::Deserialize;
 
-/// How the masters reach the bucket. Nothing comes from the environment. An instance's role is often
+/// How the masters reach the bucket. The environment is not used. An instance's role is often
 /// wider than an operator expects, so it is used only on request.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -38,8 +38,8 @@ pub(super) const NO_SNAPSHOTS: Option<Obstacle> = obstacle(
     |it| it.snapshot_dir().is_none(),
 );
 pub(super) const NOT_APPOINTED: Option<Obstacle> = obstacle(
-    "beside acls for names from a flag or an earlier release: remove those with `caprock settings`, \
-     and add the intended ones again",
+    "beside acls for names from a flag or an earlier release: remove those with \
+     `caprock settings`, and add the intended ones again",
     |it| it.administrators_in_effect().count() < it.administrators.len(),
 );
 pub(super) const OWN_DNS: Option<Obstacle> =

@@ -77,7 +77,8 @@ impl Refusal {
         let status = format!("status {}", self.status.as_u16());
         if self.is_from_metadata {
             return format!(
-                "the metadata service answers with {status}; attach a role to this master's instance"
+                "the metadata service answers with {status}; attach a role to this master's \
+                 instance"
             );
         }
         let code = self.code.as_deref().unwrap_or(&status);

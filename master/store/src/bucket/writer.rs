@@ -98,7 +98,8 @@ async fn write(
         }
         // The status shows a chunk that cannot be read, and a master that has it asks again.
         Err(error) => {
-            tracing::debug!(%error, digest = %write.key.digest, "cannot read a chunk for the bucket");
+            let digest = write.key.digest;
+            tracing::debug!(%error, %digest, "cannot read a chunk for the bucket");
             Ok(None)
         }
     };

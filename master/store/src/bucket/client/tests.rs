@@ -103,7 +103,8 @@ async fn failed_read_names_its_cause_and_nothing_else_of_the_response() {
                 let suffix = if flaw == Flaw::Missing { "1" } else { "" };
                 let listing = format!(
                     "<ListBucketResult><Contents><Key>{name}{suffix}</Key><Size>4</Size>\
-                     <LastModified>2027-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>"
+                     <LastModified>2027-01-01T00:00:00Z</LastModified></Contents>\
+                     </ListBucketResult>"
                 );
                 respond(200, "", &listing);
             }
