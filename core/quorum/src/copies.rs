@@ -70,11 +70,10 @@ impl<T: Ord> Copies<T> {
         if others.filter(|(_, it)| it.is_exhaustive).count() < wanted {
             return true;
         }
-        let is_at_risk = |item: &T| {
-            // A member that lacks a part of an item may still have the only copy of another part.
-            let wanted = if self.lacks(id, item) { 1 } else { wanted };
-            self.holders(item).iter().filter(|it| **it != id).count() < wanted
-        };
+        // A member that lacks a part of an item may still have the only intact copy of another
+        // part, so it needs as many other holders as one that has everything.
+        let is_at_risk =
+            |item: &T| self.holders(item).iter().filter(|it| **it != id).count() < wanted;
         let mut lacked = self.lacked().into_iter();
         lacked.any(|item| !is_written_off(item) && is_at_risk(item))
     }
@@ -110,11 +109,12 @@ mod tests {
     }
 
     #[test]
-    fn only_holder_of_an_item_has_its_last_copy() {
+    fn item_with_one_holder_keeps_every_running_member() {
         assert!(last(["", "", "", ""]).is_empty());
         assert!(last(["a", "", "", ""]).is_empty());
-        assert_eq!(last(["a", "b", "ab", "ab"]), [1, 2]);
-        assert_eq!(last(["a", "a", "a", ""]), [4]);
+        assert_eq!(last(["a", "b", "ab", "ab"]), [1, 2, 3, 4]);
+        assert_eq!(last(["a", "a", "a", ""]), [1, 2, 3, 4]);
+        assert_eq!(last(["a", "a", "-", ""]), [1, 2, 4]);
     }
 
     #[test]
